@@ -71,7 +71,7 @@ type agent struct {
 	pods     *podComponent
 	egress   *egressComponent
 	firewall *firewallComponent
-	boot     *bootrules.Keeper
+	boot     *bootrules.Reconciler
 	podRange podRangeState
 
 	client       kubernetes.Interface
@@ -100,7 +100,7 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	defer a.close()
-	a.log.Info("agent starting", "node", a.node, "version", a.version, "device", a.mesh.device.Kind())
+	a.log.Info("agent starting", "node", a.node, "version", a.version, "device", a.mesh.device.Mode())
 	a.pods.restoreAttachments()
 	tasks := a.tasks()
 	tasks["check the configuration"] = func(ctx context.Context) error { return a.checkConfig(ctx, o.ConfigFile, initial) }
@@ -121,7 +121,7 @@ func (a *agent) runTasks(ctx context.Context, tasks map[string]task.Func) error 
 	// The resets that are queued exist only in memory, and their notices need the mesh, so all tasks wait for them.
 	ctx = a.policy.resets.AfterDrain(ctx)
 	// The enforcer stops last, because other tasks need it to roll back unfinished work.
-	return task.Run(a.inputs.monitor.Observe(ctx), map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
+	return task.Run(a.inputs.monitor.WithContext(ctx), map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
 }
 
 func newAgent(o Options) (*agent, error) {
@@ -150,7 +150,7 @@ func newAgent(o Options) (*agent, error) {
 	a.boot = a.wireBootRules()
 	a.inputs = inputTracker{
 		monitor:   apiwatch.Monitor{Log: a.log, Nodes: a.mesh.nodeWatch.Count},
-		isWriting: a.policy.enforcer.Completed, awaitWritten: a.policy.awaitApplied,
+		isWriting: a.policy.enforcer.HasSynced, awaitWritten: a.policy.awaitApplied,
 	}
 	return a, nil
 }
@@ -166,7 +166,7 @@ func (a *agent) openComponents(procSys string) (err error) {
 	if a.policy, err = newPolicyComponent(a.environment); err != nil {
 		return err
 	}
-	return a.pods.links.ForwardIPv4()
+	return a.pods.links.EnableIPv4Forwarding()
 }
 
 // prepareWatches creates the components' API watches. It sends no requests.
@@ -191,7 +191,7 @@ func (a *agent) wireComponents() {
 	conntrack := kernel.New("/proc/sys")
 	a.metrics = metrics.New(metrics.Options{
 		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report, AwaitStartup: a.awaitStartup,
-		Addresses: a.pods.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read, FlowOutputs: a.policy.flowOutputs.counts,
+		PodIPUsage: a.pods.ipam.Usage, ConntrackUsage: conntrack.Usage, Drops: nft.NewCounterReader().Read, FlowOutputs: a.policy.flowOutputs.counts,
 		Resets: func() map[string]uint64 { return a.policy.resets.Counts() },
 	})
 	a.policy.wire(policyDeps{
@@ -213,28 +213,28 @@ func (a *agent) wireComponents() {
 		egressWatch:     a.egress.watch,
 		onEgressMessage: a.egress.onPeerMessage,
 		addressProofs:   &a.firewall.controller.Proofs,
-		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
+		traceFlows:      func(flows []policy.Flow) ([]agentapi.NodeTrace, error) { return a.flowTracer().Simulate(flows) },
 	})
 	a.mesh.wire(meshDeps{
-		enforcer:       a.policy.enforcer,
-		input:          a.policy.input,
-		watches:        &a.inputs.monitor,
-		onPeerMessage:  a.policy.onPeerMessage,
-		egress:         a.egress.controller,
-		strictFamilies: a.policy.firewalls.reversePath.Families,
-		propagateNodes: a.propagateNodes,
-		localObstacles: a.localObstacles,
+		enforcer:             a.policy.enforcer,
+		input:                a.policy.input,
+		watches:              &a.inputs.monitor,
+		onPeerMessage:        a.policy.onPeerMessage,
+		egress:               a.egress.controller,
+		strictFamilies:       a.policy.firewalls.reversePath.Families,
+		propagateNodes:       a.propagateNodes,
+		localNotReadyReasons: a.localNotReadyReasons,
 	})
 	a.pods.podDeps = podDeps{
 		enforcer:        a.policy.enforcer,
-		firewalls:       a.policy.firewalls.keeper,
+		firewalls:       a.policy.firewalls.reconciler,
 		validatedNodes:  a.mesh.validatedNodes,
 		notReadyReasons: a.notReadyReasons,
 		runtime:         a.mesh.nodeWatch.Runtime,
 		runtimeChanged:  a.mesh.nodeWatch.RuntimeChanged(),
-		nodeReturned:    a.mesh.nodeReturned.Subscribe(),
+		nodeSynced:      a.mesh.nodeSynced.Subscribe(),
 	}
-	a.pods.ipam.HoldFor(a.mesh.silentNodes)
+	a.pods.ipam.SetUnsyncedNodesFunc(a.mesh.unsyncedNodes)
 	a.wireOptionalComponents(conntrack)
 }
 
@@ -270,19 +270,19 @@ func (a *agent) wireOptionalComponents(conntrack kernel.Table) {
 func (a *agent) tasks() map[string]task.Func {
 	return map[string]task.Func{
 		"gather input":      a.awaitInitialSync,
-		"follow nodes":      a.followNodes,
+		"follow nodes":      a.watchNodes,
 		"serve":             a.serveSocket,
 		"limit heap growth": limitHeapGrowth,
 		"answer probes": func(ctx context.Context) error {
 			return a.metrics.ServeLocal(ctx, a.cfg.Health.Port, a.notReadyReasons)
 		},
 		"serve metrics":    func(ctx context.Context) error { return a.metrics.Serve(ctx, a.cfg.Metrics.Address) },
-		"write events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.currentEvents}.Run,
+		"write events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Current: a.currentEvents}.Run,
 		"publish status":   a.publishStatus,
-		"publish enforced": a.publishEnforced,
+		"publish enforced": a.publishEnforcedVersions,
 		"write conditions": a.writeConditions,
 		"mark node available": func(ctx context.Context) error {
-			return a.mesh.nodeWatch.KeepUsable(ctx, a.notReadyReasons, a.readyChanged.Subscribe())
+			return a.mesh.nodeWatch.KeepNetworkReady(ctx, a.notReadyReasons, a.readyChanged.Subscribe())
 		},
 	}
 }

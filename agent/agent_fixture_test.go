@@ -54,7 +54,7 @@ func newTestAgent() *agent {
 	env := &environment{log: slog.New(slog.DiscardHandler), cfg: config.Default(), node: "n1"}
 	a := &agent{
 		environment: env,
-		mesh:        &meshComponent{environment: env, self: &engine.Self{Interfaces: noInterfaces{}}},
+		mesh:        &meshComponent{environment: env, localNode: &engine.LocalNode{Interfaces: noInterfaces{}}},
 		policy:      &policyComponent{environment: env, denialWatcher: resetcontroller.NewWatcher(resetcontroller.WatcherOptions{})},
 		pods:        &podComponent{environment: env},
 		egress:      &egressComponent{environment: env},
@@ -75,7 +75,7 @@ func newTestAgent() *agent {
 // startEnforcer gives the agent an enforcer that runs until the test ends.
 func (a *agent) startEnforcer(t *testing.T, table *fakeTable) {
 	t.Helper()
-	a.policy.enforcer = enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{Written: a.policy.onRulesWritten})
+	a.policy.enforcer = enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{AfterWrite: a.policy.onRulesWritten})
 	a.policy.input = enforce.NewInput(slog.New(slog.DiscardHandler), a.policy.enforcer, enforce.Sources{}, func() int { return 1 })
 	a.pods.enforcer = a.policy.enforcer
 	ctx, cancel := context.WithCancel(context.Background())
@@ -107,10 +107,10 @@ func putIsolatedPod(c *compile.Compiler) {
 	c.PutNamespace(identity.Namespace{Name: "shop"})
 	c.PutPolicy(policy.Policy{Namespace: "shop", Name: "deny-all", Subject: labels.Everything(), Ingress: &policy.Rules{}})
 	c.PutPod(identity.Pod{Namespace: "shop", Name: "api", UID: "u1"})
-	c.PutAttachment(enforce.Attachment(testAttachment))
+	c.PutAttachment(enforce.ConvertAttachment(testAttachment))
 }
 
 // noInterfaces is a node without addresses.
 type noInterfaces struct{ engine.Interfaces }
 
-func (noInterfaces) Addresses() ([]overlay.Placed, error) { return nil, nil }
+func (noInterfaces) Addresses() ([]overlay.InterfaceAddr, error) { return nil, nil }

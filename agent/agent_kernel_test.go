@@ -23,7 +23,7 @@ func TestStartupWiresAllComponents(t *testing.T) {
 	a.cfg.StateDir, a.cfg.RunDir = t.TempDir(), t.TempDir()
 	a.cfg.Flows.History = true
 	a.cfg.WireGuard.Implementation = config.ImplementationUserspace
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		defer a.close()
 		mustDo(t, "open the components", a.openComponents("/proc/sys"))
 		mustDo(t, "prepare the watches", a.prepareWatches(apiClients{

@@ -54,7 +54,7 @@ func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
 		isWriting:    func() bool { return true },
 	}
 	nodes := apiwatch.NewInformer(fake.NewClientset().CoreV1().Nodes(), apiwatch.Options{Name: apiwatch.Nodes}, func(_, _ any) {})
-	go nodes.Run(tracker.monitor.Observe(t.Context()))
+	go nodes.Run(tracker.monitor.WithContext(t.Context()))
 	kithtest.Eventually(t, "the first list", func() bool { return nodes.State().Digest != "" })
 	if got := tracker.inputs(t.Context()); len(got) != 1 || got[0].Digest != "" {
 		t.Errorf("before the write: got %+v, want one input without a digest", got)
@@ -78,7 +78,7 @@ func TestInputAgeIgnoresChecksThatTheKernelHasNotFollowed(t *testing.T) {
 		}
 		client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://model.invalid", Transport: s.modelAPIServer, QPS: -1})
 		policies := apiwatch.NewInformer(client.NetworkingV1().NetworkPolicies(""), apiwatch.Options{Name: apiwatch.NetworkPolicies}, func(_, _ any) {})
-		go policies.Run(tracker.monitor.Observe(s.Context()))
+		go policies.Run(tracker.monitor.WithContext(s.Context()))
 		time.Sleep(time.Second)
 		written <- struct{}{}
 		tracker.inputs(s.Context())

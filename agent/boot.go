@@ -15,14 +15,14 @@ import (
 )
 
 // wireBootRules connects the rules for the next boot to the firewall and the mesh, which must be wired already.
-func (a *agent) wireBootRules() *bootrules.Keeper {
+func (a *agent) wireBootRules() *bootrules.Reconciler {
 	firewall := a.firewall.controller
-	keeper := &bootrules.Keeper{
+	keeper := &bootrules.Reconciler{
 		Log: a.log, Enabled: a.cfg.BootProtection, Dir: installrecord.Dir, RunDir: a.cfg.RunDir,
-		Firewall: firewall.BootScript, Guard: a.completeGuard, IsTranslated: isTranslated,
+		Firewall: firewall.BootScript, Guard: a.bootGuard, IsTranslated: isTranslated,
 	}
 	firewall.CompileBootScript, firewall.WasInUse = keeper.Enabled, keeper.FirewallWasInUse
-	keeper.EndLoading()
+	keeper.FinishBootLoad()
 	return keeper
 }
 
@@ -31,11 +31,11 @@ func isTranslated(client, dialed netip.AddrPort) bool {
 	return err == nil && entry.RedirectedFrom.IsValid()
 }
 
-// completeGuard returns the traffic that must use the tunnel. It returns false while the agent's table may still lack
+// bootGuard returns the traffic that must use the tunnel. It returns false while the agent's table may still lack
 // the pod CIDRs, or the mesh its routes to node IPs, as they do after a reboot.
-func (a *agent) completeGuard() (bootrules.Guard, bool) {
+func (a *agent) bootGuard() (bootrules.Guard, bool) {
 	m := a.mesh.joined.Get()
-	if m == nil || !a.policy.enforcer.Enforcement().Enforcing {
+	if m == nil || !a.policy.enforcer.Status().Enforcing {
 		return bootrules.Guard{}, false
 	}
 	if s := m.engine.State(); !s.Up || s.Mesh.NodeRoutesDeferred {
@@ -43,14 +43,14 @@ func (a *agent) completeGuard() (bootrules.Guard, bool) {
 	}
 	nodes, routing := a.mesh.validatedNodes.List(), a.mesh.routingConfig()
 	podRange := a.podRangeGuard(nodes)
-	routing.Bounds.Within = podRange.Ranges
+	routing.Bounds.PodRanges = podRange.Ranges
 	pods := bootrules.NewPodGuard(nodes, routing.Bounds, routing.Migration)
 	pods.NextBlocks = podRange.NextBlocks
 	return bootrules.Guard{Nodes: a.mesh.guardExceptions(nodes).NodeGuard, Pods: pods, LacksPodRange: podRange.Ranges == nil}, true
 }
 
-// followBootRoutes has the keeper inspect the routes after a change, because a routing daemon may start after the agent.
-func (a *agent) followBootRoutes(ctx context.Context, keeper *bootrules.Keeper) error {
+// watchBootRoutes has the keeper inspect the routes after a change, because a routing daemon may start after the agent.
+func (a *agent) watchBootRoutes(ctx context.Context, keeper *bootrules.Reconciler) error {
 	if !keeper.Enabled {
 		<-ctx.Done()
 		return nil
@@ -59,7 +59,7 @@ func (a *agent) followBootRoutes(ctx context.Context, keeper *bootrules.Keeper) 
 }
 
 // bootTasks returns the long-lived tasks of boot protection, by name.
-func (a *agent) bootTasks(keeper *bootrules.Keeper) map[string]task.Func {
+func (a *agent) bootTasks(keeper *bootrules.Reconciler) map[string]task.Func {
 	follow := func(changed <-chan struct{}) task.Func {
 		return func(ctx context.Context) error { return onEach(ctx, changed, keeper.Changed.Notify) }
 	}
@@ -67,7 +67,7 @@ func (a *agent) bootTasks(keeper *bootrules.Keeper) map[string]task.Func {
 		"follow the mesh for the next boot":      follow(a.mesh.changed.Subscribe()),
 		"follow the pod range for the next boot": follow(a.podRange.Changed.Subscribe()),
 		"follow the firewall for the next boot":  follow(a.firewall.controller.StatusChanged.Subscribe()),
-		"follow the routes for the next boot":    func(ctx context.Context) error { return a.followBootRoutes(ctx, keeper) },
+		"follow the routes for the next boot":    func(ctx context.Context) error { return a.watchBootRoutes(ctx, keeper) },
 		"save rules for the next boot": func(ctx context.Context) error {
 			pod := types.NamespacedName{Namespace: agentNamespace(), Name: os.Getenv("POD_NAME")}
 			return keeper.RunInPod(ctx, a.client, pod)

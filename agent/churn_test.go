@@ -72,7 +72,7 @@ func startChurnCluster(t *testing.T, release string) *churnCluster {
 	api := newPromptAPIServer(release)
 	// A large cluster checks its watches rarely.
 	monitor := &apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1000 }}
-	a := newAgentWatching(monitor.Observe(t.Context()), t, api, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
+	a := newAgentWatching(monitor.WithContext(t.Context()), t, api, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	c := &churnCluster{T: t, agent: a, api: api, monitor: monitor}
 	c.write(watch.Added, churnObject{"namespaces", `{metadata: {name: permanent}}`})
 	c.write(watch.Added, churnObject{"networkpolicies", `{metadata: {namespace: permanent, name: permanent},
@@ -88,15 +88,15 @@ func startChurnCluster(t *testing.T, release string) *churnCluster {
 	c.gate = enforce.NewGate(pc.input, silentAnnouncer{}, enforce.SourceFunc(pc.identityWatch.CatchUpPod))
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	for _, run := range []task.Func{a.followNodes, pc.input.Run, pc.identityWatch.Run, pc.policyWatch.Run, pc.clusterPolicyWatch.Run} {
+	for _, run := range []task.Func{a.watchNodes, pc.input.Run, pc.identityWatch.Run, pc.policyWatch.Run, pc.clusterPolicyWatch.Run} {
 		running.Go(func() {
-			if err := run(monitor.Observe(t.Context())); err != nil {
+			if err := run(monitor.WithContext(t.Context())); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	time.Sleep(time.Second)
-	c.must(pc.input.Complete(t.Context()))
+	c.must(pc.input.CompleteStartup(t.Context()))
 	c.api.takeRequests()
 	return c
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/policy/conditions/writer"
 )
 
-// publishEnforced publishes the versions of the ClusterNetworkPolicies, EgressGateways and NodeFirewalls that this
+// publishEnforcedVersions publishes the versions of the ClusterNetworkPolicies, EgressGateways and NodeFirewalls that this
 // node's kernel enforces.
-func (a *agent) publishEnforced(ctx context.Context) error {
+func (a *agent) publishEnforcedVersions(ctx context.Context) error {
 	if err := a.mesh.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (a *agent) writeConditions(ctx context.Context) error {
 		loop := writer.Loop{Log: a.log, Kind: kind, Nodes: nodes, ReportsChanged: reports.Changed.Subscribe()}
 		loops.Go(func() { loop.Run(ctx) })
 	}
-	return onEach(ctx, a.mesh.nodeWatch.EnforcedChanged(), reports.Changed.Notify)
+	return onEach(ctx, a.mesh.nodeWatch.PolicyDigestsChanged(), reports.Changed.Notify)
 }
 
 func (a *agent) membership() exchange.Membership {

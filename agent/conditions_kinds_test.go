@@ -23,13 +23,13 @@ import (
 // reportAnnotations implements exchange.Nodes with fixed annotations.
 type reportAnnotations map[string]string
 
-func (a reportAnnotations) Enforced() map[string]string                 { return a }
-func (reportAnnotations) PublishEnforced(context.Context, string) error { return nil }
+func (a reportAnnotations) PolicyDigests() map[string]string                { return a }
+func (reportAnnotations) PublishPolicyDigest(context.Context, string) error { return nil }
 
 func TestEnforcedConditionOfEveryKindFollowsTheNodes(t *testing.T) {
 	var policies policykube.AppliedPolicies
-	policies.Take(policykube.Change{Name: policy.Name{Name: "o"}, Object: &policykube.Object{Name: "o", UID: "1"}})
-	policies.Written()
+	policies.Record(policykube.Change{Name: policy.Name{Name: "o"}, ClusterPolicy: &policykube.ClusterPolicyState{Name: "o", UID: "1"}})
+	policies.MarkCommitted()
 	gateways := []egress.Object{{Name: "o", UID: "2", Destinations: kithtest.Prefixes("192.0.2.0/24")}}
 	firewalls := []nodefirewall.Object{firewalltest.Object(t, "o", "ingress: []")}
 	current := policies.Digest() + "+" + egress.Report(gateways, nil) + "~" + nodefirewall.NodeReport(&agentapi.NodeFirewall{Version: nodefirewall.Version(firewalls)})

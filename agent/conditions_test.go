@@ -24,13 +24,13 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	one := policykube.Object{Name: "one", UID: "1", Generation: 1}
+	one := policykube.ClusterPolicyState{Name: "one", UID: "1", Generation: 1}
 	a.policy.enforcer.Update(putIsolatedPod)
 	a.policy.onPolicyChanges([]policykube.Change{{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}}})
 	if got := a.policy.appliedPolicies.Digest(); got != "" {
 		t.Errorf("before the initial sync: got digest %s, want none", got)
 	}
-	a.policy.enforcer.Complete()
+	a.policy.enforcer.MarkSynced()
 	await(func(*compile.Compiler) {})
 	none := policykube.Digest(nil)
 	if got := a.policy.appliedPolicies.Digest(); got != none {
@@ -38,8 +38,8 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	}
 	table.setApplyError(errors.New("no memory"))
 	p := policy.Policy{Name: "one", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}}
-	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key(), Put: &p, Object: &one}})
-	for a.policy.enforcer.Enforcement().Apply.Error == "" {
+	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key(), Put: &p, ClusterPolicy: &one}})
+	for a.policy.enforcer.Status().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
 	if got := a.policy.appliedPolicies.Digest(); got != none || len(a.policy.appliedPolicies.List()) != 1 {
@@ -47,7 +47,7 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	}
 	table.setApplyError(nil)
 	await(func(*compile.Compiler) {})
-	if got := a.policy.appliedPolicies.Digest(); got != policykube.Digest([]policykube.Object{one}) {
+	if got := a.policy.appliedPolicies.Digest(); got != policykube.Digest([]policykube.ClusterPolicyState{one}) {
 		t.Errorf("after a successful write: got digest %s, want that of the new policy", got)
 	}
 	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key()}})

@@ -62,7 +62,7 @@ func startCrashAgent(t *testing.T, stateDir string, killer *agentKiller) crashAg
 	pods, err := newPodComponent(env, "/proc/sys")
 	mustDo(t, "open the IPAM journal", err)
 	mustDo(t, "prepare the watch", pods.prepareWatch(fake.NewClientset()))
-	mustDo(t, "enable forwarding", pods.links.ForwardIPv4())
+	mustDo(t, "enable forwarding", pods.links.EnableIPv4Forwarding())
 	table, err := nft.Open()
 	mustDo(t, "open the table", err)
 	pods.enforcer = enforce.New(env.log, killingTable{table, killer}, enforce.Options{})
@@ -82,11 +82,11 @@ func startCrashAgent(t *testing.T, stateDir string, killer *agentKiller) crashAg
 		})
 	}
 	a := crashAgent{t: t, enforcer: pods.enforcer, deps: cni.Deps{
-		Addresses: pods.ipam, Records: pods.ipam, Links: pods.links, Gate: enforce.NewGate(input, cluster),
-		Connections: limiter.New(env.log, kernel.New("/proc/sys"), conntrackLimitRules{pods.enforcer}, pods.ipam.List),
-		Ready:       func(context.Context) error { return nil }, MTU: func() int { return 1420 },
+		IPAM: pods.ipam, Records: pods.ipam, Links: pods.links, Gate: enforce.NewGate(input, cluster),
+		Conntrack: limiter.New(env.log, kernel.New("/proc/sys"), conntrackLimitRules{pods.enforcer}, pods.ipam.List),
+		Ready:     func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 
-		EndsConnectionsFirst: pods.enforcer.Completed,
+		EndsConnectionsFirst: pods.enforcer.HasSynced,
 	}}
 	a.stop = sync.OnceFunc(func() {
 		cancel()
@@ -95,7 +95,7 @@ func startCrashAgent(t *testing.T, stateDir string, killer *agentKiller) crashAg
 		mustDo(t, "close the table", table.Close())
 	})
 	t.Cleanup(a.stop)
-	mustDo(t, "wait until the enforcer has taken the table over", pods.enforcer.Ask(ctx, func(*compile.Compiler) {}))
+	mustDo(t, "wait until the enforcer has taken the table over", pods.enforcer.Query(ctx, func(*compile.Compiler) {}))
 	pods.reconcileAttachments(ctx, a.deps)
 	pods.setNetwork(twoPodNetwork())
 	return a
@@ -124,8 +124,8 @@ func (a crashAgent) syncWatches(portOfVictim uint16) {
 			c.PutPolicy(policy.Policy{Namespace: "lab", Name: name, Subject: app(name).AsSelector(), Ingress: rules, Egress: rules})
 		}
 	})
-	a.enforcer.Complete()
-	kithtest.Eventually(a.t, "the agent enforces the policies", func() bool { return a.enforcer.Enforcement().Enforcing })
+	a.enforcer.MarkSynced()
+	kithtest.Eventually(a.t, "the agent enforces the policies", func() bool { return a.enforcer.Status().Enforcing })
 }
 
 // quietCluster fakes watches that are always current, and other nodes that ignore announcements.
@@ -135,7 +135,7 @@ func (quietCluster) CatchUpIn(context.Context, string) error        { return nil
 func (quietCluster) CatchUpAll(context.Context) error               { return nil }
 func (quietCluster) CatchUpNamespace(context.Context, string) error { return nil }
 func (quietCluster) CatchUpNamespaces(context.Context) error        { return nil }
-func (quietCluster) Announce(identity.Pin, []netip.Addr) error      { return nil }
+func (quietCluster) Announce(identity.PodRef, []netip.Addr) error   { return nil }
 func (quietCluster) Withdraw([]netip.Addr) error                    { return nil }
 
 // crashLab is the part of a node that outlives its agents: the kernel, the disk and the pods' sandboxes.
@@ -175,7 +175,7 @@ func (l *crashLab) newSandbox(name string, allowedPort uint16) *crashPod {
 		l.Cleanup(func() { unix.Close(fd) })
 		return fd
 	}
-	kithtest.Inside(l, ns, func() {
+	kithtest.InNamespace(l, ns, func() {
 		p.client = open()
 		for _, port := range []uint16{victimPort, changedPort, successorPort} {
 			p.servers[port] = open()
@@ -193,7 +193,7 @@ func (l *crashLab) endSandbox(p *crashPod) {
 	})
 }
 
-func (l *crashLab) onNode(do func()) { kithtest.Inside(l, l.node, do) }
+func (l *crashLab) onNode(do func()) { kithtest.InNamespace(l, l.node, do) }
 
 func (l *crashLab) startAgent() (a crashAgent) {
 	l.onNode(func() { a = startCrashAgent(l.T, l.stateDir, &agentKiller{}) })
@@ -201,7 +201,7 @@ func (l *crashLab) startAgent() (a crashAgent) {
 }
 
 func (l *crashLab) add(a crashAgent, p *crashPod) (err error) {
-	ctx, cancel := context.WithTimeout(l.Context(), server.DefaultLimit)
+	ctx, cancel := context.WithTimeout(l.Context(), server.DefaultTimeout)
 	defer cancel()
 	l.onNode(func() { _, err = cni.Add(ctx, a.deps, crashRequest(p.name, p.path)) })
 	return err
@@ -213,7 +213,7 @@ func (l *crashLab) del(a crashAgent, p *crashPod) {
 
 // ipsOf returns the IPs that a pod has in the kernel.
 func (l *crashLab) ipsOf(p *crashPod) (ips []netip.Addr) {
-	kithtest.Inside(l, p.ns, func() {
+	kithtest.InNamespace(l, p.ns, func() {
 		all, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 		mustDo(l, "list addresses", err)
 		for _, a := range all {

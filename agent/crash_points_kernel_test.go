@@ -204,7 +204,7 @@ func (k *agentKiller) callOrFail(name string, call func() error) error {
 func (k *agentKiller) wrap(d cni.Deps) cni.Deps {
 	w := killingDeps{k, d}
 	return cni.Deps{
-		Addresses: w, Records: w, Gate: w, Connections: w, Links: killingLinks(w),
+		IPAM: w, Records: w, Gate: w, Conntrack: w, Links: killingLinks(w),
 		Ready: func(ctx context.Context) error { defer k.around("Ready")(); return d.Ready(ctx) },
 		MTU:   func() int { defer k.around("MTU")(); return d.MTU() },
 
@@ -222,15 +222,15 @@ type killingLinks killingDeps
 
 func (d killingDeps) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	defer d.around("Addresses.Allocate")()
-	return d.real.Addresses.Allocate(a)
+	return d.real.IPAM.Allocate(a)
 }
 
 func (d killingDeps) Release(k cni.Key) error {
-	return d.callOrFail("Addresses.Release", func() error { return d.real.Addresses.Release(k) })
+	return d.callOrFail("Addresses.Release", func() error { return d.real.IPAM.Release(k) })
 }
 
 func (d killingDeps) Available() error {
-	return d.callOrFail("Addresses.Available", func() error { return d.real.Addresses.Available() })
+	return d.callOrFail("Addresses.Available", func() error { return d.real.IPAM.Available() })
 }
 
 func (d killingDeps) Get(k cni.Key) (cni.Attachment, bool) {
@@ -261,8 +261,8 @@ func (d killingDeps) Check(ctx context.Context, a cni.Attachment) error {
 	return d.callOrFail("Gate.Check", func() error { return d.real.Gate.Check(ctx, a) })
 }
 
-func (d killingDeps) End(ctx context.Context, ips []netip.Addr) error {
-	return d.callOrFail("Connections.End", func() error { return d.real.Connections.End(ctx, ips) })
+func (d killingDeps) DeleteConnections(ctx context.Context, ips []netip.Addr) error {
+	return d.callOrFail("Connections.End", func() error { return d.real.Conntrack.DeleteConnections(ctx, ips) })
 }
 
 func (d killingLinks) Create(ctx context.Context, a cni.Attachment, open func() error) error {

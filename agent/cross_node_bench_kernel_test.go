@@ -50,7 +50,7 @@ func BenchmarkCrossNode(b *testing.B) {
 	ipv4.compare(b, "IPv4/encrypted", crossNodeLab.encryptNodesBehindFirewall)
 	ipv6.compare(b, "IPv6/default", enforceDefault)
 	ipv6.compare(b, "IPv6/encrypted", crossNodeLab.encryptNodesBehindFirewall)
-	ipv4.compare(b, "IPv4/deleted-node", withNetwork(func(n *compile.Network) { n.Vacated = kithtest.Prefixes("10.244.3.0/24") }))
+	ipv4.compare(b, "IPv4/deleted-node", withNetwork(func(n *compile.Network) { n.ReleasedCIDRs = kithtest.Prefixes("10.244.3.0/24") }))
 	ipv4.compare(b, "IPv4/hub-rules", withNetwork(func(n *compile.Network) { n.Exceptions.Relay = overlay.RelayRange() }))
 	ipv4.compare(b, "IPv4/sites", crossNodeLab.separateSites)
 	ipv4.compare(b, "IPv4/jumbo", func(l crossNodeLab) {
@@ -124,7 +124,7 @@ func (l crossNodeLab) useJumboFrames() {
 // enforceWithDefaults enforces the policies with the routes and rules that tunnel the connections of pods to nodes.
 func (l crossNodeLab) enforceWithDefaults(objects crossNodeObjects, underlayMTU int, adjust func(*compile.Network)) {
 	for _, n := range l.nodes {
-		n.apiNode.Own, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromPods
+		n.apiNode.InterfaceIPs, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromPods
 	}
 	settings := func(n *tunnelNode) overlay.Local {
 		local := l.localSettings(n)
@@ -137,7 +137,7 @@ func (l crossNodeLab) enforceWithDefaults(objects crossNodeObjects, underlayMTU 
 	l.enforce(objects, func(n *tunnelNode, network *compile.Network) {
 		x := &network.Exceptions
 		addNodeTrafficExceptions(x, settings(n), l.apiNodes(), nil)
-		x.NodeGuard.Labels = true
+		x.NodeGuard.HasConntrackLabels = true
 		if len(x.NodeGuard.PodTargets) == 0 {
 			l.Fatalf("%s tunnels the connections of its pods to no node", n.apiNode.Name)
 		}
@@ -148,7 +148,7 @@ func (l crossNodeLab) enforceWithDefaults(objects crossNodeObjects, underlayMTU 
 // encryptNodesBehindFirewall enforces the policies with encryptNodes, and adds a NodeFirewall.
 func (l crossNodeLab) encryptNodesBehindFirewall() {
 	for _, n := range l.nodes {
-		n.apiNode.Own, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromAllNodes
+		n.apiNode.InterfaceIPs, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromAllNodes
 	}
 	settings := func(n *tunnelNode) overlay.Local {
 		local := l.localSettings(n)
@@ -161,7 +161,7 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 		network.WireGuardPort = settings(n).ListenPort
 		object := firewalltest.Object(l, "web", "ingress: [{ports: [{port: 443}]}]")
 		rules := nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{object}, Network: network, Now: time.Now()})
-		table, err := nft.Open(nft.InNamespace(n.fd), nft.Named(nodefirewall.Table))
+		table, err := nft.Open(nft.InNamespace(n.fd), nft.WithTableName(nodefirewall.Table))
 		mustDo(l, "open the firewall's table", err)
 		l.Cleanup(func() { table.Close() })
 		empty, err := table.Read(l.Context())
@@ -170,7 +170,7 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 	}
 	l.enforce(l.isolatedPods(), func(n *tunnelNode, network *compile.Network) {
 		addNodeTrafficExceptions(&network.Exceptions, settings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-		network.Exceptions.NodeGuard.Labels = true
+		network.Exceptions.NodeGuard.HasConntrackLabels = true
 	})
 }
 
@@ -179,21 +179,21 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 func (l crossNodeLab) separateSites() {
 	for _, n := range l.nodes {
 		n.apiNode.Labels = map[string]string{overlay.SiteLabel: n.apiNode.Name}
-		n.apiNode.Own, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromOtherSites
+		n.apiNode.InterfaceIPs, n.apiNode.NodeTraffic = n.apiNode.Addresses, overlay.FromOtherSites
 	}
 	settings := func(n *tunnelNode) overlay.Local {
 		local := l.localSettings(n)
 		local.Routing.EncryptNodes, local.Routing.ExemptPorts = false, config.Default().NodeTraffic.ExemptPorts
 		return local
 	}
-	l.server.apiNode.Hub = netip.AddrPortFrom(l.server.apiNode.Own[0], settings(l.server).ListenPort).String()
+	l.server.apiNode.Hub = netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], settings(l.server).ListenPort).String()
 	for _, n := range l.nodes {
 		l.applyMesh(n, settings(n), nil)
 	}
 	l.enforce(l.isolatedPods(), func(n *tunnelNode, network *compile.Network) {
 		x := &network.Exceptions
 		addNodeTrafficExceptions(x, settings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-		x.NodeGuard.Labels, x.Relay = true, overlay.RelayRange()
+		x.NodeGuard.HasConntrackLabels, x.Relay = true, overlay.RelayRange()
 		if len(x.NodeGuard.Addresses) == 0 || len(overlay.NewSites(n.apiNode.Name, l.apiNodes()).Hubs) == 0 {
 			l.Fatalf("%s has no hub, or routes no node IP into the tunnel", n.apiNode.Name)
 		}
@@ -219,7 +219,7 @@ func (l crossNodeLab) isolatedPods() crossNodeObjects {
 	}
 	for _, n := range l.nodes {
 		objects.pods = append(objects.pods, tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...))
-		objects.attachments[n.apiNode.Name] = []compile.Attachment{enforce.Attachment(n.attachment)}
+		objects.attachments[n.apiNode.Name] = []compile.Attachment{enforce.ConvertAttachment(n.attachment)}
 	}
 	return objects
 }
@@ -230,8 +230,8 @@ func (l crossNodeLab) enforce(objects crossNodeObjects, adjust func(*tunnelNode,
 	for _, n := range l.nodes {
 		network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
 		network.Ports = compile.Ports{Gossip: 7950, WireGuard: 51820, Probe: 7951, Announce: 7952}
-		mustDo(l, "probe the kernel", n.do(func() error { return errors.Join(nft.CanReport(), nft.CanReset()) }))
-		network.Reports, network.Resets = true, true
+		mustDo(l, "probe the kernel", n.do(func() error { return errors.Join(nft.CheckLogging(), nft.CheckTCPReset()) }))
+		network.LogDenials, network.CanReset = true, true
 		network.PodRanges = kithtest.Prefixes("10.244.0.0/16", "fd00:244::/32")
 		if adjust != nil {
 			adjust(n, &network)
@@ -281,13 +281,13 @@ func (l crossNodeLab) enforceOn(n *tunnelNode, input func(*compile.Compiler)) {
 	stopped := make(chan error)
 	go func() { stopped <- enforcer.Run(ctx) }()
 	enforcer.Update(input)
-	enforcer.Complete()
+	enforcer.MarkSynced()
 	reader, err := nft.OpenReader(nft.InNamespace(n.fd))
 	mustDo(l, "open the table", err)
 	defer reader.Close()
 	l.waitUntil("the fast path is on", func() bool {
 		var rules []ruleset.Rule
-		err := reader.Look(func(v *nft.View) (err error) {
+		err := reader.WithView(func(v *nft.View) (err error) {
 			rules, err = v.Rules(ruleset.ChainFastPath)
 			return err
 		})

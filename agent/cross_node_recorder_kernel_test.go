@@ -119,7 +119,7 @@ func runRecorder(requests *json.Decoder, reports *json.Encoder) error {
 	for _, run := range []func(context.Context) error{limitHeapGrowth, pc.enforcer.Run, pc.flowRecorder.Run, pc.flowOutputs.events.Run} {
 		tasks.Go(func() error { return run(ctx) })
 	}
-	pc.enforcer.Complete()
+	pc.enforcer.MarkSynced()
 	if pc.awaitEnforcing(ctx) != nil {
 		return tasks.Wait()
 	}
@@ -178,7 +178,7 @@ func countRecordedConnections(ctx context.Context, pc *policyComponent) (n uint6
 	err = pc.flowRecorder.Read(ctx, flow.Query{}, func(all []flow.Record) error {
 		for _, r := range all {
 			isLoad := r.Verdict == flow.Allowed && r.Protocol == "TCP" && r.Destination.Port == loadPort
-			isAttributed := r.Source.Who != nil && r.Destination.Who != nil && r.Why != nil && r.Why.Policy != ""
+			isAttributed := r.Source.Owner != nil && r.Destination.Owner != nil && r.Decision != nil && r.Decision.Policy != ""
 			if isLoad && isAttributed {
 				n += r.Count
 			}

@@ -76,10 +76,10 @@ func (s rivalScenario) loadKith(l crossNodeLab) {
 	s.attachMiddlePods(l)
 	objects := crossNodeObjects{attachments: map[string][]compile.Attachment{}}
 	for _, p := range s.Pods {
-		pod, err := identitykube.Pod(p)
+		pod, err := identitykube.ConvertPod(p)
 		mustDo(l, "convert a pod", err)
 		objects.pods = append(objects.pods, pod)
-		objects.attachments[p.Spec.NodeName] = append(objects.attachments[p.Spec.NodeName], enforce.Attachment(attachmentOfPod(p)))
+		objects.attachments[p.Spec.NodeName] = append(objects.attachments[p.Spec.NodeName], enforce.ConvertAttachment(attachmentOfPod(p)))
 	}
 	for _, p := range s.Policies {
 		translated, problems := policykube.Translate(p)

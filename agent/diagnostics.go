@@ -63,15 +63,15 @@ func (a *agent) currentEvents() []events.Event {
 		leftToLeader := scope == problems.ClusterScope && !isLeader
 		return leftToLeader || scope == problems.ObjectScope || p.Severity == agentapi.SeverityUnknown
 	}))
-	for _, d := range a.policy.selfCheck.State().Kept {
+	for _, d := range a.policy.selfCheck.State().Recent {
 		if time.Since(d.Last) < problems.Of(agentapi.CodeKernelDisagrees).Retention {
 			all = append(all, events.OnNode(a.node, string(agentapi.CodeKernelDisagrees), fmt.Sprintf(
 				"The kernel %s %s → %s %s at %s, contrary to the policies. Run kith status for the rule and the reason.",
-				d.Kernel, d.Source, d.Destination, d.Protocol, d.End)))
+				d.KernelVerdict, d.Source, d.Destination, d.Protocol, d.Direction)))
 		}
 	}
 	if isLeader {
-		a.policy.problems.Each(func(of policy.Name, uid, reason, text string) {
+		a.policy.problems.ForEachEvent(func(of policy.Name, uid, reason, text string) {
 			all = append(all, events.OnPolicy(of.Namespace, of.Name, uid, reason, text))
 		})
 	}

@@ -74,7 +74,7 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 	}
 	ec.controller = egresscontroller.New(egresscontroller.Options{
 		Log: env.log, Node: env.node, InheritedPods: inherited, NoMasquerade: env.noMasquerade(), Interfaces: interfaceAddresses,
-		Objects:       func() ([]egress.Object, bool) { return ec.watch.List(), ec.enforcer.Completed() },
+		Objects:       func() ([]egress.Object, bool) { return ec.watch.List(), ec.enforcer.HasSynced() },
 		Nodes:         func() []overlay.Node { return ec.validatedNodes.List() },
 		ClusterRanges: func() []netip.Prefix { return ec.clusterRanges() },
 		Reconcile:     func() { ec.nodeWatch.Touch() },
@@ -100,7 +100,7 @@ func inheritedGatewayPods() (pods map[netip.Addr]bool, err error) {
 	if err != nil || pods == nil {
 		return nil, err
 	}
-	selected, err := nft.Addresses([]string{ruleset.SetGatewayPods4, ruleset.SetGatewayPods6})
+	selected, err := nft.ReadSetIPs([]string{ruleset.SetGatewayPods4, ruleset.SetGatewayPods6})
 	for addr := range selected {
 		pods[addr] = true
 	}
@@ -117,8 +117,8 @@ func (ec *egressComponent) onObjectsChanged() {
 }
 
 func (ec *egressComponent) committedState(ctx context.Context, known uint64) (state egress.State, version uint64, ok bool) {
-	err := ec.enforcer.Ask(ctx, func(c *compile.Compiler) {
-		if ok = ec.enforcer.Enforcement().Enforcing; ok {
+	err := ec.enforcer.Query(ctx, func(c *compile.Compiler) {
+		if ok = ec.enforcer.Status().Enforcing; ok {
 			state, version = c.EgressState(known)
 		}
 	})
@@ -134,12 +134,12 @@ func (ec *egressComponent) deleteConnections(match func(egress.Connection) bool)
 	}
 	var clients, servers []reset.End
 	err := ec.conntrack.DeleteMatching(func(c conntrack.Connection) bool {
-		if !match(egress.Connection{Client: c.Opener, Server: c.Answerer, Source: c.TranslatedSource, ClientPort: c.Client.Port(), ServerPort: c.Dialed.Port()}) {
+		if !match(egress.Connection{Client: c.ClientIP, Server: c.ServerIP, Source: c.TranslatedSource, ClientPort: c.Client.Port(), ServerPort: c.Dialed.Port()}) {
 			return false
 		}
 		for _, e := range reset.WaitingEnds(c) {
 			switch {
-			case e.IsClient && isLocalPod(c.Opener) && len(clients) <= resetcontroller.MaxEnds:
+			case e.IsClient && isLocalPod(c.ClientIP) && len(clients) <= resetcontroller.MaxEnds:
 				clients = append(clients, e)
 			case !e.IsClient && ec.resetsConnections() && len(servers) <= resetcontroller.MaxEnds:
 				servers = append(servers, e)
@@ -186,13 +186,13 @@ func (ec *egressComponent) watchRoutes(ctx context.Context) error {
 }
 
 // gatewayUse returns how traffic from a pod to a destination leaves, or nil if no EgressGateway applies to it.
-func (ec *egressComponent) gatewayUse(ctx context.Context, pod, destination netip.Addr) (*agentapi.GatewayUse, error) {
+func (ec *egressComponent) gatewayUse(ctx context.Context, pod, destination netip.Addr) (*agentapi.EgressPath, error) {
 	var o egress.Object
 	var selected bool
-	if err := ec.enforcer.Ask(ctx, func(c *compile.Compiler) { o, selected = c.EgressObjectFor(pod, destination) }); err != nil || !selected {
+	if err := ec.enforcer.Query(ctx, func(c *compile.Compiler) { o, selected = c.EgressObjectFor(pod, destination) }); err != nil || !selected {
 		return nil, err
 	}
-	return new(ec.controller.Use(o, pod, destination)), nil
+	return new(ec.controller.UseOf(o, pod, destination)), nil
 }
 
 // tasks returns the component's long-lived tasks, by name.

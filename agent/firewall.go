@@ -67,16 +67,16 @@ func (fc *firewallComponent) wire(deps firewallDeps) {
 		// The firewall admits these endpoints on all ports. A load balancer would pass that access on to its clients.
 		APIServer: fc.apiServerWatch.DirectEndpoints,
 		Logging: sync.OnceValue(func() nodefirewall.Logging {
-			return nodefirewall.Logging{Enabled: fc.flowRecorder.Reports()}
+			return nodefirewall.Logging{Enabled: fc.flowRecorder.IsRecording()}
 		}),
 	}
 	fc.controller.Proofs.Challenge = func(to netip.Addr, token []byte) error { return firewallkernel.SendChallenge(fc.node, to, token) }
 	fc.controller.Proofs.Changed, fc.controller.Proofs.Lifetime = fc.controller.InputChanged.Notify, fc.controller.LeaseDuration
 }
 
-// answerChallenges proves this node's addresses to the other nodes' firewalls. Its sockets are open only while the
+// respondToChallenges proves this node's addresses to the other nodes' firewalls. Its sockets are open only while the
 // cluster has an object.
-func (fc *firewallComponent) answerChallenges(ctx context.Context) error {
+func (fc *firewallComponent) respondToChallenges(ctx context.Context) error {
 	for fc.controller.AwaitObject(ctx); ctx.Err() == nil; fc.controller.AwaitObject(ctx) {
 		inUse, stop := context.WithCancel(ctx)
 		go func() { fc.controller.AwaitNoObject(inUse); stop() }()
@@ -115,7 +115,7 @@ func (fc *firewallComponent) tasks() map[string]task.Func {
 		"enforce the node firewall":  func(ctx context.Context) error { return errors.Join(c.Run(ctx), fc.table.Close()) },
 		"renew the management lease": c.RenewLease,
 		"challenge node addresses":   c.Proofs.Run,
-		"prove node addresses":       fc.answerChallenges,
+		"prove node addresses":       fc.respondToChallenges,
 		"record firewall flows":      recorder.Run,
 		"report the node firewall": func(ctx context.Context) error {
 			// The firewall does not wait for pods and policies, because a rebooted node is open until the firewall's

@@ -24,15 +24,15 @@ func (a *agent) flowTracer() ruletrace.Node {
 	return ruletrace.Node{
 		Network: a.currentNetwork,
 		Pods: func() (all []ruletrace.Pod) {
-			for _, at := range a.pods.ipam.List() {
-				all = append(all, ruletrace.Pod{Attachment: at, Seen: enforce.Attachment(at)})
+			for _, attachment := range a.pods.ipam.List() {
+				all = append(all, ruletrace.Pod{Attachment: attachment, CompilerInput: enforce.ConvertAttachment(attachment)})
 			}
 			return all
 		},
-		Look:            withKernelTable,
+		WithTable:       withKernelTable,
 		Firewalls:       a.policy.firewalls.Problems,
-		Full:            a.policy.conntrackLimiter.Full,
-		Listening:       a.pods.links.Listening,
+		ConntrackFull:   a.policy.conntrackLimiter.FullTableMessages,
+		Listening:       a.pods.links.IsListening,
 		ListenAddresses: a.pods.links.ListenAddresses,
 		HasAddress:      netwalk.HasAddress,
 		Inspect:         a.inspectFlow,
@@ -41,8 +41,8 @@ func (a *agent) flowTracer() ruletrace.Node {
 }
 
 // inspectFlow adds the node's checks of a flow to its trace.
-func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
-	a.flowInspector().InspectWithLimits(ctx, f, p)
+func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
+	a.flowInspector().InspectWithUnsupported(ctx, f, p)
 	if check, applies := a.firewall.controller.Check(f); applies {
 		p.Checks = slices.Insert(p.Checks, 0, check)
 	}
@@ -51,8 +51,8 @@ func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.Pa
 // flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
 func (a *agent) flowInspector() hosttrace.Node {
 	return hosttrace.Node{
-		Network: a.currentNetwork, OwnerOf: a.ownerOfSecondaryAddress, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full,
-		Gateways: hosttrace.Gateways{Use: a.egress.gatewayUse, Look: withKernelTable, Mark: overlay.EgressMark},
+		Network: a.currentNetwork, OwnerOf: a.ownerOfSecondaryAddress, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.FullTableMessages,
+		Gateways: hosttrace.Gateways{UseOf: a.egress.gatewayUse, WithTable: withKernelTable, Mark: overlay.EgressMark},
 		Sockets:  &a.policy.probeSockets,
 	}
 }
@@ -71,7 +71,7 @@ func (a *agent) currentNetwork() compile.Network {
 
 func (a *agent) ownerOfSecondaryAddress(addr netip.Addr) string {
 	for _, n := range a.mesh.validatedNodes.List() {
-		if slices.Contains(n.Secondary, addr) {
+		if slices.Contains(n.SecondaryIPs, addr) {
 			return n.Name
 		}
 	}
@@ -85,5 +85,5 @@ func withKernelTable(query func(sim.Table) error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, table.Close()) }()
-	return table.Look(func(v *nft.View) error { return query(v) })
+	return table.WithView(func(v *nft.View) error { return query(v) })
 }

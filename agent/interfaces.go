@@ -47,14 +47,14 @@ func interfaceAddresses() ([]netip.Addr, error) {
 		attrs := link.Attrs()
 		usable[attrs.Name] = attrs.RawFlags&unix.IFF_RUNNING != 0 && !strings.HasPrefix(attrs.Name, kithInterfacePrefix)
 	}
-	placed, err := new(wireguard.Interfaces).Addresses()
+	assigned, err := new(wireguard.Interfaces).Addresses()
 	type family struct {
 		link string
 		is4  bool
 	}
 	var byRank [][]netip.Addr
 	ranks := map[family]int{}
-	for _, p := range placed {
+	for _, p := range assigned {
 		if f := (family{p.Interface, p.Addr.Is4()}); usable[p.Interface] {
 			if ranks[f] == len(byRank) {
 				byRank = append(byRank, nil)
@@ -111,9 +111,9 @@ func (a *agent) publishSecondaryAddresses(ctx context.Context, interfacesChanged
 		var retry <-chan time.Time
 		if self, exists := a.mesh.validatedNodes.Get(a.node); err != nil {
 			a.log.Warn("failed to list the node's IPs; retrying", "error", err)
-			retry = time.After(task.LastPause)
+			retry = time.After(task.DefaultMaxDelay)
 		} else if exists {
-			if err := a.mesh.nodeWatch.PublishSecondaryAddresses(ctx, self.SecondaryAmong(interfaces)); err != nil {
+			if err := a.mesh.nodeWatch.PublishSecondaryAddresses(ctx, self.SelectSecondaryIPs(interfaces)); err != nil {
 				return task.IgnoreCanceled(ctx, err)
 			}
 		}

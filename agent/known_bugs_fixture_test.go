@@ -30,7 +30,7 @@ import (
 type simCluster struct {
 	*testing.T
 	cluster  policy.Cluster
-	datapath *sim.Paths
+	datapath *sim.Simulator
 }
 
 // newSimCluster builds a cluster from YAML manifests of Namespaces, Pods, NetworkPolicies and ClusterNetworkPolicies.
@@ -56,13 +56,13 @@ func (c *simCluster) addManifest(document []byte) {
 	case "Namespace":
 		var n corev1.Namespace
 		c.must(yaml.UnmarshalStrict(document, &n))
-		namespace, err := identitykube.Namespace(&n)
+		namespace, err := identitykube.ConvertNamespace(&n)
 		c.must(err)
 		c.cluster.Namespaces = append(c.cluster.Namespaces, namespace)
 	case "Pod":
 		var p corev1.Pod
 		c.must(yaml.UnmarshalStrict(document, &p))
-		pod, err := identitykube.Pod(&p)
+		pod, err := identitykube.ConvertPod(&p)
 		c.must(err)
 		c.cluster.Pods = append(c.cluster.Pods, pod)
 	case "NetworkPolicy":
@@ -104,7 +104,7 @@ func (c *simCluster) expectVerdict(flows []string, want bool) {
 	for _, text := range flows {
 		flow := c.parseFlow(text)
 		verdict := policy.Decide(c.cluster, flow)
-		delivered, trace, err := c.datapath.Flow(flow)
+		delivered, trace, err := c.datapath.SimulateFlow(flow)
 		if err != nil || delivered != want || verdict.Allowed != want {
 			c.Errorf("%s: got delivered %t (%s, %v) and the reference verdict %+v; want %t", text, delivered, trace, err, verdict, want)
 		}

@@ -208,9 +208,9 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 			packet := sim.Packet{
 				In: compile.Devices[0], Out: in.Attachments[0].Interface, Source: old.Addresses[0], Destination: netip.MustParseAddr("10.244.2.10"),
 				Protocol: 6, TCPFlags: 2, Ports: &sim.Ports{Source: 40000, Destination: 80},
-				Conn: sim.Conn{State: ruleset.StateNew, Original: old.Addresses[0], Reply: netip.MustParseAddr("10.244.2.10")},
+				Conn: sim.Conn{State: ruleset.StateNew, ClientIP: old.Addresses[0], ServerIP: netip.MustParseAddr("10.244.2.10")},
 			}
-			if got, err := sim.Hook(c.Ruleset(), "forward", packet); err != nil || !got.Dropped {
+			if got, err := sim.EvaluateRuleset(c.Ruleset(), "forward", packet); err != nil || !got.Dropped {
 				t.Errorf("got delivered (error %v), want dropped", err)
 			}
 		})
@@ -228,12 +228,12 @@ func TestTerminatingPodSendsNoCleartext(t *testing.T) {
 			rules := compile.Compile(in)
 			for _, to := range []string{"10.244.2.10", "10.244.2.99"} {
 				packet := sim.Packet{Out: "eth0", Source: netip.MustParseAddr("10.244.1.10"), Destination: netip.MustParseAddr(to), Protocol: 17, Ports: &sim.Ports{Source: 1, Destination: 2}}
-				if got, err := sim.Hook(rules, "postrouting", packet); err != nil || !got.Dropped {
+				if got, err := sim.EvaluateRuleset(rules, "postrouting", packet); err != nil || !got.Dropped {
 					t.Errorf("to %s: got an unencrypted packet (error %v), want dropped", to, err)
 				}
 			}
 			away := sim.Packet{Out: "eth0", Source: netip.MustParseAddr("10.244.1.10"), Destination: netip.MustParseAddr("203.0.113.1"), Protocol: 17}
-			if got, err := sim.Hook(rules, "postrouting", away); err != nil || !got.Dropped {
+			if got, err := sim.EvaluateRuleset(rules, "postrouting", away); err != nil || !got.Dropped {
 				t.Errorf("to an external host: got a packet with the pod's IP (error %v), want dropped", err)
 			}
 		})

@@ -49,13 +49,13 @@ var meshFaults = []struct {
 	{"peer removed", func(t *tunnelLab, n *tunnelNode) error {
 		var plan overlay.Plan
 		for lane, key := range t.nodes[1].claim().Keys {
-			plan.Steps = append(plan.Steps, overlay.RemovePeer{On: overlay.On{Lane: lane}, Key: key})
+			plan.Steps = append(plan.Steps, overlay.RemovePeer{LaneRef: overlay.LaneRef{Lane: lane}, Key: key})
 		}
 		return n.do(func() error { return n.device.Apply(t.Context(), plan) })
 	}, false},
 	{"Node deleted", func(t *tunnelLab, n *tunnelNode) error {
 		left := compilerNetwork(n.apiNode.Name, []overlay.Node{n.apiNode}, nil)
-		left.Vacated = t.nodes[1].apiNode.PodCIDRs // keep guarding the deleted Node's pod CIDRs, as policy/enforce does
+		left.ReleasedCIDRs = t.nodes[1].apiNode.PodCIDRs // keep guarding the deleted Node's pod CIDRs, as policy/enforce does
 		if err := n.loadRuleset(t.Context(), t.rulesetWithoutPolicies(left)); err != nil {
 			return err
 		}
@@ -77,13 +77,13 @@ var meshFaults = []struct {
 // checkDropsAreForDeletedNode returns an error if the guard has counted no packet for a deleted Node, or has counted a
 // packet under the cause that raises an alert.
 func checkDropsAreForDeletedNode() error {
-	counted, err := nft.NewTally().Read()
-	drops := map[compile.Cause]uint64{}
+	counted, err := nft.NewCounterReader().Read()
+	drops := map[compile.DropCause]uint64{}
 	for _, c := range counted {
-		drops[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
+		drops[compile.DropCauseOf(c.Chain, c.Sets)] += c.Packets
 	}
-	if err == nil && (drops[compile.NodeDeleted] == 0 || drops[compile.LeavesInClear] > 0) {
-		return fmt.Errorf("got the drops %v, want %s and no %s", drops, compile.NodeDeleted, compile.LeavesInClear)
+	if err == nil && (drops[compile.NodeDeleted] == 0 || drops[compile.CleartextOut] > 0) {
+		return fmt.Errorf("got the drops %v, want %s and no %s", drops, compile.NodeDeleted, compile.CleartextOut)
 	}
 	return err
 }
@@ -145,7 +145,7 @@ func (t *tunnelLab) rulesetWithoutPolicies(network compile.Network) ruleset.Rule
 	return compile.Compile(compile.Input{
 		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
 		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
-		Attachments: []compile.Attachment{enforce.Attachment(n.attachment)},
+		Attachments: []compile.Attachment{enforce.ConvertAttachment(n.attachment)},
 		Network:     network,
 	})
 }

@@ -27,7 +27,7 @@ status:
 		t.Fatal(err)
 	}
 	self := overlay.Node{Name: "n1", NodeTraffic: overlay.FromAllNodes}
-	nodes := overlay.Grant(overlay.Bounds{}, []overlay.Node{self, overlaykube.Node(&peer)}, nil).Nodes
+	nodes := overlay.Grant(overlay.Bounds{}, []overlay.Node{self, overlaykube.ToMeshNode(&peer)}, nil).Nodes
 	inPolicies := compilerNetwork("n1", nodes, nil).Nodes[1]
 
 	type treatment struct{ guarded, deniedAsNode, acceptedAsNode, passesFirewall, vouched bool }
@@ -41,10 +41,10 @@ status:
 		addNodeTrafficExceptions(&x, overlay.Local{Name: "n1", Routing: &overlay.Routing{}}, nodes, map[netip.Addr]bool{ip: true})
 		got := treatment{
 			guarded:        slices.Contains(x.NodeGuard.Addresses, ip),
-			deniedAsNode:   slices.Contains(inPolicies.KnownBy(policy.Deny), ip),
-			acceptedAsNode: slices.Contains(inPolicies.KnownBy(policy.Accept), ip),
+			deniedAsNode:   slices.Contains(inPolicies.IPsForAction(policy.Deny), ip),
+			acceptedAsNode: slices.Contains(inPolicies.IPsForAction(policy.Accept), ip),
 			passesFirewall: nodefirewall.NewNetwork(self, nodes, nil, nil).Contains(ip),
-			vouched:        slices.Contains(nodes[1].Vouched(), ip), // exempts the IP from egress gateways
+			vouched:        slices.Contains(nodes[1].VerifiedIPs(), ip), // exempts the IP from egress gateways
 		}
 		if got != want {
 			t.Errorf("%s: got %+v, want %+v", ip, got, want)

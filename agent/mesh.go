@@ -34,7 +34,7 @@ type meshComponent struct {
 	meshDeps
 
 	// Set by newMeshComponent.
-	stateDir    disk.Folder
+	stateDir    disk.Dir
 	keys        *wireguard.Keyring
 	claimSigner disk.Signer
 	// claims holds the verified claims of all nodes. A claim is a signed advertisement of a node's WireGuard keys.
@@ -49,34 +49,34 @@ type meshComponent struct {
 	reservedRanges *engine.Bounds // IP ranges that no pod CIDR may overlap
 	// the cluster's Nodes after validation, which removes conflicting pod CIDRs and addresses
 	validatedNodes *engine.Nodes
-	// self selects the local node's underlay address and publishes its claim.
-	self           *engine.Self
+	// localNode selects the local node's underlay address and publishes its claim.
+	localNode      *engine.LocalNode
 	admissionCheck *overlaykube.AdmissionCheck
 	gossipKeys     *overlaykube.GossipKeys
 	diskCache      *engine.Cache
 	joinedUID      atomic.Pointer[string] // as in overlay.Cache, but never nil
 
-	announcer    *announce.Announcer     // set by wire
-	joined       task.Future[joinedMesh] // set once the node has joined gossip
-	changed      task.Signal             // notified when the mesh engine's state changes
-	nodeReturned task.Signal             // notified when a node leaves the result of silentNodes
+	announcer  *announce.Announcer     // set by wire
+	joined     task.Future[joinedMesh] // set once the node has joined gossip
+	changed    task.Signal             // notified when the mesh engine's state changes
+	nodeSynced task.Signal             // notified when a node leaves the result of unsyncedNodes
 }
 
 // meshDeps is what meshComponent needs from the rest of the agent.
 type meshDeps struct {
-	enforcer       *enforce.Enforcer
-	input          *enforce.Input
-	watches        *apiwatch.Monitor
-	onPeerMessage  func(from announce.Node, message []byte)
-	egress         *egresscontroller.Controller
-	strictFamilies func() []overlay.Family // the IP families with a strict reverse path check
-	propagateNodes func()
-	localObstacles func() []string
+	enforcer             *enforce.Enforcer
+	input                *enforce.Input
+	watches              *apiwatch.Monitor
+	onPeerMessage        func(from announce.Node, message []byte)
+	egress               *egresscontroller.Controller
+	strictFamilies       func() []overlay.Family // the IP families with a strict reverse path check
+	propagateNodes       func()
+	localNotReadyReasons func() []string
 }
 
 // newMeshComponent prepares the state directory, loads the node's keys and opens the WireGuard devices.
 func newMeshComponent(env *environment, procSys string) (*meshComponent, error) {
-	mc := &meshComponent{environment: env, stateDir: disk.Folder(env.cfg.StateDir), claims: engine.NewClaims(env.log, env.cfg.Gossip.Port)}
+	mc := &meshComponent{environment: env, stateDir: disk.Dir(env.cfg.StateDir), claims: engine.NewClaims(env.log, env.cfg.Gossip.Port)}
 	err := mc.prepareStateDir()
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (mc *meshComponent) prepareStateDir() error {
 	if err := os.Chmod(mc.cfg.StateDir, 0o700); err != nil {
 		return fmt.Errorf("restrict permissions of the state directory: %w", err)
 	}
-	if err := mc.stateDir.Sweep(); err != nil {
+	if err := mc.stateDir.RemoveTempFiles(); err != nil {
 		mc.log.Warn("cannot remove temporary files left by a crash; they may contain private keys", "error", err)
 	}
 	return mc.discardClonedState()
@@ -129,31 +129,31 @@ func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error)
 	}
 	mc.nodeWatch.UseLabels(overlay.SiteLabel)
 	if !mc.cfg.HoldSigningKeys {
-		mc.claims.FollowKeys()
+		mc.claims.DisablePinning()
 	}
 	cached := engine.LoadCache(mc.log, mc.stateDir, mc.claims)
 	mc.cached = cached
-	mc.joinedUID.Store(new(mc.earlierUID()))
-	mc.reservedRanges = engine.NewBounds(mc.log, mc.node, mc.cfg.PodCIDRs, wireguard.Reserved)
-	mc.reservedRanges.SetCluster(overlay.ClusterAddresses{ServerPorts: cached.ServerPorts})
+	mc.joinedUID.Store(new(mc.previousUID()))
+	mc.reservedRanges = engine.NewBounds(mc.log, mc.node, mc.cfg.PodCIDRs, wireguard.ReservedRanges)
+	mc.reservedRanges.SetCluster(overlay.ClusterAddresses{APIServerPorts: cached.APIServerPorts})
 	mc.reservedRanges.AddLoadBalancers(cached.LoadBalancers, cached.Nodes)
 	mc.validatedNodes = engine.NewNodes(mc.nodeWatch, cached.Nodes, mc.reservedRanges.Get, mc.claims)
-	if mc.self, err = mc.newSelf(); err != nil {
+	if mc.localNode, err = mc.newLocalNode(); err != nil {
 		return err
 	}
 	if mc.admissionCheck, err = overlaykube.NewAdmissionCheck(mc.nodeWatch, deploy.AdmissionPolicies(agentNamespace())); err != nil {
 		return err
 	}
-	mc.gossipKeys = overlaykube.NewGossipKeys(mc.log, client, agentNamespace(), cached.GossipKeys, mc.claims.Accept)
+	mc.gossipKeys = overlaykube.NewGossipKeys(mc.log, client, agentNamespace(), cached.GossipKeys, mc.claims.SetAcceptedKeys)
 	mc.diskCache = &engine.Cache{
 		Log: mc.log, Store: mc.stateDir, Nodes: mc.validatedNodes, Claims: mc.claims, GossipKeys: mc.gossipKeys,
-		ServerPorts: mc.reservedRanges.ServerPorts, JoinedUID: mc.joinedUID.Load,
+		APIServerPorts: mc.reservedRanges.APIServerPorts, JoinedUID: mc.joinedUID.Load,
 	}
 	return nil
 }
 
-// earlierUID returns the UID with which the local Node could start pods under the previous agent, or "".
-func (mc *meshComponent) earlierUID() string {
+// previousUID returns the UID with which the local Node could start pods under the previous agent, or "".
+func (mc *meshComponent) previousUID() string {
 	if mc.cached.JoinedUID != nil {
 		return *mc.cached.JoinedUID
 	}
@@ -165,19 +165,19 @@ func (mc *meshComponent) earlierUID() string {
 	return ""
 }
 
-// newSelf creates the local node's mesh identity, with the underlay address selection from the configuration.
-func (mc *meshComponent) newSelf() (*engine.Self, error) {
+// newLocalNode creates the local node's mesh identity, with the underlay address selection from the configuration.
+func (mc *meshComponent) newLocalNode() (*engine.LocalNode, error) {
 	u := mc.cfg.Underlay
 	family, err := overlay.ParseFamily(string(u.Family))
 	if err != nil {
 		return nil, err
 	}
-	return &engine.Self{
-		Log: mc.log, Name: mc.node, Port: mc.cfg.WireGuard.Port, Nodes: mc.validatedNodes, Interfaces: mc.device.Interfaces(), OwnInterfaces: kithInterfacePrefix,
-		Claim:      engine.NewOwnClaim(mc.log, mc.node, mc.stateDir, mc.claimSigner, mc.keys.Prover),
-		Choice:     overlay.Choice{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
-		Targets:    func() ([]netip.Addr, error) { return resolveUnderlayTarget(u.Reaches, mc.reservedRanges.Servers()) },
-		APIServers: mc.reservedRanges.Servers, Advertisement: mc.advertisement,
+	return &engine.LocalNode{
+		Log: mc.log, Name: mc.node, Port: mc.cfg.WireGuard.Port, Nodes: mc.validatedNodes, Interfaces: mc.device.Interfaces(), InterfacePrefix: kithInterfacePrefix,
+		Claim:          engine.NewOwnClaim(mc.log, mc.node, mc.stateDir, mc.claimSigner, mc.keys.SignerFor),
+		Selector:       overlay.UnderlaySelector{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
+		ResolveReaches: func() ([]netip.Addr, error) { return resolveUnderlayTarget(u.Reaches, mc.reservedRanges.APIServers()) },
+		APIServers:     mc.reservedRanges.APIServers, Advertisement: mc.advertisement,
 	}, nil
 }
 
@@ -198,8 +198,8 @@ func resolveUnderlayTarget(target string, servers []netip.Addr) ([]netip.Addr, e
 // other agents.
 func (mc *meshComponent) wire(deps meshDeps) {
 	mc.meshDeps = deps
-	mc.announcer = announce.New(mc.cfg.Announce.Port, compile.Devices[:], deps.input.Hint)
-	mc.announcer.Note = deps.onPeerMessage
+	mc.announcer = announce.New(mc.cfg.Announce.Port, compile.Devices[:], deps.input.Announcement)
+	mc.announcer.OnMessage = deps.onPeerMessage
 }
 
 // tasks returns the component's long-lived tasks, by name.
@@ -208,7 +208,7 @@ func (mc *meshComponent) tasks() map[string]task.Func {
 		"watch nodes":              mc.nodeWatch.Run,
 		"watch device":             mc.device.Run,
 		"watch gossip key":         mc.gossipKeys.Run,
-		"publish claim":            func(ctx context.Context) error { return mc.self.Publish(ctx, mc.nodeWatch) },
+		"publish claim":            func(ctx context.Context) error { return mc.localNode.Publish(ctx, mc.nodeWatch) },
 		"cache mesh":               mc.diskCache.Run,
 		"check admission":          mc.admissionCheck.Run,
 		"discover reserved ranges": mc.discoverReservedRanges,
@@ -237,19 +237,19 @@ func (mc *meshComponent) probePaths() []path.Path {
 	return nil
 }
 
-// silentNodes returns the nodes that may miss an announcement of a pod IP: their agents are stopped, cannot be reached,
+// unsyncedNodes returns the nodes that may miss an announcement of a pod IP: their agents are stopped, cannot be reached,
 // or have not synced. Gossip cannot tell that, because an agent joins it before it has synced.
-func (mc *meshComponent) silentNodes() (silent []string) {
+func (mc *meshComponent) unsyncedNodes() (unsynced []string) {
 	var synced map[string]bool
 	if m := mc.joined.Get(); m != nil {
 		synced = m.prober.Synced()
 	}
 	for _, n := range mc.validatedNodes.List() {
 		if n.Name != mc.node && !synced[n.Name] {
-			silent = append(silent, n.Name)
+			unsynced = append(unsynced, n.Name)
 		}
 	}
-	return silent
+	return unsynced
 }
 
 // podMTU returns the MTU for pod interfaces. It returns zero before the mesh is up, when no pod can be attached.

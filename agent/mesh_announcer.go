@@ -40,15 +40,15 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 	for {
 		state := mc.joined.Get().engine.State()
 		if needPeerUpdate { // Follow is expensive, because it lists all of the node's interfaces
-			if err := mc.announcer.Follow(state.Mesh.OwnAddresses(), announcerPeers(state.Mesh)); err == nil {
+			if err := mc.announcer.SetNodes(state.Mesh.OwnAddresses(), announcerPeers(state.Mesh)); err == nil {
 				lastErrText = ""
 			} else if err.Error() != lastErrText {
 				lastErrText = err.Error()
 				mc.log.Warn("failed to exchange the IPs of new pods with other nodes", "error", err)
 			}
 		}
-		if !announced && state.Up && mc.enforcer.Completed() {
-			mc.enforcer.AnnounceAgain(ctx, mc.announcer)
+		if !announced && state.Up && mc.enforcer.HasSynced() {
+			mc.enforcer.Reannounce(ctx, mc.announcer)
 			announced = true
 		}
 		interval := announcerPollInterval
@@ -60,9 +60,9 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 			return nil
 		case <-changed:
 			needPeerUpdate = true
-		case <-task.Beat(interval):
+		case <-task.AfterAligned(interval):
 			needPeerUpdate = lastErrText != ""
-			mc.input.ExpireHints(time.Now(), watchState(mc.watches, apiwatch.Pods).Confirmed)
+			mc.input.ExpireAnnouncements(time.Now(), watchState(mc.watches, apiwatch.Pods).Confirmed)
 		}
 	}
 }
@@ -78,8 +78,8 @@ func (mc *meshComponent) verifyPodIPs(ctx context.Context) {
 
 // readAssignments calls use only once the watches have synced. Until then, the IP of a running pod may seem to be free.
 func (mc *meshComponent) readAssignments(ctx context.Context, use func(identity.Assignments)) {
-	if mc.enforcer.Completed() {
-		_ = mc.enforcer.Ask(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when the agent stops
+	if mc.enforcer.HasSynced() {
+		_ = mc.enforcer.Query(ctx, func(c *compile.Compiler) { use(c.Assignments()) }) // fails only when the agent stops
 	}
 }
 
@@ -90,7 +90,7 @@ func (m *joinedMesh) nodesWithoutSession() map[string]bool {
 	nodes := map[string]bool{}
 	maps.Copy(nodes, m.engine.State().Mesh.QuietNodes)
 	for _, p := range m.prober.Paths() {
-		if p.Withheld {
+		if p.ProbesSuspended {
 			nodes[p.Node] = true
 		}
 	}
@@ -103,7 +103,7 @@ func announcerPeers(mesh overlay.Mesh) []announce.Node {
 	var out []announce.Node
 	cidrs := mesh.PodCIDRs()
 	for _, p := range mesh.Lanes[0].Peers {
-		out = append(out, announce.Node{Name: p.Name, Addresses: overlay.MeshAddresses(cidrs[p.Name]), CIDRs: cidrs[p.Name]})
+		out = append(out, announce.Node{Name: p.Name, MeshIPs: overlay.MeshAddresses(cidrs[p.Name]), PodCIDRs: cidrs[p.Name]})
 	}
 	return out
 }
@@ -139,7 +139,7 @@ func (mc *meshComponent) sendToNode(node string, message []byte) {
 	}
 	mesh.Lanes[0].Peers = mesh.Lanes[0].Peers[i : i+1] // PodCIDRs copies the CIDRs of every peer
 	if cidrs := mesh.PodCIDRs()[node]; len(cidrs) > 0 {
-		if err := mc.announcer.Tell(cidrs[0].Addr(), message); err != nil {
+		if err := mc.announcer.Send(cidrs[0].Addr(), message); err != nil {
 			mc.log.Debug("failed to send a message to another agent", "node", node, "error", err)
 		}
 	}
@@ -155,12 +155,12 @@ func (mc *meshComponent) sendUnlessQuiet(node string, message []byte) {
 
 // sendToNodeOfPod sends a message through the tunnel to the agent on a pod's node. Delivery is best effort.
 func (mc *meshComponent) sendToNodeOfPod(pod netip.Addr, message []byte) {
-	_ = mc.announcer.Tell(pod, message)
+	_ = mc.announcer.Send(pod, message)
 }
 
 // sendToAllNodes sends a message through the tunnel to all other agents. Delivery is best effort.
 func (mc *meshComponent) sendToAllNodes(message []byte) {
-	if err := mc.announcer.TellAll(message); err != nil {
+	if err := mc.announcer.Broadcast(message); err != nil {
 		mc.log.Debug("failed to send a message to the other agents", "error", err)
 	}
 }

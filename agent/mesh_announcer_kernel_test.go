@@ -26,35 +26,35 @@ func TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel(t *testing.T) {
 	const port = 7948
 	l := newTunnelLab(t, wireGuardMode(t))
 	mustDo(t, "load guard", l.nodes[0].loadRuleset(t.Context(), l.rulesetWithoutPolicies(l.compilerNetwork())))
-	received := make(chan identity.Hint, 100)
+	received := make(chan identity.Announcement, 100)
 	var announcers [2]*announce.Announcer
 	for i, n := range l.nodes {
 		other := l.nodes[1-i].apiNode
-		a := announce.New(port, compile.Devices[:], func(h identity.Hint) {
+		a := announce.New(port, compile.Devices[:], func(h identity.Announcement) {
 			if i == 0 {
 				received <- h
 			}
 		})
 		mustDo(t, "follow", n.do(func() error {
-			return a.Follow(overlay.MeshAddresses(n.apiNode.PodCIDRs), []announce.Node{
-				{Name: other.Name, Addresses: overlay.MeshAddresses(other.PodCIDRs), CIDRs: other.PodCIDRs},
+			return a.SetNodes(overlay.MeshAddresses(n.apiNode.PodCIDRs), []announce.Node{
+				{Name: other.Name, MeshIPs: overlay.MeshAddresses(other.PodCIDRs), PodCIDRs: other.PodCIDRs},
 			})
 		}))
 		go func() { _ = a.Run(t.Context()) }()
 		announcers[i] = a
 	}
 	n := l.nodes[1]
-	pin := identity.Pin{Pod: identity.PodKey{Namespace: tunnelPodNamespace, Name: n.apiNode.Name}, UID: n.apiNode.Name}
+	pin := identity.PodRef{Pod: identity.PodKey{Namespace: tunnelPodNamespace, Name: n.apiNode.Name}, UID: n.apiNode.Name}
 	start := time.Now()
 	mustDo(t, "announce", announcers[1].Announce(pin, n.attachment.Addresses))
-	var packet identity.Hint
+	var packet identity.Announcement
 	select {
 	case packet = <-received:
 		t.Logf("received the hint after %s", time.Since(start))
 	case <-time.After(tunnelTimeout):
 		t.Fatal("no hint was received")
 	}
-	if packet.Pin != pin || packet.Node != n.apiNode.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
+	if packet.PodRef != pin || packet.Node != n.apiNode.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
 		t.Errorf("got hint %+v, want the second node's pod", packet)
 	}
 	l.sendSpoofedAnnouncement(port)

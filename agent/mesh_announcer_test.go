@@ -17,7 +17,7 @@ func TestAnnouncerPeersUseAllowedIPs(t *testing.T) {
 	var mesh overlay.Mesh
 	mesh.Lanes[0].Peers = []overlay.Peer{{Name: "n3", AllowedIPs: []netip.Prefix{v4, v6}}, {Name: "n4"}}
 	want := []announce.Node{
-		{Name: "n3", Addresses: []netip.Addr{netip.MustParseAddr("10.3.0.1"), netip.MustParseAddr("fd00:3::1")}, CIDRs: []netip.Prefix{v4, v6}},
+		{Name: "n3", MeshIPs: []netip.Addr{netip.MustParseAddr("10.3.0.1"), netip.MustParseAddr("fd00:3::1")}, PodCIDRs: []netip.Prefix{v4, v6}},
 		{Name: "n4"},
 	}
 	equal := cmp.Options{
@@ -33,7 +33,7 @@ func TestPodIPsAreVerifiedOnlyAfterWatchesHaveSynced(t *testing.T) {
 	a.startEnforcer(t, &fakeTable{})
 	a.mesh.enforcer = a.policy.enforcer
 	a.mesh.readAssignments(t.Context(), func(identity.Assignments) { t.Error("got the assignments before the sync") })
-	a.policy.enforcer.Complete()
+	a.policy.enforcer.MarkSynced()
 	a.withCompiler(putIsolatedPod)
 	read := false
 	a.mesh.readAssignments(t.Context(), func(identity.Assignments) { read = true })

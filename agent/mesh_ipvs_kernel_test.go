@@ -47,7 +47,7 @@ func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
 	l := newIPVSLab(t)
 	services := kithtest.Addrs("10.96.0.1", "fd00:96::1")
 	l.addAddresses(l.client, "lo", services)
-	l.addIPVSServices(l.client, services, echoPort, l.server.apiNode.Own)
+	l.addIPVSServices(l.client, services, echoPort, l.server.apiNode.InterfaceIPs)
 	readable := l.startPlaintextCounter()
 	l.connectAndEcho(l.client.pod, services, plaintextMarker)
 	l.connectAndEcho(l.client.testNetns, services, plaintextMarker)
@@ -66,9 +66,9 @@ func TestIPVSRepliesToAnotherNodeUseTheTunnel(t *testing.T) {
 	for _, addr := range l.server.attachment.Addresses {
 		l.startEchoServer(l.server.pod, netip.AddrPortFrom(addr, echoPort))
 	}
-	l.addIPVSServices(l.server, l.server.apiNode.Own, nodePort, l.server.attachment.Addresses)
+	l.addIPVSServices(l.server, l.server.apiNode.InterfaceIPs, nodePort, l.server.attachment.Addresses)
 	readable := l.startPlaintextCounter()
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		for _, network := range []string{"tcp", "udp"} {
 			l.requireEcho(l.dial(l.client.testNetns, network, 0, netip.AddrPortFrom(addr, nodePort)), plaintextMarker)
 		}

@@ -56,7 +56,7 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	if err != nil {
 		return task.IgnoreCanceled(ctx, err)
 	}
-	_, storedClaim := mc.self.Claim.Current()
+	_, storedClaim := mc.localNode.Claim.Current()
 	var local overlay.Local
 	var address netip.Addr
 	members, err := mc.joinGossip(ctx, func() (_ *gossip.Gossip, err error) {
@@ -64,15 +64,15 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 		if local, address, err = mc.localSettings(); err != nil {
 			return nil, err
 		}
-		if _, signed := mc.self.Claim.Current(); signed == nil {
+		if _, signed := mc.localNode.Claim.Current(); signed == nil {
 			if err := engine.AdoptGeneration(mc.node, mc.keys, mc.claims.SetNodes(mc.validatedNodes.List())); err != nil {
 				return nil, err
 			}
 		}
-		if err := mc.self.Introduce(mc.keys, address); err != nil {
+		if err := mc.localNode.UpdateClaim(mc.keys, address); err != nil {
 			return nil, err
 		}
-		_, claim := mc.self.Claim.Current()
+		_, claim := mc.localNode.Claim.Current()
 		return gossip.Start(gossip.Config{
 			Name: mc.node, Bind: netip.AddrPortFrom(address, mc.cfg.Gossip.Port), Keys: keys,
 			Record: claim, Verifier: mc.claims, Log: mc.log,
@@ -81,25 +81,25 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	if err != nil {
 		return task.IgnoreCanceled(ctx, err)
 	}
-	mc.awaitServerPorts(ctx)
+	mc.awaitAPIServerPorts(ctx)
 	m := mc.newJoinedMesh(local, members, storedClaim)
 	mc.joined.Set(m)
 	mc.announcer.Skip = m.nodesWithoutSession
 	tracker := &engine.PathTracker{
 		Log: mc.log, Mesh: func() overlay.Mesh { return m.engine.State().Mesh }, Members: members.Members, Peers: mc.device,
-		Carrier: mc.device.Carrier(local.UnderlayMTU), Prober: m.prober, Rules: pathMTURules{mc.enforcer}, Changed: mc.changed.Subscribe(),
+		UnderlayMTU: mc.device.UnderlayMTUFunc(local.UnderlayMTU), Prober: m.prober, Rules: pathMTURules{mc.enforcer}, Changed: mc.changed.Subscribe(),
 		// A ping to another site would travel through the tunnel.
-		PingFails: func(node string) bool { return !m.engine.State().Sites.Separates(node) && !members.Ping(node) },
+		PingFails: func(node string) bool { return !m.engine.State().Sites.IsRemote(node) && !members.Ping(node) },
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
 		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, mc.resumeNodeTraffic,
 		func(ctx context.Context) error { return mc.monitorRoutes(ctx, m) },
-		func(ctx context.Context) error { return mc.followKeyAcceptance(ctx, m) },
-		func(ctx context.Context) error { return mc.followNodeRoutes(ctx, m) },
-		func(ctx context.Context) error { return mc.self.Follow(ctx, address, members, mc.gossipKeys) },
+		func(ctx context.Context) error { return mc.watchKeyAcceptance(ctx, m) },
+		func(ctx context.Context) error { return mc.watchNodeRoutes(ctx, m) },
+		func(ctx context.Context) error { return mc.localNode.SyncGossip(ctx, address, members, mc.gossipKeys) },
 		func(ctx context.Context) error {
-			return engine.KeepNeighbours(ctx, mc.log, &wireguard.Neighbours{Revision: mc.device.Revision}, mc.reservedRanges, mc.validatedNodes)
+			return engine.PinNeighbors(ctx, mc.log, &wireguard.NeighborPinner{Revision: mc.device.Revision}, mc.reservedRanges, mc.validatedNodes)
 		},
 	} {
 		g.Go(func() error { return run(ctx) })
@@ -107,11 +107,11 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	return g.Wait()
 }
 
-// missingTunnels returns why a new node must not start pods yet, or "" if it may.
-func (mc *meshComponent) missingTunnels() string {
+// joinPendingReason returns why a new node must not start pods yet, or "" if it may.
+func (mc *meshComponent) joinPendingReason() string {
 	const maxNames = 3
 	if m := mc.joined.Get(); m != nil {
-		if awaited := m.lanes.Status().Awaited; len(awaited) > 0 {
+		if awaited := m.lanes.Status().AwaitedPeers; len(awaited) > 0 {
 			return "this node is joining the mesh: waiting for tunnels to " + phrase.List(awaited, maxNames)
 		}
 		if mc.awaitsPodsAdvertisement(m.engine.State()) {
@@ -141,18 +141,18 @@ func (mc *meshComponent) awaitGossipKeys(ctx context.Context) ([][]byte, error) 
 
 // newJoinedMesh wires the mesh. storedClaim is the claim that an earlier agent signed, or nil on a new node.
 func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Gossip, storedClaim []byte) *joinedMesh {
-	self, _ := mc.self.Node()
-	m := &joinedMesh{gossip: members, prober: probe.New(mc.cfg.Probe.Port, path.Defaults()), interfaces: mc.device.Interfaces()}
-	m.prober.IsSynced = func() bool { return mc.enforcer.Enforcement().Enforcing }
-	m.prober.OnSynced = mc.nodeReturned.Notify
-	if err := m.prober.UseLanes(compile.Devices); err != nil {
+	self, _ := mc.localNode.Node()
+	m := &joinedMesh{gossip: members, prober: probe.New(mc.cfg.Probe.Port, path.DefaultConfig()), interfaces: mc.device.Interfaces()}
+	m.prober.IsSynced = func() bool { return mc.enforcer.Status().Enforcing }
+	m.prober.OnSynced = mc.nodeSynced.Notify
+	if err := m.prober.EnableLanes(compile.Devices); err != nil {
 		mc.log.Error("traffic cannot move off a stalled lane", "error", err)
 	}
 	m.lanes = engine.NewLanes(engine.LanesOptions{
-		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.claimSigner.Sign, Willing: mc.cfg.WireGuard.PresharedKeys},
-		Keys: mc.keys, Claim: mc.self.Claim, Peers: mc.device, Messages: members, Secrets: mc.stateDir, Every: mc.cfg.WireGuard.Rotation,
-		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, Detour: m.prober, Requests: mc.stateDir, SaveClaims: mc.diskCache.Flush,
-		NewNode: storedClaim == nil, HasObstacles: func() bool { return len(mc.localObstacles()) > 0 },
+		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.claimSigner.Sign, Enabled: mc.cfg.WireGuard.PresharedKeys},
+		Keys: mc.keys, Claim: mc.localNode.Claim, Peers: mc.device, Messages: members, PresharedKeys: mc.stateDir, RotationInterval: mc.cfg.WireGuard.Rotation,
+		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, LaneMessenger: m.prober, Requests: mc.stateDir, SaveClaims: mc.diskCache.Flush,
+		NewNode: storedClaim == nil, IsOtherwiseNotReady: func() bool { return len(mc.localNotReadyReasons()) > 0 },
 	})
 	m.engine = &engine.Engine{
 		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.validatedNodes, Members: members, Claims: mc.claims, Device: mc.device,
@@ -173,11 +173,11 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 // watchMisroutedPackets returns a function that reports whether the guard has dropped packets for pods since the
 // previous call, because they were about to leave outside the tunnel.
 func watchMisroutedPackets() func() bool {
-	tally := nft.NewTally()
+	counters := nft.NewCounterReader()
 	return func() bool {
-		counted, _ := tally.Read() // a failure is no evidence, and the metrics report it
-		return slices.ContainsFunc(counted, func(c ruleset.Counted) bool {
-			return c.Chain == "postrouting" && compile.CauseOf(c.Chain, c.Sets) == compile.LeavesInClear
+		counted, _ := counters.Read() // a failure is no evidence, and the metrics report it
+		return slices.ContainsFunc(counted, func(c ruleset.RuleCounter) bool {
+			return c.Chain == "postrouting" && compile.DropCauseOf(c.Chain, c.Sets) == compile.CleartextOut
 		})
 	}
 }
@@ -188,9 +188,9 @@ func (mc *meshComponent) monitorRoutes(ctx context.Context, m *joinedMesh) error
 	if err != nil {
 		return err
 	}
-	check.UseNodeIPs(func() []netip.Addr {
-		self, _ := mc.self.Node()
-		return self.Underlay()
+	check.SetNodeIPs(func() []netip.Addr {
+		self, _ := mc.localNode.Node()
+		return self.UnderlayIPs()
 	})
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return check.Run(ctx) })
@@ -206,14 +206,14 @@ func (mc *meshComponent) joinGossip(ctx context.Context, start func() (*gossip.G
 		if errors.Is(err, unix.EADDRINUSE) {
 			err = fmt.Errorf("%w: another process on this node uses the port: find it with \"ss -lntup\", or change gossip.port on all nodes", err)
 		}
-		mc.self.SetObstacle(err)
+		mc.localNode.SetError(err)
 		return g, err
 	})
 }
 
 // localSettings returns this node's mesh settings and its underlay address.
 func (mc *meshComponent) localSettings() (overlay.Local, netip.Addr, error) {
-	address, err := mc.self.Address()
+	address, err := mc.localNode.Address()
 	if err != nil {
 		return overlay.Local{}, netip.Addr{}, err
 	}
@@ -236,7 +236,7 @@ func (mc *meshComponent) awaitGuardRules(ctx context.Context) {
 	mc.propagateNodes()
 	limited, cancel := context.WithTimeout(ctx, guardRulesTimeout)
 	defer cancel()
-	if err := mc.input.Written(limited); err != nil && ctx.Err() == nil {
+	if err := mc.input.WaitWritten(limited); err != nil && ctx.Err() == nil {
 		mc.log.Warn("updating the mesh before nftables has rules for its nodes", "error", err)
 	}
 }

@@ -19,8 +19,8 @@ import (
 // acceptAllVerifier accepts every gossip claim.
 type acceptAllVerifier struct{}
 
-func (acceptAllVerifier) Verify(claim.Heard) error { return nil }
-func (acceptAllVerifier) Conflict(string)          {}
+func (acceptAllVerifier) Verify(claim.GossipClaim) error { return nil }
+func (acceptAllVerifier) ReportAddressConflict(string)   {}
 
 // TestJoinRetriesWhileGossipPortIsInUse checks that the agent keeps running while another process has the gossip port.
 // Status must name the port, the cause and the fix, and gossip must start once the port is free.
@@ -31,7 +31,7 @@ func TestJoinRetriesWhileGossipPortIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := newTestAgent()
-	a.mesh.self, a.policy.enforcer = &engine.Self{}, &enforce.Enforcer{}
+	a.mesh.localNode, a.policy.enforcer = &engine.LocalNode{}, &enforce.Enforcer{}
 	tries := 0
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -13,16 +13,16 @@ import (
 // because no event signals a peer's first response.
 const keyAcceptancePoll = time.Second
 
-// keyRefusal returns why this node must not start pods after replacing its signing key, or "" if it may. Only the
+// keyNotAcceptedReason returns why this node must not start pods after replacing its signing key, or "" if it may. Only the
 // node's own change of key starts that state, so no peer can take a node out of service. The state ends when an
 // administrator accepts the key, or when most peers turn out not to have pinned the earlier key.
-func (mc *meshComponent) keyRefusal(m *joinedMesh) string {
-	own := mc.self.Claim.SigningKey()
+func (mc *meshComponent) keyNotAcceptedReason(m *joinedMesh) string {
+	own := mc.localNode.Claim.SigningKey()
 	if !mc.cfg.HoldSigningKeys || !mc.nodeWatch.KeyReplaced(own) {
 		return ""
 	}
-	self, _ := mc.self.Node()
-	if mc.gossipKeys.Accepted(mc.node) == (claim.Acceptance{UID: self.UID, Key: own}) ||
+	self, _ := mc.localNode.Node()
+	if mc.gossipKeys.AcceptedKey(mc.node) == (claim.Acceptance{UID: self.UID, Key: own}) ||
 		mostPeersHaveResponded(len(m.engine.State().Mesh.Lanes[0].Peers), m.prober.Paths()) {
 		return ""
 	}
@@ -42,14 +42,14 @@ func mostPeersHaveResponded(peers int, paths []path.Path) bool {
 	return peers == 0 || 2*responded > peers
 }
 
-// followKeyAcceptance keeps the scheduler off this node while keyRefusal gives a reason, until ctx is canceled.
-func (mc *meshComponent) followKeyAcceptance(ctx context.Context, m *joinedMesh) error {
+// watchKeyAcceptance keeps the scheduler off this node while keyNotAcceptedReason gives a reason, until ctx is canceled.
+func (mc *meshComponent) watchKeyAcceptance(ctx context.Context, m *joinedMesh) error {
 	changed := mc.changed.Subscribe()
 	for {
 		var poll <-chan time.Time
-		if m.engine.State().Up && mc.nodeWatch.KeyReplaced(mc.self.Claim.SigningKey()) {
+		if m.engine.State().Up && mc.nodeWatch.KeyReplaced(mc.localNode.Claim.SigningKey()) {
 			_, err := task.Retry(ctx, mc.log, "signing key acceptance", func() (struct{}, error) {
-				if reason := mc.keyRefusal(m); reason != "" {
+				if reason := mc.keyNotAcceptedReason(m); reason != "" {
 					return struct{}{}, mc.nodeWatch.MarkKeyNotAccepted(ctx, reason)
 				}
 				return struct{}{}, mc.nodeWatch.ConfirmKey(ctx)

@@ -25,11 +25,11 @@ func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes 
 	targets := routing.PodTargets(local.Name, nodes)
 	others := slices.DeleteFunc(nodes[i].TunnelIPs(), func(addr netip.Addr) bool { return slices.Contains(targets.Sources, addr) })
 	x.NodeAddresses = slices.Concat(targets.Sources, others)
-	x.FurtherSources = targets.ByFurtherSource
+	x.TargetsBySource = targets.BySecondarySource
 	x.OnlyFromKnownNodes = routing.EncryptPodsToNodes && !routing.EncryptNodes && nodes[i].NodeTraffic != overlay.FromAllNodes
 	x.FirstPort, x.LastPort = routing.SourcePorts(local.ListenPort)
 	x.FirstPrivilegedPort, x.LastPrivilegedPort = routing.PrivilegedSourcePorts(local.ListenPort)
-	always, withinSite := routing.Exempt(local.ListenPort)
+	always, withinSite := routing.BypassPorts(local.ListenPort)
 	x.NodeGuard = compile.NodeGuard{
 		ExemptPorts: protocolPorts(always), SiteExemptPorts: protocolPorts(withinSite),
 		ExemptSources: routing.ExemptSources(x.NodeAddresses), UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark,
@@ -55,7 +55,7 @@ func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 			return mesh.RoutedNodeAddresses()
 		}
 	}
-	guarded, err := nft.Addresses([]string{ruleset.SetTunneled4, ruleset.SetTunneled6})
+	guarded, err := nft.ReadSetIPs([]string{ruleset.SetTunneled4, ruleset.SetTunneled6})
 	routed := map[netip.Addr]bool{}
 	for addr := range guarded {
 		routed[addr] = true
@@ -74,10 +74,10 @@ func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 // isTunnelClosed reports whether nftables drops all traffic from the tunnel, because the kernel still has the deny-all
 // table that an agent writes after a reboot.
 func (mc *meshComponent) isTunnelClosed() bool {
-	if mc.enforcer.Enforcement().Enforcing {
+	if mc.enforcer.Status().Enforcing {
 		return false
 	}
-	own, err := nft.Addresses([]string{ruleset.SetMesh4, ruleset.SetMesh6})
+	own, err := nft.ReadSetIPs([]string{ruleset.SetLocalMeshIPs4, ruleset.SetLocalMeshIPs6})
 	return err == nil && len(own) == 0
 }
 
@@ -90,9 +90,9 @@ func (mc *meshComponent) resumeNodeTraffic(ctx context.Context) error {
 	return nil
 }
 
-// followNodeRoutes updates the nftables rules whenever the set of node addresses that are routed into the mesh changes.
+// watchNodeRoutes updates the nftables rules whenever the set of node addresses that are routed into the mesh changes.
 // It also makes reverse path filtering take packet marks into account, and keeps clients off the exempt ports.
-func (mc *meshComponent) followNodeRoutes(ctx context.Context, m *joinedMesh) error {
+func (mc *meshComponent) watchNodeRoutes(ctx context.Context, m *joinedMesh) error {
 	changed := mc.changed.Subscribe()
 	var guarded map[netip.Addr]bool
 	var failure, portFailure string
@@ -110,12 +110,12 @@ func (mc *meshComponent) followNodeRoutes(ctx context.Context, m *joinedMesh) er
 		if len(routed) == 0 {
 			continue
 		}
-		self, _ := mc.self.Node()
-		if err := mc.device.ValidateSourcesByMark(m.interfaces, self.TunnelIPs()); err != nil && err.Error() != failure {
+		self, _ := mc.localNode.Node()
+		if err := mc.device.EnableSrcValidMark(m.interfaces, self.TunnelIPs()); err != nil && err.Error() != failure {
 			failure = err.Error()
 			mc.log.Warn("strict rp_filter will drop the connections of rebooted nodes until their agents run", "error", err)
 		}
-		if err := mc.device.ReserveSourcePorts(slices.Concat(mc.routingConfig().Exempt(mc.cfg.WireGuard.Port))); err != nil && err.Error() != portFailure {
+		if err := mc.device.ReserveSourcePorts(slices.Concat(mc.routingConfig().BypassPorts(mc.cfg.WireGuard.Port))); err != nil && err.Error() != portFailure {
 			portFailure = err.Error()
 			mc.log.Warn("a connection may get an exempt source port, and bypass the tunnel", "error", err)
 		}
@@ -130,7 +130,7 @@ func (mc *meshComponent) nodeTrafficDiagnostics(state engine.State, nodes []over
 		return out
 	}
 	out = append(out, engine.NodeRouteProblems(mc.device.NodeRouteConflicts(state.Mesh))...)
-	received, err := nft.Addresses([]string{ruleset.SetCleartext4, ruleset.SetCleartext6})
+	received, err := nft.ReadSetIPs([]string{ruleset.SetCleartext4, ruleset.SetCleartext6})
 	if err != nil {
 		mc.log.Warn("cannot read which nodes sent unencrypted packets", "error", err)
 	}

@@ -64,7 +64,7 @@ func (l nodeLab) routeProblems() (texts []string) {
 // one packet per connection, and that no packet with the marker appears on the underlay.
 func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
 	l.Helper()
-	guarded := func(chain string) bool { return compile.CauseOf(chain, nil) == compile.LeavesInClear }
+	guarded := func(chain string) bool { return compile.DropCauseOf(chain, nil) == compile.CleartextOut }
 	before := l.countedPackets(l.client, guarded)
 	for _, conn := range conns {
 		_, _ = io.WriteString(conn, plaintextMarker) // the write fails if a local rule drops the packet
@@ -83,7 +83,7 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	l.enableEncryption(l.client)
 	readable := l.startPlaintextCounter()
 	connect := func() []net.Conn {
-		return slices.Concat(l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker), l.connectAndEcho(l.client.pod, l.server.apiNode.Own, plaintextMarker))
+		return slices.Concat(l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, plaintextMarker), l.connectAndEcho(l.client.pod, l.server.apiNode.InterfaceIPs, plaintextMarker))
 	}
 	conns := connect()
 	// Also send from a source address that is not the node's, like the address of wg-quick's interface.
@@ -91,7 +91,7 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	l.addAddresses(l.client, "lo", other)
 	for i, addr := range other {
 		mustDo(t, "connect", l.client.do(func() error {
-			conn, err := net.DialUDP("udp", &net.UDPAddr{IP: addr.AsSlice()}, &net.UDPAddr{IP: l.server.apiNode.Own[i].AsSlice(), Port: echoPort})
+			conn, err := net.DialUDP("udp", &net.UDPAddr{IP: addr.AsSlice()}, &net.UDPAddr{IP: l.server.apiNode.InterfaceIPs[i].AsSlice(), Port: echoPort})
 			conns = append(conns, conn)
 			return err
 		}))
@@ -114,7 +114,7 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	}) {
 		t.Errorf("got problems %q, want an error per IP family that names rule 3", got)
 	}
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		l.startEchoServer(l.server.testNetns, netip.AddrPortFrom(addr, exemptPort))
 		l.requireEcho(l.dial(l.client.testNetns, "tcp", 0, netip.AddrPortFrom(addr, exemptPort)), "exempt")
 	}
@@ -165,9 +165,9 @@ func TestOlderAgentCanDeletePodShortcut(t *testing.T) {
 func TestRouteLookupWithoutProtocolUsesTunnel(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
-	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "handshake")
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "handshake")
 	readable := l.startPlaintextCounter()
-	from, to := l.client.apiNode.Own[0], l.server.apiNode.Own[0]
+	from, to := l.client.apiNode.InterfaceIPs[0], l.server.apiNode.InterfaceIPs[0]
 	receiver := l.listenUDP(l.server.testNetns, netip.AddrPortFrom(to, 9))
 	datagram := append([]byte{0x9c, 0x40, 0, 9, 0, byte(8 + len(plaintextMarker)), 0, 0}, plaintextMarker...)
 	mustDo(t, "send", l.client.do(func() error {
@@ -206,15 +206,15 @@ func TestRebootedNodeReachesPeerWithoutRulesForPods(t *testing.T) {
 	l := newNodeLab(t)
 	network := compilerNetwork(l.server.apiNode.Name, l.apiNodes(), nil)
 	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(l.server), l.apiNodes(), l.server.mesh.RoutedNodeAddresses())
-	network.Exceptions.NodeGuard.Labels, network.Exceptions.NodeGuard.PodTargets = true, nil
+	network.Exceptions.NodeGuard.HasConntrackLabels, network.Exceptions.NodeGuard.PodTargets = true, nil
 	l.loadTable(l.server, network)
 	checkRebootedClient(t, l)
 }
 
 func checkRebootedClient(t *testing.T, l nodeLab) {
 	l.overwriteMarks(0x84000001)
-	conns := l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "before the agent runs")
-	for _, addr := range l.server.apiNode.Own {
+	conns := l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "before the agent runs")
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		err := l.client.do(func() error {
 			_, err := net.DialTimeout("tcp", netip.AddrPortFrom(addr, 1).String(), tunnelTimeout)
 			return err
@@ -223,7 +223,7 @@ func checkRebootedClient(t *testing.T, l nodeLab) {
 			t.Errorf("connecting to a closed port of %s: got %v, want a refusal", addr, err)
 		}
 	}
-	ages, err := nft.Addresses([]string{ruleset.SetCleartext4, ruleset.SetCleartext6}, nft.InNamespace(l.server.fd))
+	ages, err := nft.ReadSetIPs([]string{ruleset.SetCleartext4, ruleset.SetCleartext6}, nft.InNamespace(l.server.fd))
 	mustDo(t, "read the senders", err)
 	got := engine.CleartextSenders(l.apiNodes(), ages)
 	if len(ages) != 2 || len(got) != 1 || got[0].Code != agentapi.CodeCleartextFromPeer || got[0].Object != "node "+l.client.apiNode.Name {
@@ -236,7 +236,7 @@ func checkRebootedClient(t *testing.T, l nodeLab) {
 		l.requireEcho(conn, plaintextMarker)
 	}
 	counted := l.countedPackets(l.server, compile.CountsCleartext)
-	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker)
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, plaintextMarker)
 	if got := readable(); got > 0 {
 		t.Errorf("once the client's agent runs, got %d readable packets on the underlay, want none", got)
 	}
@@ -258,7 +258,7 @@ func TestAddressesMissingFromNodeStatusStayReachable(t *testing.T) {
 		l.startEchoServer(l.server.testNetns, netip.AddrPortFrom(addr, echoPort))
 		l.startEchoServer(l.server.pod, netip.AddrPortFrom(l.server.attachment.Addresses[i], echoPort))
 		mustDo(t, "add a route", l.client.do(func() error {
-			return netlink.RouteAdd(&netlink.Route{Dst: ipNet(hostPrefixes(routed)[i]), Gw: l.server.apiNode.Own[i].AsSlice()})
+			return netlink.RouteAdd(&netlink.Route{Dst: ipNet(hostPrefixes(routed)[i]), Gw: l.server.apiNode.InterfaceIPs[i].AsSlice()})
 		}))
 	}
 	for _, from := range []*testNetns{l.client.testNetns, l.client.pod} {
@@ -297,8 +297,8 @@ func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
 	l.applyRoutes(l.client)
 	readable := l.startPlaintextCounter()
 	datagram, syn := []byte{0, 8, 0, 0}, []byte{0, 0, 0, 1, 0, 0, 0, 0, 0x50, 2, 0xff, 0xff, 0, 0, 0, 0}
-	for family, addr := range l.server.apiNode.Own {
-		at, peer := netip.AddrPortFrom(addr, 9000), l.client.apiNode.Own[family]
+	for family, addr := range l.server.apiNode.InterfaceIPs {
+		at, peer := netip.AddrPortFrom(addr, 9000), l.client.apiNode.InterfaceIPs[family]
 		push := func(what string, send func(string) error, receiver net.Conn) {
 			t.Helper()
 			mustDo(t, what, send(plaintextMarker))
@@ -341,7 +341,7 @@ func TestMasqueradingKeepsPrivilegedSourcePortsBelow1024(t *testing.T) {
 	l := newNodeLab(t)
 	port := 831
 	check := func(mode string) {
-		for _, addr := range l.server.apiNode.Own {
+		for _, addr := range l.server.apiNode.InterfaceIPs {
 			for _, network := range []string{"tcp", "udp"} {
 				for _, from := range []int{port, port + 1024} {
 					got := l.requireEcho(l.dial(l.client.pod, network, from, netip.AddrPortFrom(addr, echoPort)), "hello").Port()
@@ -372,7 +372,7 @@ func TestClientsGetNoExemptSourcePort(t *testing.T) {
 		err = errors.Join(
 			os.WriteFile("/proc/sys/net/ipv4/ip_local_port_range", fmt.Appendf(nil, "%d %d", exemptPort, exemptPort+1), 0),
 			os.WriteFile(reserved, []byte("7000-8000,30000"), 0),
-			l.client.device.ReserveSourcePorts(slices.Concat(l.localSettings(l.client).Routing.Exempt(51820))))
+			l.client.device.ReserveSourcePorts(slices.Concat(l.localSettings(l.client).Routing.BypassPorts(51820))))
 		got, _ = os.ReadFile(reserved)
 		return err
 	}))
@@ -380,7 +380,7 @@ func TestClientsGetNoExemptSourcePort(t *testing.T) {
 		t.Errorf("got the reserved ports %q, want %q", got, want)
 	}
 	readable := l.startPlaintextCounter()
-	conn := l.dial(l.client.testNetns, "tcp", 0, netip.AddrPortFrom(l.server.apiNode.Own[1], echoPort))
+	conn := l.dial(l.client.testNetns, "tcp", 0, netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[1], echoPort))
 	if source := l.requireEcho(conn, plaintextMarker); source.Port() == exemptPort {
 		t.Errorf("got the source %s, want another port", source)
 	}

@@ -10,36 +10,36 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// pathMTURules adapts the enforcer to engine.Rules. It stores in nftables the path MTUs that probes have confirmed
+// pathMTURules adapts the enforcer to engine.PMTURules. It stores in nftables the path MTUs that probes have confirmed
 // (type Proof), so that ICMP errors with a lower MTU are dropped.
 type pathMTURules struct{ enforcer *enforce.Enforcer }
 
-func (r pathMTURules) Proved(ctx context.Context) (out []engine.Proof) {
-	for _, p := range r.enforcer.Proved(ctx) {
-		out = append(out, engine.Proof(p))
+func (r pathMTURules) ConfirmedMTUs(ctx context.Context) (out []engine.ConfirmedMTU) {
+	for _, p := range r.enforcer.StartupMTUs(ctx) {
+		out = append(out, engine.ConfirmedMTU(p))
 	}
 	return out
 }
 
-func (r pathMTURules) SetProved(all []engine.Proof) {
-	proved := make([]ruleset.Proof, len(all))
+func (r pathMTURules) SetConfirmedMTUs(all []engine.ConfirmedMTU) {
+	confirmed := make([]ruleset.ConfirmedMTU, len(all))
 	for i, p := range all {
-		proved[i] = ruleset.Proof(p)
+		confirmed[i] = ruleset.ConfirmedMTU(p)
 	}
-	r.enforcer.Update(func(c *compile.Compiler) { c.SetProved(proved) })
+	r.enforcer.Update(func(c *compile.Compiler) { c.SetConfirmedMTUs(confirmed) })
 }
 
-// Contradictions returns, for each confirmed path MTU, the number of ICMP errors that were dropped because they
+// ICMPDropCounts returns, for each confirmed path MTU, the number of ICMP errors that were dropped because they
 // reported a lower MTU.
-func (pathMTURules) Contradictions(all []engine.Proof) (map[engine.Proof]uint64, error) {
+func (pathMTURules) ICMPDropCounts(all []engine.ConfirmedMTU) (map[engine.ConfirmedMTU]uint64, error) {
 	var chains []string
 	for _, p := range all {
-		chains = append(chains, ruleset.Proof(p).Chain())
+		chains = append(chains, ruleset.ConfirmedMTU(p).Chain())
 	}
-	dropped, err := nft.Dropped(chains)
-	out := make(map[engine.Proof]uint64, len(all))
+	dropped, err := nft.ReadDropCounts(chains)
+	out := make(map[engine.ConfirmedMTU]uint64, len(all))
 	for _, p := range all {
-		out[p] = dropped[ruleset.Proof(p).Chain()]
+		out[p] = dropped[ruleset.ConfirmedMTU(p).Chain()]
 	}
 	return out, err
 }

@@ -37,17 +37,17 @@ type pathMTULab struct {
 	pathMTURecorder
 }
 
-// pathMTURecorder is a fake engine.Rules. It stores the confirmed path MTUs until the test loads them into the kernel.
-type pathMTURecorder struct{ confirmedMTUs []ruleset.Proof }
+// pathMTURecorder is a fake engine.PMTURules. It stores the confirmed path MTUs until the test loads them into the kernel.
+type pathMTURecorder struct{ confirmedMTUs []ruleset.ConfirmedMTU }
 
-func (*pathMTURecorder) Proved(context.Context) []engine.Proof { return nil }
-func (*pathMTURecorder) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) {
+func (*pathMTURecorder) ConfirmedMTUs(context.Context) []engine.ConfirmedMTU { return nil }
+func (*pathMTURecorder) ICMPDropCounts([]engine.ConfirmedMTU) (map[engine.ConfirmedMTU]uint64, error) {
 	return nil, nil
 }
-func (r *pathMTURecorder) SetProved(all []engine.Proof) {
+func (r *pathMTURecorder) SetConfirmedMTUs(all []engine.ConfirmedMTU) {
 	r.confirmedMTUs = nil
 	for _, proof := range all {
-		r.confirmedMTUs = append(r.confirmedMTUs, ruleset.Proof(proof))
+		r.confirmedMTUs = append(r.confirmedMTUs, ruleset.ConfirmedMTU(proof))
 	}
 }
 
@@ -59,12 +59,12 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	p.compiler = compile.CompilerOf(compile.Input{Network: network})
 	for i := range p.nodes {
 		p.probers[i] = probe.New(7947, path.Config{
-			Interval: 500 * time.Millisecond, Timeout: 2 * time.Second, Check: time.Second, Raise: time.Minute, Patience: tunnelTimeout,
+			Interval: 500 * time.Millisecond, Timeout: 2 * time.Second, MTUCheckInterval: time.Second, MTURaiseInterval: time.Minute, RecreateAfter: tunnelTimeout,
 		})
-		n, rules := p.nodes[i], []engine.Rules{&p.pathMTURecorder, &pathMTURecorder{}}[i]
+		n, rules := p.nodes[i], []engine.PMTURules{&p.pathMTURecorder, &pathMTURecorder{}}[i]
 		p.trackers[i] = &engine.PathTracker{
 			Log: slog.New(slog.DiscardHandler), Mesh: func() overlay.Mesh { return n.mesh }, Members: func() []overlay.Member { return nil },
-			Peers: n.device, Carrier: n.device.Carrier(tunnelUnderlayMTU), Prober: p.probers[i], Rules: rules,
+			Peers: n.device, UnderlayMTU: n.device.UnderlayMTUFunc(tunnelUnderlayMTU), Prober: p.probers[i], Rules: rules,
 		}
 		p.trackPaths(i)
 		go func() { _ = p.probers[i].Run(t.Context()) }()
@@ -79,7 +79,7 @@ func (p *pathMTULab) trackPaths(i int) {
 	n := p.nodes[i]
 	mustDo(p, "track paths", n.do(func() error { return p.trackers[i].Track(p.Context()) }))
 	if i == 0 {
-		p.compiler.SetProved(p.confirmedMTUs)
+		p.compiler.SetConfirmedMTUs(p.confirmedMTUs)
 		mustDo(p, "load rules", n.loadRuleset(p.Context(), p.compiler.Ruleset()))
 	}
 }
@@ -90,7 +90,7 @@ func (p *pathMTULab) underlayAddr(number int) netip.Addr { return underlayAddrs(
 func (p *pathMTULab) kernelPathMTU(to netip.Addr) (size int) {
 	p.Helper()
 	mustDo(p, "read the path MTU", p.nodes[0].do(func() (err error) {
-		_, size, err = p.nodes[0].device.Carrier(9000)(netip.AddrPortFrom(to, 51820))
+		_, size, err = p.nodes[0].device.UnderlayMTUFunc(9000)(netip.AddrPortFrom(to, 51820))
 		return err
 	}))
 	return size
@@ -219,10 +219,10 @@ func TestForgedICMPDoesNotLowerConfirmedPathMTU(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPathMTULab(t, family)
 			other := p.underlayAddr(2)
-			wantProofs := []ruleset.Proof{{Address: other, Size: tunnelUnderlayMTU}}
+			wantProofs := []ruleset.ConfirmedMTU{{Address: other, Size: tunnelUnderlayMTU}}
 			proved := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.confirmedMTUs, wantProofs) }
 			p.waitUntil("the full path MTU is confirmed", proved)
-			if full := p.awaitFullSizePacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.RulesSetDF(t)) {
+			if full := p.awaitFullSizePacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.CanSetDontFragment(t)) {
 				t.Errorf("got a probe that routers may fragment, want DF, or the ECN mark where rules cannot set DF: % x", full[:20])
 			}
 			before := p.fragmentCount()
@@ -234,12 +234,12 @@ func TestForgedICMPDoesNotLowerConfirmedPathMTU(t *testing.T) {
 			}
 			forged := time.Now()
 			p.waitUntil("a probe sent after the forged errors arrives unfragmented", func() bool {
-				return proved() && p.probers[0].Paths()[0].ProvedAt.After(forged)
+				return proved() && p.probers[0].Paths()[0].ConfirmedAt.After(forged)
 			})
 			if got := p.fragmentCount(); got != before {
 				t.Errorf("got %d fragmented or unsent packets, want none", got-before)
 			}
-			p.compiler.SetProved(nil)
+			p.compiler.SetConfirmedMTUs(nil)
 			mustDo(t, "load rules", p.nodes[0].loadRuleset(t.Context(), p.compiler.Ruleset()))
 			p.forgeTooBig(other, 1400, 1440)
 			if got := p.kernelPathMTU(other); got != 1400 {

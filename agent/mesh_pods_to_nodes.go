@@ -16,35 +16,35 @@ import (
 
 // kernelSupport has an error for each missing kernel feature that traffic to node IPs needs.
 type kernelSupport struct {
-	// labels are conntrack labels, with which a reply takes the same path as its request: inside or outside the tunnel.
-	labels        error
-	policyRouting map[overlay.Family]error
+	// conntrackLabelsErr are conntrack labels, with which a reply takes the same path as its request: inside or outside the tunnel.
+	conntrackLabelsErr error
+	policyRoutingErr   map[overlay.Family]error
 }
 
 // probeKernel records a feature as missing only if the kernel says so, because that turns encryption off.
 func (mc *meshComponent) probeKernel() {
-	if err := nft.CanLabel(); errors.Is(err, unix.EOPNOTSUPP) {
-		mc.kernel.labels = err
+	if err := nft.CheckConntrackLabels(); errors.Is(err, unix.EOPNOTSUPP) {
+		mc.kernel.conntrackLabelsErr = err
 		mc.log.Warn("replies cannot follow their request into or out of the tunnel; see nodeTraffic.exemptPorts and virtualIPs", "error", err)
 	}
-	mc.kernel.policyRouting = map[overlay.Family]error{
+	mc.kernel.policyRoutingErr = map[overlay.Family]error{
 		overlay.IPv4: mc.device.CheckPolicyRouting(overlay.IPv4), overlay.IPv6: mc.device.CheckPolicyRouting(overlay.IPv6),
 	}
 }
 
-// podsToNodesObstacle returns why this node cannot tunnel the connections of pods to nodes, or nil if it can.
-func (mc *meshComponent) podsToNodesObstacle(self overlay.Node) error {
+// checkPodsToNodesSupport returns why this node cannot tunnel the connections of pods to nodes, or nil if it can.
+func (mc *meshComponent) checkPodsToNodesSupport(self overlay.Node) error {
 	for _, cidr := range self.PodCIDRs {
-		if err := mc.kernel.policyRouting[overlay.FamilyOf(cidr.Addr())]; err != nil {
+		if err := mc.kernel.policyRoutingErr[overlay.FamilyOf(cidr.Addr())]; err != nil {
 			return err
 		}
 	}
-	return mc.kernel.labels
+	return mc.kernel.conntrackLabelsErr
 }
 
 func (mc *meshComponent) podsToNodesDiagnostics() []agentapi.Problem {
 	self, _ := mc.validatedNodes.Get(mc.node)
-	err := mc.podsToNodesObstacle(self)
+	err := mc.checkPodsToNodesSupport(self)
 	if err == nil || !mc.cfg.EncryptPodsToNodes && !mc.cfg.EncryptNodes {
 		return nil
 	}
@@ -58,11 +58,11 @@ func (mc *meshComponent) podsToNodesDiagnostics() []agentapi.Problem {
 // vpnIPs returns the node's IPs that are on a VPN device. An IP that is on no interface keeps its advertised state, so
 // that a restart of the VPN changes nothing on the other nodes.
 func (mc *meshComponent) vpnIPs(self overlay.Node) []netip.Addr {
-	placed, _ := mc.self.Interfaces.Addresses() // engine.Self reports the error
+	assigned, _ := mc.localNode.Interfaces.Addresses() // engine.LocalNode reports the error
 	_, advertised := overlay.ParseNodeTraffic(self.NodeTraffic)
 	return slices.DeleteFunc(self.TunnelIPs(), func(addr netip.Addr) bool {
-		if i := slices.IndexFunc(placed, func(p overlay.Placed) bool { return p.Addr == addr }); i >= 0 {
-			return !placed[i].IsOnVPN
+		if i := slices.IndexFunc(assigned, func(p overlay.InterfaceAddr) bool { return p.Addr == addr }); i >= 0 {
+			return !assigned[i].IsOnVPN
 		}
 		return !slices.Contains(advertised, addr)
 	})
@@ -77,10 +77,10 @@ func (mc *meshComponent) awaitsPodsAdvertisement(state engine.State) bool {
 		return false
 	}
 	isOff := !mc.cfg.EncryptPodsToNodes && !mc.cfg.EncryptNodes
-	isAdvertised := state.Mesh.AdvertisesPods && overlay.AcceptsPods(self.NodeTraffic)
+	isAdvertised := state.Mesh.AcceptsPodTraffic && overlay.AcceptsPods(self.NodeTraffic)
 	if isOff || isAdvertised {
 		mc.joinedUID.Store(&self.UID)
-		mc.diskCache.Touch()
+		mc.diskCache.MarkDirty()
 		return false
 	}
 	return overlay.AcceptsPods(state.Advertisement.NodeTraffic)

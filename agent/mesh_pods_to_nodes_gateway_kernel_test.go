@@ -18,18 +18,18 @@ func (l nodeLab) withServerAsGatewayInOtherSite() nodeLab {
 	for _, n := range l.nodes {
 		local := l.sitesSettings(n, true)
 		if n == l.client {
-			local.Routing.Bounds.Reserved = []overlay.Reserved{overlay.Reserve(l.server.apiNode.Own[0], overlay.Gateway)}
+			local.Routing.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(l.server.apiNode.InterfaceIPs[0], overlay.Gateway)}
 		}
 		l.applyMesh(n, local, nil)
 		l.loadSitesTable(n, local)
 	}
-	l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.Own[1]), "control")
+	l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.InterfaceIPs[1]), "control")
 	return l
 }
 
 func TestPodsOfGatewayInOtherSiteReachNode(t *testing.T) {
 	l := newNodeLab(t).withServerAsGatewayInOtherSite()
-	mustDo(t, "connect from the gateway's pod", l.tryEcho(l.server.pod, "tcp", 0, netip.AddrPortFrom(l.client.apiNode.Own[0], echoPort)))
+	mustDo(t, "connect from the gateway's pod", l.tryEcho(l.server.pod, "tcp", 0, netip.AddrPortFrom(l.client.apiNode.InterfaceIPs[0], echoPort)))
 }
 
 // The subnets of two sites may overlap, so a node in another site can have the IP of the local gateway.
@@ -41,14 +41,14 @@ func TestPodsReachGatewayWhoseIPANodeInOtherSiteHas(t *testing.T) {
 			l.runIP(gateway, "route add default via 192.0.2.2")
 			l.startEchoServer(gateway, netip.AddrPortFrom(gatewayIP, echoPort))
 			l.addAddresses(l.server, "eth0", []netip.Addr{gatewayIP})
-			l.server.apiNode.Own = append(l.server.apiNode.Own, gatewayIP)
+			l.server.apiNode.InterfaceIPs = append(l.server.apiNode.InterfaceIPs, gatewayIP)
 			for _, n := range l.nodes {
 				n.apiNode.NodeTraffic, n.apiNode.Labels = mode, map[string]string{overlay.SiteLabel: n.apiNode.Name}
 			}
 			for _, n := range l.nodes {
 				local := l.sitesSettings(n, mode == overlay.FromPods)
 				if n == l.client {
-					local.Routing.Bounds.Reserved = []overlay.Reserved{overlay.Reserve(gatewayIP, overlay.Gateway)}
+					local.Routing.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(gatewayIP, overlay.Gateway)}
 				}
 				l.applyMesh(n, local, nil)
 				l.loadSitesTable(n, local)

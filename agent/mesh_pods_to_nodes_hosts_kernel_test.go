@@ -70,7 +70,7 @@ func (l nodeLab) link(name string, a *testNetns, ofA string, b *testNetns, ofB s
 
 // addNodeIP makes a node report another IP, and serves echoPort there.
 func (l nodeLab) addNodeIP(n *tunnelNode, addr netip.Addr) {
-	n.apiNode.Own, n.apiNode.Addresses = append(n.apiNode.Own, addr), append(n.apiNode.Addresses, addr)
+	n.apiNode.InterfaceIPs, n.apiNode.Addresses = append(n.apiNode.InterfaceIPs, addr), append(n.apiNode.Addresses, addr)
 	l.startEchoServer(n.testNetns, netip.AddrPortFrom(addr, echoPort))
 }
 
@@ -80,9 +80,9 @@ func (l nodeLab) withDetectedVPNs() {
 	vpnIPs := map[*tunnelNode][]netip.Addr{}
 	for _, n := range l.nodes {
 		mustDo(l, "list addresses", n.do(func() error {
-			placed, err := n.device.Interfaces().Addresses()
-			for _, p := range placed {
-				if p.IsOnVPN && slices.Contains(n.apiNode.Own, p.Addr) {
+			assigned, err := n.device.Interfaces().Addresses()
+			for _, p := range assigned {
+				if p.IsOnVPN && slices.Contains(n.apiNode.InterfaceIPs, p.Addr) {
 					vpnIPs[n] = append(vpnIPs[n], p.Addr)
 				}
 			}
@@ -95,7 +95,7 @@ func (l nodeLab) withDetectedVPNs() {
 		local.Routing.EncryptNodes, local.Routing.VPNIPs = false, vpnIPs[n]
 		l.applyMesh(n, local, nil)
 		addNodeTrafficExceptions(&network.Exceptions, local, l.apiNodes(), nil)
-		network.Exceptions.NodeGuard.Labels = true
+		network.Exceptions.NodeGuard.HasConntrackLabels = true
 		l.loadTable(n, network)
 	}
 }
@@ -141,7 +141,7 @@ func TestPodsReachNodeIPsBesideTailscale(t *testing.T) {
 	l := newNodeLab(t)
 	l.addTailscale("tailscale0")
 	for _, n := range l.nodes {
-		slices.Reverse(n.apiNode.Own) // the first IP would be the source of tunneled connections
+		slices.Reverse(n.apiNode.InterfaceIPs) // the first IP would be the source of tunneled connections
 	}
 	l.withDetectedVPNs()
 	l.requirePodReachesServerEncrypted()
@@ -170,7 +170,7 @@ func TestLoadBalancerIPReachesBackendsOnAnotherNode(t *testing.T) {
 	l.runIP(outside, "route add default via 192.0.2.1")
 	toPod, toHost := netip.MustParseAddrPort("198.51.100.1:80"), netip.MustParseAddrPort("198.51.100.2:80")
 	l.addService(l.client, toPod, l.server.attachment.Addresses[0])
-	l.addService(l.client, toHost, l.server.apiNode.Own[0])
+	l.addService(l.client, toHost, l.server.apiNode.InterfaceIPs[0])
 
 	l.requireEncryptedEcho(outside, toPod)
 	l.requireEncryptedEcho(l.client.pod, toPod)
@@ -182,8 +182,8 @@ func TestLoadBalancerIPReachesBackendsOnAnotherNode(t *testing.T) {
 func TestRemoteNodePortLeadsBackToNodeOfPod(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	l.startEchoServer(l.client.pod, netip.AddrPortFrom(l.client.attachment.Addresses[0], echoPort))
-	for i, backend := range []netip.Addr{l.client.attachment.Addresses[0], l.client.apiNode.Own[0]} {
-		nodePort := netip.AddrPortFrom(l.server.apiNode.Own[0], uint16(30080+i))
+	for i, backend := range []netip.Addr{l.client.attachment.Addresses[0], l.client.apiNode.InterfaceIPs[0]} {
+		nodePort := netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], uint16(30080+i))
 		l.addService(l.server, nodePort, backend)
 		l.requireEncryptedEcho(l.client.pod, nodePort)
 	}
@@ -195,9 +195,9 @@ func TestUnrelatedInterfaceIsNotSourceOfPodConnections(t *testing.T) {
 	l.link("cameras", l.client.testNetns, "192.168.211.1/24", newTestNetns(t), "192.168.211.2/24")
 	l.withDefaults()
 	service := netip.MustParseAddrPort("10.96.0.10:443")
-	l.addService(l.client, service, l.server.apiNode.Own[0])
+	l.addService(l.client, service, l.server.apiNode.InterfaceIPs[0])
 	l.requireEncryptedEcho(l.client.pod, service)
-	if got, want := l.requireEcho(l.dial(l.client.pod, "tcp", 0, service), "who").Addr(), l.client.apiNode.Own[0]; got != want {
+	if got, want := l.requireEcho(l.dial(l.client.pod, "tcp", 0, service), "who").Addr(), l.client.apiNode.InterfaceIPs[0]; got != want {
 		t.Errorf("the server saw the source %s, want %s", got, want)
 	}
 }
@@ -220,7 +220,7 @@ func TestPortForwardOfNodeIPAppliesToPodConnections(t *testing.T) {
 func TestDatagramsAroundMTUCrossBetweenPodAndNode(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	l.requirePodReachesServerEncrypted()
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		at := netip.AddrPortFrom(addr, 9000)
 		server, client := l.listenUDP(l.server.testNetns, at), l.dial(l.client.pod, "udp", 0, at)
 		for _, size := range []int{1392, 1393, 1412, 1413, 1452, 1453, 1472, 1473} {
@@ -245,7 +245,7 @@ func TestPodsReachAPIServerWithoutTunnel(t *testing.T) {
 	l.serveExemptPort()
 	l.requirePodReachesServerEncrypted()
 	l.addForeignRules(l.server, "filter hook input priority 0", "udp dport { 51820, 51821 } drop")
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		for _, from := range []*testNetns{l.client.pod, l.client.testNetns} {
 			l.requireEcho(l.dial(from, "tcp", 0, netip.AddrPortFrom(addr, exemptPort)), "hello")
 		}
@@ -272,7 +272,7 @@ func (l nodeLab) withoutPodsToNodes() nodeLab {
 func TestOpenUDPFlowsSurviveRolloutAndRollback(t *testing.T) {
 	l := newNodeLab(t).withoutPodsToNodes()
 	var conns []net.Conn
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		conns = append(conns, l.dial(l.client.pod, "udp", 0, netip.AddrPortFrom(addr, echoPort)))
 	}
 	echo := func() {

@@ -64,7 +64,7 @@ func (l nodeLab) requireReadable(what string, conns []net.Conn) {
 
 func (l nodeLab) requirePodReachesServerEncrypted() (conns []net.Conn) {
 	l.Helper()
-	l.requireUnreadable("from the pod", func() { conns = l.connectAndEcho(l.client.pod, l.server.apiNode.Own, plaintextMarker) })
+	l.requireUnreadable("from the pod", func() { conns = l.connectAndEcho(l.client.pod, l.server.apiNode.InterfaceIPs, plaintextMarker) })
 	return conns
 }
 
@@ -81,12 +81,12 @@ func TestOnlyPodConnectionsToNodesUseTunnelByDefault(t *testing.T) {
 	l.serveExemptPort()
 	l.overwriteMarks(1)
 	for _, conn := range l.requirePodReachesServerEncrypted() {
-		if got := l.requireEcho(conn, "who").Addr(); !slices.Contains(l.client.apiNode.Own, got) {
-			t.Errorf("the server saw the source %s, want one of %v", got, l.client.apiNode.Own)
+		if got := l.requireEcho(conn, "who").Addr(); !slices.Contains(l.client.apiNode.InterfaceIPs, got) {
+			t.Errorf("the server saw the source %s, want one of %v", got, l.client.apiNode.InterfaceIPs)
 		}
 	}
-	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello"))
-	for _, addr := range l.server.apiNode.Own {
+	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "hello"))
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		l.requireReadable("exempt", []net.Conn{l.dial(l.client.pod, "tcp", 0, netip.AddrPortFrom(addr, exemptPort))})
 	}
 }
@@ -97,7 +97,7 @@ func TestOnlyPodConnectionsToNodesUseTunnelByDefault(t *testing.T) {
 func TestErrorsForPodConnectionsUseTunnel(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	l.requirePodReachesServerEncrypted()
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		l.requireUnreadable("to a closed port", func() {
 			conn := l.dial(l.client.pod, "udp", 0, netip.AddrPortFrom(addr, 9))
 			_, _ = io.WriteString(conn, plaintextMarker)
@@ -114,7 +114,7 @@ func TestPodConnectionsToHostPortsUseTunnel(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	hostPorts := kithtest.Addrs("172.31.0.11", "fd00:31::11")
 	l.addAddresses(l.server, "eth0", hostPorts)
-	l.server.apiNode.Own = slices.Concat(l.server.apiNode.Own, hostPorts)
+	l.server.apiNode.InterfaceIPs = slices.Concat(l.server.apiNode.InterfaceIPs, hostPorts)
 	l.withDefaults()
 	l.addHostPorts(hostPorts)
 	l.serveInServerPod()
@@ -133,9 +133,9 @@ func TestRepliesOfUntrackedServerUseTunnel(t *testing.T) {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{&expr.Notrack{}}})
 	}
 	mustDo(t, "turn conntrack off", conn.Flush())
-	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello"))
+	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "hello"))
 	l.requirePodReachesServerEncrypted()
-	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello")
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "hello")
 }
 
 //kith:guest
@@ -167,7 +167,7 @@ func TestMisroutedPodConnectionsToNodesAreDropped(t *testing.T) {
 		for _, conn := range conns {
 			_, _ = io.WriteString(conn, plaintextMarker)
 		}
-		isGuard := func(chain string) bool { return compile.CauseOf(chain, nil) == compile.LeavesInClear }
+		isGuard := func(chain string) bool { return compile.DropCauseOf(chain, nil) == compile.CleartextOut }
 		l.waitUntil("the replies are dropped", func() bool { return l.countedPackets(l.server, isGuard) >= uint64(len(conns)) })
 	})
 }
@@ -180,14 +180,14 @@ func TestNodesReachEachOtherWithoutTunnelByDefault(t *testing.T) {
 		mustDo(t, "stop the tunnel", n.forEachMeshDevice(netlink.LinkSetDown))
 	}
 	l.requireDropped(conns, l.startPlaintextCounter())
-	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello")
-	l.connectAndEcho(l.server.testNetns, l.client.apiNode.Own, "hello")
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "hello")
+	l.connectAndEcho(l.server.testNetns, l.client.apiNode.InterfaceIPs, "hello")
 }
 
 // TestChangingEncryptNodesKeepsPodConnectionsEncrypted passes through the states of a rollout in both directions.
 func TestChangingEncryptNodesKeepsPodConnectionsEncrypted(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
-	ofPods, ofNodes := l.requirePodReachesServerEncrypted(), l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello")
+	ofPods, ofNodes := l.requirePodReachesServerEncrypted(), l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "hello")
 	const pods, all = overlay.FromPods, overlay.FromAllNodes
 	for _, modes := range [][2]string{{all, pods}, {all, all}, {pods, all}, {pods, pods}} {
 		l.advertise(modes[0], modes[1])
@@ -200,7 +200,7 @@ func TestChangingEncryptNodesKeepsPodConnectionsEncrypted(t *testing.T) {
 			l.requireEcho(conn, "hello")
 		}
 	}
-	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "hello"))
+	l.requireReadable("from the node", l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "hello"))
 }
 
 func TestPodsReachNodeThatDoesNotAdvertise(t *testing.T) {
@@ -209,8 +209,8 @@ func TestPodsReachNodeThatDoesNotAdvertise(t *testing.T) {
 	l.enableEncryption(l.client)
 	l.applyMesh(l.server, l.withoutRouting(l.server), nil)
 	l.loadTable(l.server, compilerNetwork(l.server.apiNode.Name, l.apiNodes(), nil))
-	l.requireReadable("to the node", l.connectAndEcho(l.client.pod, l.server.apiNode.Own, "hello"))
-	l.requireReadable("from its pod", l.connectAndEcho(l.server.pod, l.client.apiNode.Own, "hello"))
+	l.requireReadable("to the node", l.connectAndEcho(l.client.pod, l.server.apiNode.InterfaceIPs, "hello"))
+	l.requireReadable("from its pod", l.connectAndEcho(l.server.pod, l.client.apiNode.InterfaceIPs, "hello"))
 }
 
 func (l nodeLab) withoutRouting(n *tunnelNode) overlay.Local {
@@ -222,11 +222,11 @@ func (l nodeLab) withoutRouting(n *tunnelNode) overlay.Local {
 //kith:guest
 func TestPodConnectionsToNodesPassReversePathChecks(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
-	l.underForms(t, reversepathtest.Compatible(), func(reversepathtest.Form) {
+	l.underForms(t, reversepathtest.Compatible(), func(reversepathtest.Check) {
 		l.splitLanes()
 		l.forgetNeighbors()
 		l.requirePodReachesServerEncrypted()
-		l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "between nodes")
+		l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "between nodes")
 	})
 }
 
@@ -240,7 +240,7 @@ func TestLargeRepliesToPodsLeaveUnderlayMTUAlone(t *testing.T) {
 	l.requirePodReachesServerEncrypted()
 	payload := bytes.Repeat([]byte(plaintextMarker), 300)
 	var clients, servers []net.Conn
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		at := netip.AddrPortFrom(addr, port)
 		listener := l.listenTCP(l.server.testNetns, at)
 		clients = append(clients, l.dial(l.client.pod, "tcp", 0, at))
@@ -250,12 +250,12 @@ func TestLargeRepliesToPodsLeaveUnderlayMTUAlone(t *testing.T) {
 		servers = append(servers, accepted)
 	}
 	l.restoreDeviceNames(l.server)
-	_, err := l.server.applyPlan(t.Context(), l.server.mesh.Within(map[string]int{l.client.apiNode.Name: 1300}, nil))
+	_, err := l.server.applyPlan(t.Context(), l.server.mesh.ClampRouteMTUs(map[string]int{l.client.apiNode.Name: 1300}, nil))
 	mustDo(t, "lower the tunnel's MTU", err)
 	l.renameDevices(l.server)
 
 	l.requireUnreadable("large replies", func() {
-		for i, addr := range l.server.apiNode.Own {
+		for i, addr := range l.server.apiNode.InterfaceIPs {
 			_, err := servers[i].Write(payload)
 			mustDo(t, "reply", errors.Join(err, clients[i].SetReadDeadline(time.Now().Add(tunnelTimeout))))
 			_, err = io.ReadFull(clients[i], make([]byte, len(payload)))
@@ -274,7 +274,7 @@ func TestLargeRepliesToPodsLeaveUnderlayMTUAlone(t *testing.T) {
 			mustDo(t, "receive the reply", err)
 		}
 	})
-	for _, addr := range l.client.apiNode.Own {
+	for _, addr := range l.client.apiNode.InterfaceIPs {
 		var routes []netlink.Route
 		mustDo(t, "look up the route", l.server.do(func() (err error) {
 			routes, err = netlink.RouteGet(addr.AsSlice())
@@ -292,12 +292,12 @@ func TestPodConnectionsThatIPVSForwardsToNodesUseTunnel(t *testing.T) {
 	l := newIPVSLab(t).withDefaults()
 	services := kithtest.Addrs("10.96.0.1", "fd00:96::1")
 	l.addAddresses(l.client, "lo", services)
-	l.addIPVSServices(l.client, services, echoPort, l.server.apiNode.Own)
+	l.addIPVSServices(l.client, services, echoPort, l.server.apiNode.InterfaceIPs)
 	l.serveInServerPod()
-	l.addIPVSServices(l.server, l.server.apiNode.Own, nodePort, l.server.attachment.Addresses)
+	l.addIPVSServices(l.server, l.server.apiNode.InterfaceIPs, nodePort, l.server.attachment.Addresses)
 	l.requireUnreadable("through IPVS", func() {
 		l.connectAndEcho(l.client.pod, services, plaintextMarker)
-		for _, addr := range l.server.apiNode.Own {
+		for _, addr := range l.server.apiNode.InterfaceIPs {
 			for _, network := range []string{"tcp", "udp"} {
 				l.requireEcho(l.dial(l.client.pod, network, 0, netip.AddrPortFrom(addr, nodePort)), plaintextMarker)
 			}

@@ -30,7 +30,7 @@ func TestUntrackedServerAnswersPrivilegedPortInTunnel(t *testing.T) {
 	l.awaitTunnel()
 	for _, port := range []int{40000, 123} {
 		l.requireUnreadable(fmt.Sprint("from port ", port), func() {
-			l.requireEcho(l.dialEcho(l.client.pod, port, l.server.apiNode.Own[0]), plaintextMarker)
+			l.requireEcho(l.dialEcho(l.client.pod, port, l.server.apiNode.InterfaceIPs[0]), plaintextMarker)
 		})
 	}
 }
@@ -39,7 +39,7 @@ func TestOwnFlowFromDialedPortSurvivesTunnelFailure(t *testing.T) {
 	const dialed, other = 30303, 30304
 	l := newNodeLab(t).withDefaults()
 	l.awaitTunnel()
-	server, client := l.server.apiNode.Own[0], l.client.apiNode.Own[0]
+	server, client := l.server.apiNode.InterfaceIPs[0], l.client.apiNode.InterfaceIPs[0]
 	conns := map[int]net.Conn{}
 	for _, port := range []int{dialed, other} {
 		l.startEchoServer(l.client.testNetns, netip.AddrPortFrom(client, uint16(port)))
@@ -65,7 +65,7 @@ func (l nodeLab) sitesSettings(n *tunnelNode, encryptPods bool) overlay.Local {
 func (l nodeLab) loadSitesTable(n *tunnelNode, local overlay.Local) {
 	network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
 	addNodeTrafficExceptions(&network.Exceptions, local, l.apiNodes(), n.mesh.RoutedNodeAddresses())
-	network.Exceptions.NodeGuard.Labels = true
+	network.Exceptions.NodeGuard.HasConntrackLabels = true
 	l.loadTable(n, network)
 }
 
@@ -80,13 +80,13 @@ func TestDNSServerInOtherSiteReachesNode(t *testing.T) {
 			for _, n := range l.nodes {
 				local := l.sitesSettings(n, mode == overlay.FromPods)
 				if n == l.server {
-					local.Routing.Bounds.Reserved = []overlay.Reserved{overlay.Reserve(l.client.apiNode.Own[0], overlay.DNSServer)}
+					local.Routing.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(l.client.apiNode.InterfaceIPs[0], overlay.DNSServer)}
 				}
 				l.applyMesh(n, local, nil)
 				l.loadSitesTable(n, local)
 			}
-			l.requireEcho(l.dialEcho(l.client.testNetns, 0, l.server.apiNode.Own[1]), "control")
-			l.requireEcho(l.dialEcho(l.client.testNetns, 0, l.server.apiNode.Own[0]), "from the DNS server")
+			l.requireEcho(l.dialEcho(l.client.testNetns, 0, l.server.apiNode.InterfaceIPs[1]), "control")
+			l.requireEcho(l.dialEcho(l.client.testNetns, 0, l.server.apiNode.InterfaceIPs[0]), "from the DNS server")
 		})
 	}
 }
@@ -150,7 +150,7 @@ func TestNodeWithPodsStaysReadyWhileItsAnnotationIsRefused(t *testing.T) {
 					return len(c.Nodes) == 1 && c.Nodes[0].SigningKey != "" && *c.JoinedUID != ""
 				})
 				stop()
-				if stateDir := disk.Folder(off.Config.StateDir); change == "upgrade" {
+				if stateDir := disk.Dir(off.Config.StateDir); change == "upgrade" {
 					cache, err := stateDir.LoadCache()
 					mustDo(l, "read the cache", err)
 					cache.JoinedUID = nil

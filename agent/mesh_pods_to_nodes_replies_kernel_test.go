@@ -33,7 +33,9 @@ func (l nodeLab) tryEcho(from *testNetns, network string, port int, to netip.Add
 	})
 }
 
-func (l nodeLab) awaitTunnel() { l.connectAndEcho(l.client.pod, l.server.apiNode.Own[:1], "hello") }
+func (l nodeLab) awaitTunnel() {
+	l.connectAndEcho(l.client.pod, l.server.apiNode.InterfaceIPs[:1], "hello")
+}
 
 func TestWildcardUDPServerAnswersPodOnSecondNodeIP(t *testing.T) {
 	l := newNodeLab(t)
@@ -70,7 +72,7 @@ func TestNodeReachesUntrackedExemptPortWithoutTunnel(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	l.serveExemptPort()
 	l.untrackServer(fmt.Sprintf("{ %d, %d }", echoPort, exemptPort))
-	addr := l.server.apiNode.Own[0]
+	addr := l.server.apiNode.InterfaceIPs[0]
 	used := l.requireEcho(l.dial(l.client.pod, "tcp", 0, netip.AddrPortFrom(addr, echoPort)), "who").Port()
 	l.addForeignRules(l.client, "filter hook input priority 0", "udp dport { 51820, 51821 } drop")
 	mustDo(t, "control", l.tryEcho(l.client.testNetns, "tcp", int(used)+1, netip.AddrPortFrom(addr, exemptPort)))
@@ -83,7 +85,7 @@ func TestLateUDPAnswerToPodIsUnreadable(t *testing.T) {
 	mustDo(t, "shorten the timeout of 30 seconds", l.server.do(func() error {
 		return os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_udp_timeout", []byte("1"), 0)
 	}))
-	at := netip.AddrPortFrom(l.server.apiNode.Own[0], 9000)
+	at := netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], 9000)
 	server, client := l.listenUDP(l.server.testNetns, at), l.dial(l.client.pod, "udp", 0, at)
 	_, _ = io.WriteString(client, "request")
 	_ = server.SetReadDeadline(time.Now().Add(tunnelTimeout))
@@ -104,7 +106,7 @@ func TestNodeDropsPodConnectionsUntilItCanReplyThroughTunnel(t *testing.T) {
 	l.client.apiNode.NodeTraffic = overlay.FromPods
 	l.enableEncryption(l.client)
 	l.requireUnreadable("during the rollout", func() {
-		conn := l.dial(l.client.pod, "udp", 0, netip.AddrPortFrom(l.server.apiNode.Own[0], echoPort))
+		conn := l.dial(l.client.pod, "udp", 0, netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], echoPort))
 		l.waitUntil("the server drops the request", func() bool {
 			_, _ = io.WriteString(conn, plaintextMarker)
 			return l.countedPackets(l.server, func(chain string) bool { return chain == "from_mesh" }) > 0
@@ -117,9 +119,9 @@ func TestPodsReachNodeIPsOnRenamedTailscaleDevice(t *testing.T) {
 	l := newNodeLab(t)
 	l.addTailscale("ts0")
 	for _, n := range l.nodes {
-		n.apiNode.Own = n.apiNode.Own[2:]
+		n.apiNode.InterfaceIPs = n.apiNode.InterfaceIPs[2:]
 	}
-	to := netip.AddrPortFrom(l.server.apiNode.Own[0], echoPort)
+	to := netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], echoPort)
 	mustDo(t, "control", l.withoutPodsToNodes().tryEcho(l.client.pod, "tcp", 0, to))
 	l.withDetectedVPNs()
 	l.serveInServerPod()

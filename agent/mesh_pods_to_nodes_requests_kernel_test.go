@@ -28,8 +28,8 @@ func (l nodeLab) runMeshOverVPN(port uint16) {
 		device, peer := tun.Fds[0], l.nodes[1-i]
 		l.Cleanup(func() { device.Close() })
 		l.runIP(n.testNetns, fmt.Sprintf("address add %s/24 dev vpn0", onVPN(i)), "link set vpn0 up")
-		socket := l.listenUDP(n.testNetns, netip.AddrPortFrom(n.apiNode.Own[0], port))
-		to := netip.AddrPortFrom(peer.apiNode.Own[0], port)
+		socket := l.listenUDP(n.testNetns, netip.AddrPortFrom(n.apiNode.InterfaceIPs[0], port))
+		to := netip.AddrPortFrom(peer.apiNode.InterfaceIPs[0], port)
 		go func() {
 			packet := make([]byte, 2048)
 			for size, err := device.Read(packet); err == nil; size, err = device.Read(packet) {
@@ -67,7 +67,7 @@ func TestDatagramToPortOfVPNKeepsTunnelUp(t *testing.T) {
 			l.serveInServerPod()
 			betweenPods := l.dialEcho(l.client.pod, 0, l.server.attachment.Addresses[0])
 			l.requireEcho(betweenPods, "control")
-			_, _ = io.WriteString(l.dial(l.client.pod, "udp", 0, netip.AddrPortFrom(l.server.apiNode.Own[0], vpnPort)), "one datagram")
+			_, _ = io.WriteString(l.dial(l.client.pod, "udp", 0, netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], vpnPort)), "one datagram")
 			time.Sleep(500 * time.Millisecond)
 			l.requireEcho(betweenPods, "after the datagram")
 		})
@@ -77,22 +77,22 @@ func TestDatagramToPortOfVPNKeepsTunnelUp(t *testing.T) {
 func TestRepliesOfHalfTrackedServerUseTunnelOnBusyNode(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	l.addForeignRules(l.server, "filter hook prerouting priority -300", fmt.Sprint("udp dport ", echoPort, " notrack"))
-	l.requireUnreadable("control", func() { l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.Own[0]), plaintextMarker) })
+	l.requireUnreadable("control", func() { l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.InterfaceIPs[0]), plaintextMarker) })
 	// 270 tracked requests per second leave as many elements in five minutes.
 	l.addForeignRules(l.server, "filter hook input priority 0", "udp dport 11000-50999 drop")
-	pacer := l.dialEcho(l.client.pod, 0, l.server.apiNode.Own[1])
+	pacer := l.dialEcho(l.client.pod, 0, l.server.apiNode.InterfaceIPs[1])
 	for range 2 {
 		socket := l.listenUDP(l.client.pod, netip.AddrPortFrom(l.client.attachment.Addresses[0], 0))
 		for port := uint16(11000); port < 51000; port++ {
-			_, _ = socket.WriteToUDPAddrPort([]byte("request"), netip.AddrPortFrom(l.server.apiNode.Own[0], port))
+			_, _ = socket.WriteToUDPAddrPort([]byte("request"), netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], port))
 			if port%200 == 0 {
 				l.requireEcho(pacer, "pace")
 			}
 		}
 	}
-	l.requireUnreadable("the reply", func() { l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.Own[0]), plaintextMarker) })
+	l.requireUnreadable("the reply", func() { l.requireEcho(l.dialEcho(l.client.pod, 0, l.server.apiNode.InterfaceIPs[0]), plaintextMarker) })
 	l.requireUnreadable("the reply to a privileged port", func() {
-		l.requireEcho(l.dialEcho(l.client.pod, 123, l.server.apiNode.Own[0]), plaintextMarker)
+		l.requireEcho(l.dialEcho(l.client.pod, 123, l.server.apiNode.InterfaceIPs[0]), plaintextMarker)
 	})
 }
 
@@ -100,7 +100,7 @@ func TestReplyOfUntrackedServerRenewsItsRequest(t *testing.T) {
 	l := newNodeLab(t).withDefaults()
 	l.untrackServer("9000")
 	l.awaitTunnel()
-	at := netip.AddrPortFrom(l.server.apiNode.Own[0], 9000)
+	at := netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], 9000)
 	server := l.listenUDP(l.server.testNetns, at)
 	_ = server.SetReadDeadline(time.Now().Add(tunnelTimeout))
 	subscribe := func() netip.AddrPort {
@@ -113,7 +113,7 @@ func TestReplyOfUntrackedServerRenewsItsRequest(t *testing.T) {
 	earlier, later := subscribe(), subscribe()
 	_, err := server.WriteToUDPAddrPort([]byte("reply"), earlier)
 	mustDo(t, "reply", err)
-	requests, err := l.server.table.SetWriter().Remaining(ruleset.SetRequests4)
+	requests, err := l.server.table.SetWriter().RemainingTimeouts(ruleset.SetRequests4)
 	mustDo(t, "read the requests", err)
 	byClientPort := map[uint16]time.Duration{}
 	for element, remaining := range requests {

@@ -21,7 +21,7 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 	if detail := mc.gossipKeys.Problem(); detail != "" {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeGossipKeyWanted, Detail: detail}))
 	}
-	if detail := mc.gossipKeys.Missing(); detail != "" {
+	if detail := mc.gossipKeys.MissingSecretReason(); detail != "" {
 		out = append(out, problems.WithDefaults(agentapi.Problem{
 			Code: agentapi.CodeGossipKeyWanted, Detail: detail,
 			Effect: "Agents keep their gossip keys, but new nodes cannot join, and keys can be neither rotated nor accepted.",
@@ -29,7 +29,7 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 				" create secret generic kith-gossip --from-literal=key=$(head -c 32 /dev/urandom | base64)`.",
 		}))
 	}
-	if detail := mc.nodeWatch.Refusal(); detail != "" {
+	if detail := mc.nodeWatch.AnnotationRejection(); detail != "" {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNodeWriteRefused, Detail: detail}))
 	}
 	for _, detail := range mc.admissionCheck.Problems() { // each text includes its effect and remedy
@@ -58,9 +58,9 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 			Remedy: "Check that the state directory is writable and has free space.",
 		}))
 	}
-	if detail := mc.self.Obstacle(); detail != "" {
+	if detail := mc.localNode.NotReadyReason(); detail != "" {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeUnderlayAddressLost, Detail: detail}))
-	} else if ip, lost := mc.self.LostFamily(); lost {
+	} else if ip, lost := mc.localNode.LostIP(); lost {
 		out = append(out, problems.WithDefaults(agentapi.Problem{
 			Code: agentapi.CodeUnderlayAddressLost, Cause: agentapi.CauseTrafficLost,
 			Detail: fmt.Sprintf("the Node lists %s, but no interface has that IP", ip),
@@ -68,7 +68,7 @@ func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 			Remedy: "Restore the address, or remove it from the Node, for example with the kubelet's --node-ip.",
 		}))
 	}
-	recentDrops := m.gossip.DroppedWithin(problems.Of(agentapi.CodeGossipDropped).Retention)
+	recentDrops := m.gossip.RecentDropCounts(problems.Of(agentapi.CodeGossipDropped).Retention)
 	for _, d := range gossipDropsByNode(nodes, recentDrops) {
 		if d.Node != "" {
 			out = append(out, problems.WithDefaults(agentapi.Problem{

@@ -26,13 +26,13 @@ func (mc *meshComponent) podCIDRRejection() string {
 	return ""
 }
 
-// addTrustToReport adds this node's public signing key, the fingerprints of its gossip keys, and the claims (signed key
+// addKeysToReport adds this node's public signing key, the fingerprints of its gossip keys, and the claims (signed key
 // advertisements) of other nodes that it rejected.
-func (mc *meshComponent) addTrustToReport(r *agentapi.Report) {
-	current, _ := mc.self.Claim.Current()
-	r.Claim = agentapi.Claim{SigningKey: mc.self.Claim.SigningKey().String(), Epoch: current.Epoch}
-	for _, refused := range mc.claims.Rejected() {
-		r.Refused = append(r.Refused, agentapi.Refused{Node: refused.Node, Cause: string(refused.Cause), Count: refused.Count})
+func (mc *meshComponent) addKeysToReport(r *agentapi.Report) {
+	current, _ := mc.localNode.Claim.Current()
+	r.Claim = agentapi.Claim{SigningKey: mc.localNode.Claim.SigningKey().String(), Epoch: current.Epoch}
+	for _, rejected := range mc.claims.Rejected() {
+		r.RejectedClaims = append(r.RejectedClaims, agentapi.RejectedClaim{Node: rejected.Node, Cause: string(rejected.Cause), Count: rejected.Count})
 	}
 	if keys, err := mc.gossipKeys.Keys(); err == nil {
 		for _, key := range keys {
@@ -44,10 +44,10 @@ func (mc *meshComponent) addTrustToReport(r *agentapi.Report) {
 func (mc *meshComponent) addMeshToReport(ctx context.Context, r *agentapi.Report, m *joinedMesh) {
 	state := m.engine.State()
 	r.Device.MTU = state.Mesh.Lanes[0].MTU
-	r.Gossip.Undecryptable = m.gossip.Undecryptable()
+	r.Gossip.Undecryptable = m.gossip.UndecryptableCount()
 	nodes := mc.validatedNodes.List()
-	r.Gossip.Dropped = gossipDropsByNode(nodes, m.gossip.Dropped())
-	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), mc.routingConfig().Migration.Pending), m.gossip.Members())
+	r.Gossip.Dropped = gossipDropsByNode(nodes, m.gossip.DropCounts())
+	r.Members = engine.DescribeMembers(slices.DeleteFunc(slices.Clone(nodes), mc.routingConfig().Migration.Pending), m.gossip.Members())
 	statuses, err := mc.device.Peers(ctx)
 	if err != nil {
 		r.Diagnostics = append(r.Diagnostics, problems.WithDefaults(agentapi.Problem{
@@ -56,13 +56,13 @@ func (mc *meshComponent) addMeshToReport(ctx context.Context, r *agentapi.Report
 	}
 	lanes := m.lanes.Status()
 	r.Keys = agentapi.Keys{
-		Generation: lanes.Generation, Settled: lanes.Settled, Rotated: lanes.Rotated, Next: lanes.Next, WaitsFor: lanes.HeldBy,
-		Requested: lanes.Requested,
+		Generation: lanes.Generation, Settled: lanes.SettledGeneration, Rotated: lanes.RotatedAt, Next: lanes.NextRotation, WaitsFor: lanes.BlockedBy,
+		Requested: lanes.RequestedGeneration,
 	}
-	r.Peers = engine.Peers(state.Mesh, statuses, lanes.Peers)
+	r.Peers = engine.DescribePeers(state.Mesh, statuses, lanes.Peers)
 	var bypassing []netip.Addr
 	engine.DescribePaths(r.Peers, nodes, state, func(routed netip.Addr) bool {
-		tunneled := hosttrace.Tunnels(routed)
+		tunneled := hosttrace.RoutesThroughTunnel(routed)
 		if !tunneled {
 			bypassing = append(bypassing, routed)
 		}
@@ -70,8 +70,8 @@ func (mc *meshComponent) addMeshToReport(ctx context.Context, r *agentapi.Report
 	})
 	r.Diagnostics = append(r.Diagnostics, bypassProblems(bypassing, r.Diagnostics)...)
 	for _, p := range m.prober.Paths() {
-		r.Ways = append(r.Ways, agentapi.Way{
-			Node: p.Node, RoundTrip: p.RoundTrip, Loss: p.Loss, MTU: p.MTU, SilentSince: p.Silent, PeerRemade: p.Remade,
+		r.TunnelPaths = append(r.TunnelPaths, agentapi.TunnelPath{
+			Node: p.Node, RoundTrip: p.RoundTrip, Loss: p.Loss, MTU: p.MTU, SilentSince: p.UnresponsiveSince, PeerRecreated: p.RecreatedAt,
 		})
 	}
 }
@@ -116,23 +116,23 @@ func (mc *meshComponent) rotateHandler() http.Handler {
 }
 
 // gossipDropsByNode sums the dropped gossip traffic by cause and by the node that owns the source address.
-func gossipDropsByNode(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dropped {
+func gossipDropsByNode(nodes []overlay.Node, all []gossip.DropCount) []agentapi.DropCount {
 	names := map[netip.Addr]string{}
 	for _, n := range nodes {
-		for _, a := range n.Underlay() {
+		for _, a := range n.UnderlayIPs() {
 			names[a] = n.Name
 		}
 	}
-	counts := map[agentapi.Dropped]uint64{} // keyed by Node and Cause only, with Count left zero
+	counts := map[agentapi.DropCount]uint64{} // keyed by Node and Cause only, with Count left zero
 	for _, u := range all {
-		counts[agentapi.Dropped{Node: names[u.From], Cause: string(u.Cause)}] += u.Count
+		counts[agentapi.DropCount{Node: names[u.From], Cause: string(u.Cause)}] += u.Count
 	}
-	var out []agentapi.Dropped
+	var out []agentapi.DropCount
 	for u, n := range counts {
 		u.Count = n
 		out = append(out, u)
 	}
-	slices.SortFunc(out, func(x, y agentapi.Dropped) int {
+	slices.SortFunc(out, func(x, y agentapi.DropCount) int {
 		return cmp.Or(cmp.Compare(x.Node, y.Node), cmp.Compare(x.Cause, y.Cause))
 	})
 	return out

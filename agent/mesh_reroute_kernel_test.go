@@ -29,7 +29,7 @@ func TestPacketsThatOtherSoftwareMarksStayInTunnel(t *testing.T) {
 		return conn.Flush()
 	}))
 	readable := l.startPlaintextCounter()
-	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker)
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, plaintextMarker)
 	if got := readable(); got > 0 {
 		t.Errorf("got %d readable packets on the underlay, want none", got)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // underForms runs test once for each form, with the form installed on both nodes.
-func (l nodeLab) underForms(t *testing.T, forms []reversepathtest.Form, test func(reversepathtest.Form)) {
+func (l nodeLab) underForms(t *testing.T, forms []reversepathtest.Check, test func(reversepathtest.Check)) {
 	defer func() { l.TB = t }()
 	for _, form := range forms {
 		if !t.Run(form.Name, func(t *testing.T) {
@@ -37,7 +37,7 @@ func (l nodeLab) underForms(t *testing.T, forms []reversepathtest.Form, test fun
 }
 
 func (l nodeLab) serveExemptPort() {
-	for _, addr := range l.server.apiNode.Own {
+	for _, addr := range l.server.apiNode.InterfaceIPs {
 		l.startEchoServer(l.server.testNetns, netip.AddrPortFrom(addr, exemptPort))
 	}
 }
@@ -50,7 +50,7 @@ func (l nodeLab) forgetNeighbors() {
 			if err != nil {
 				return err
 			}
-			for _, addr := range slices.Concat(l.server.apiNode.Own, l.client.apiNode.Own) {
+			for _, addr := range slices.Concat(l.server.apiNode.InterfaceIPs, l.client.apiNode.InterfaceIPs) {
 				_ = netlink.NeighDel(&netlink.Neigh{LinkIndex: link.Attrs().Index, IP: addr.AsSlice()}) // it may not exist
 			}
 			return nil
@@ -62,7 +62,7 @@ func (l nodeLab) serverReversePathProblems() (found []agentapi.Problem) {
 	network := compilerNetwork(l.server.apiNode.Name, l.apiNodes(), nil)
 	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(l.server), l.apiNodes(), l.server.mesh.RoutedNodeAddresses())
 	mustDo(l, "search for checks", l.server.do(func() (err error) {
-		found, err = new(firewallcheck.ReversePaths).Search(network)
+		found, err = new(firewallcheck.ReversePathDetector).Search(network)
 		return err
 	}))
 	return found
@@ -70,20 +70,20 @@ func (l nodeLab) serverReversePathProblems() (found []agentapi.Problem) {
 
 // predictAtServer returns the last check that `kith why` makes on the server for a TCP connection from the client.
 func (l nodeLab) predictAtServer(family int, port uint16) agentapi.Check {
-	to := netip.AddrPortFrom(l.server.apiNode.Own[family], port)
-	c := netwalk.Connection{Protocol: unix.IPPROTO_TCP, Source: l.client.apiNode.Own[family], Dialed: to, Target: to, Server: netwalk.Side{Local: true}}
+	to := netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[family], port)
+	c := netwalk.Connection{Protocol: unix.IPPROTO_TCP, Source: l.client.apiNode.InterfaceIPs[family], Dialed: to, Target: to, Server: netwalk.Side{Local: true}}
 	var checks []agentapi.Check
 	_ = l.server.do(func() error { checks = netwalk.Walk(c); return nil })
 	return checks[len(checks)-1]
 }
 
 // requireNodeTraffic requires that tunneled and exempt connections work, and that the server's diagnostics agree.
-func (l nodeLab) requireNodeTraffic(reversepathtest.Form) {
+func (l nodeLab) requireNodeTraffic(reversepathtest.Check) {
 	l.forgetNeighbors()
 	readable := l.startPlaintextCounter()
 	for _, from := range []*testNetns{l.client.testNetns, l.client.pod} {
-		l.connectAndEcho(from, l.server.apiNode.Own, plaintextMarker)
-		for _, addr := range l.server.apiNode.Own {
+		l.connectAndEcho(from, l.server.apiNode.InterfaceIPs, plaintextMarker)
+		for _, addr := range l.server.apiNode.InterfaceIPs {
 			l.requireEcho(l.dial(from, "tcp", 0, netip.AddrPortFrom(addr, exemptPort)), "exempt")
 		}
 	}
@@ -93,7 +93,7 @@ func (l nodeLab) requireNodeTraffic(reversepathtest.Form) {
 	if got := l.serverReversePathProblems(); len(got) > 0 {
 		l.Errorf("got problems %v, want none", got)
 	}
-	for family, addr := range l.server.apiNode.Own {
+	for family, addr := range l.server.apiNode.InterfaceIPs {
 		for _, port := range []uint16{echoPort, exemptPort} {
 			if got := l.predictAtServer(family, port); got.Result != agentapi.CheckPassed {
 				l.Errorf("port %d of %s: got the prediction %v, want a pass", port, addr, got)
@@ -107,8 +107,8 @@ func TestNodeTrafficPassesReversePathChecks(t *testing.T) {
 	l := newNodeLab(t)
 	l.serveExemptPort()
 	t.Run("rebooted client", func(t *testing.T) {
-		l.underForms(t, reversepathtest.Compatible(), func(reversepathtest.Form) {
-			l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "before the agent runs")
+		l.underForms(t, reversepathtest.Compatible(), func(reversepathtest.Check) {
+			l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "before the agent runs")
 		})
 	})
 	l.TB = t
@@ -116,7 +116,7 @@ func TestNodeTrafficPassesReversePathChecks(t *testing.T) {
 	t.Run("one site", func(t *testing.T) { l.underForms(t, reversepathtest.Compatible(), l.requireNodeTraffic) })
 
 	l.TB = t
-	l.server.apiNode.Hub = netip.AddrPortFrom(l.server.apiNode.Own[0], 51820).String()
+	l.server.apiNode.Hub = netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], 51820).String()
 	for _, n := range l.nodes {
 		n.apiNode.Labels = map[string]string{overlay.SiteLabel: n.apiNode.Name}
 	}
@@ -134,8 +134,8 @@ func TestConflictingReversePathChecksAreReported(t *testing.T) {
 	l := newNodeLab(t)
 	l.serveExemptPort()
 	l.enableEncryption(l.client)
-	l.requireNodeTraffic(reversepathtest.Form{})
-	l.underForms(t, reversepathtest.Conflicting(), func(form reversepathtest.Form) {
+	l.requireNodeTraffic(reversepathtest.Check{})
+	l.underForms(t, reversepathtest.Conflicting(), func(form reversepathtest.Check) {
 		if got := l.serverReversePathProblems(); len(got) == 0 || got[0].Severity != agentapi.SeverityError {
 			l.Errorf("got problems %v, want an error", got)
 		}
@@ -149,7 +149,7 @@ func TestConflictingReversePathChecksAreReported(t *testing.T) {
 			l.Errorf("exempt IPv6: got the prediction %v, want a failure", got)
 		}
 		if l.client.do(func() error {
-			_, err := net.DialTimeout("tcp", netip.AddrPortFrom(l.server.apiNode.Own[1], exemptPort).String(), 100*time.Millisecond)
+			_, err := net.DialTimeout("tcp", netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[1], exemptPort).String(), 100*time.Millisecond)
 			return err
 		}) == nil {
 			l.Error("exempt IPv6: got a connection, want the check to drop it")
@@ -162,8 +162,8 @@ func TestConflictingReversePathChecksAreReported(t *testing.T) {
 func TestStrictRPFilterDropsCleartextOfTunneledConnection(t *testing.T) {
 	l := newNodeLab(t)
 	l.applyRoutes(l.client)
-	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "handshake")
-	from, at := netip.AddrPortFrom(l.client.apiNode.Own[0], 20000), netip.AddrPortFrom(l.server.apiNode.Own[0], 9000)
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "handshake")
+	from, at := netip.AddrPortFrom(l.client.apiNode.InterfaceIPs[0], 20000), netip.AddrPortFrom(l.server.apiNode.InterfaceIPs[0], 9000)
 	server, client := l.listenUDP(l.server.testNetns, at), l.dial(l.client.testNetns, "udp", int(from.Port()), at)
 	_, _ = io.WriteString(client, "first")
 	l.readUntil(server, "first")
@@ -180,7 +180,7 @@ func TestStrictRPFilterDropsCleartextOfTunneledConnection(t *testing.T) {
 func (l nodeLab) splitLanes() (warnings []agentapi.Problem) {
 	for lane, n := range []*tunnelNode{l.client, l.server} {
 		network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
-		var strict firewallcheck.ReversePaths
+		var strict firewallcheck.ReversePathDetector
 		mustDo(l, "search for checks", n.do(func() error {
 			found, err := strict.Search(network)
 			warnings = append(warnings, found...)
@@ -201,18 +201,18 @@ func TestBothLanesPassReversePathChecks(t *testing.T) {
 	for _, addr := range l.server.attachment.Addresses {
 		l.startEchoServer(l.server.pod, netip.AddrPortFrom(addr, echoPort))
 	}
-	l.underForms(t, reversepathtest.Compatible(), func(form reversepathtest.Form) {
+	l.underForms(t, reversepathtest.Compatible(), func(form reversepathtest.Check) {
 		if got := l.splitLanes(); len(got) > 0 {
 			l.Errorf("got warnings %v, want none", got)
 		}
 		l.connectAndEcho(l.client.pod, l.server.attachment.Addresses, "between pods")
-		l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "between nodes")
+		l.connectAndEcho(l.client.testNetns, l.server.apiNode.InterfaceIPs, "between nodes")
 		if got := slices.ContainsFunc(l.server.mesh.Rules, func(r overlay.Rule) bool { return overlay.IsLaneTable(r.Table) }); got == form.Loose {
 			l.Errorf("got routing rules for the lanes: %t, want %t", got, !form.Loose)
 		}
 	})
 	l.TB = t
-	l.underForms(t, reversepathtest.Conflicting(), func(reversepathtest.Form) {
+	l.underForms(t, reversepathtest.Conflicting(), func(reversepathtest.Check) {
 		if got := l.splitLanes(); len(got) == 0 || got[0].Severity != agentapi.SeverityWarning {
 			l.Errorf("got problems %v, want a warning", got)
 		}

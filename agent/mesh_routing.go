@@ -20,8 +20,8 @@ func (mc *meshComponent) routingConfig() overlay.Routing {
 	t := mc.cfg.NodeTraffic
 	self, _ := mc.validatedNodes.Get(mc.node)
 	return overlay.Routing{
-		EncryptNodes: mc.cfg.EncryptNodes, ExemptPorts: slices.Concat(t.ExemptPorts, mc.reservedRanges.ServerPorts()), GossipPort: mc.cfg.Gossip.Port,
-		EncryptPodsToNodes: mc.cfg.EncryptPodsToNodes && mc.podsToNodesObstacle(self) == nil, VPNIPs: mc.vpnIPs(self),
+		EncryptNodes: mc.cfg.EncryptNodes, ExemptPorts: slices.Concat(t.ExemptPorts, mc.reservedRanges.APIServerPorts()), GossipPort: mc.cfg.Gossip.Port,
+		EncryptPodsToNodes: mc.cfg.EncryptPodsToNodes && mc.checkPodsToNodesSupport(self) == nil, VPNIPs: mc.vpnIPs(self),
 		NodeCIDRs: t.CIDRs, VirtualIPs: t.VirtualIPs, Bounds: mc.reservedRanges.Get(),
 		Migration: overlay.Migration{Interfaces: mc.cfg.Migration.Interfaces, Nodes: mc.cfg.Migration.Nodes},
 	}
@@ -43,10 +43,10 @@ func (mc *meshComponent) routingWithKernelState() overlay.Routing {
 	return r
 }
 
-// awaitServerPorts waits until the API server's ports are known, so that they can be exempted from encryption.
+// awaitAPIServerPorts waits until the API server's ports are known, so that they can be exempted from encryption.
 // Otherwise a node that lost its disk cache would route its API traffic into a tunnel that peers do not accept yet.
-func (mc *meshComponent) awaitServerPorts(ctx context.Context) {
-	if mc.validatedNodes.HasSynced() && len(mc.reservedRanges.ServerPorts()) == 0 && mc.routingConfig().MayTunnelOwnTraffic(mc.node, mc.validatedNodes.List()) {
+func (mc *meshComponent) awaitAPIServerPorts(ctx context.Context) {
+	if mc.validatedNodes.HasSynced() && len(mc.reservedRanges.APIServerPorts()) == 0 && mc.routingConfig().MayTunnelOwnTraffic(mc.node, mc.validatedNodes.List()) {
 		limited, cancel := context.WithTimeout(ctx, apiServerPortsTimeout)
 		defer cancel()
 		mc.reservedRanges.Wait(limited)
@@ -60,7 +60,7 @@ func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exception
 	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
 	if routing.AcceptsNodeTraffic(mc.node, nodes) {
 		addNodeTrafficExceptions(&x, overlay.Local{Name: mc.node, ListenPort: mc.cfg.WireGuard.Port, Routing: &routing}, nodes, mc.routedNodeAddresses())
-		x.NodeGuard.Labels = mc.kernel.labels == nil
+		x.NodeGuard.HasConntrackLabels = mc.kernel.conntrackLabelsErr == nil
 	}
 	for _, n := range nodes {
 		if n.Name != mc.node && routing.Migration.Pending(n) {
@@ -78,7 +78,7 @@ func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exception
 // to other sites need the advertisement.
 func (mc *meshComponent) advertisement() (engine.Advertisement, bool) {
 	m := mc.joined.Get()
-	if m == nil || len(mc.localObstacles()) > 0 {
+	if m == nil || len(mc.localNotReadyReasons()) > 0 {
 		return engine.Advertisement{}, false
 	}
 	return m.engine.State().Advertisement, true

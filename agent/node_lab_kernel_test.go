@@ -48,7 +48,7 @@ func newNodeLab(t *testing.T) nodeLab {
 	tunnel := newTunnelLab(t, wireGuardMode(t))
 	l := nodeLab{tunnel, tunnel.nodes[0], tunnel.nodes[1]}
 	for i, n := range l.nodes {
-		n.apiNode.Own = underlayAddrs(i + 1)
+		n.apiNode.InterfaceIPs = underlayAddrs(i + 1)
 		n.apiNode.Addresses = underlayAddrs(i + 1)
 		n.apiNode.NodeTraffic = overlay.FromAllNodes
 		mustDo(t, "enable rp_filter", n.do(func() error {
@@ -58,7 +58,7 @@ func newNodeLab(t *testing.T) nodeLab {
 			}
 			return errors.Join(netlink.LinkSetUp(lo), os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", []byte("1"), 0))
 		}))
-		for _, addr := range n.apiNode.Own {
+		for _, addr := range n.apiNode.InterfaceIPs {
 			l.startEchoServer(n.testNetns, netip.AddrPortFrom(addr, echoPort))
 		}
 	}
@@ -122,9 +122,9 @@ func (l nodeLab) enableEncryption(n *tunnelNode) {
 func (l nodeLab) loadNodeTable(n *tunnelNode, network compile.Network) {
 	l.Helper()
 	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-	network.Exceptions.NodeGuard.Labels = true
+	network.Exceptions.NodeGuard.HasConntrackLabels = true
 	l.loadTable(n, network)
-	mustDo(l, "set src_valid_mark", n.do(func() error { return n.device.ValidateSourcesByMark(n.device.Interfaces(), n.apiNode.Own) }))
+	mustDo(l, "set src_valid_mark", n.do(func() error { return n.device.EnableSrcValidMark(n.device.Interfaces(), n.apiNode.InterfaceIPs) }))
 }
 
 func (l nodeLab) loadTable(n *tunnelNode, network compile.Network) {
@@ -132,14 +132,14 @@ func (l nodeLab) loadTable(n *tunnelNode, network compile.Network) {
 	mustDo(l, "load the table", n.loadRuleset(l.Context(), compile.Compile(compile.Input{
 		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
 		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
-		Attachments: []compile.Attachment{enforce.Attachment(n.attachment)},
+		Attachments: []compile.Attachment{enforce.ConvertAttachment(n.attachment)},
 		Network:     network,
 	})))
 }
 
 // countedPackets sums the packet counters of a node's rules in the chains that match.
 func (l nodeLab) countedPackets(n *tunnelNode, matches func(chain string) bool) (packets uint64) {
-	all, err := nft.NewTally(nft.InNamespace(n.fd)).Read()
+	all, err := nft.NewCounterReader(nft.InNamespace(n.fd)).Read()
 	mustDo(l, "read counters", err)
 	for _, c := range all {
 		if matches(c.Chain) {

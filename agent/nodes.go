@@ -24,7 +24,7 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 		return nil
 	}
 	a.propagateNodes() // the first table must reflect all watches that have synced since the call above
-	if err := a.policy.input.Complete(ctx); err != nil {
+	if err := a.policy.input.CompleteStartup(ctx); err != nil {
 		return err
 	}
 	// After the first write, the watches' initial lists are no longer needed. Return their memory to the OS now,
@@ -36,10 +36,10 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 	return nil
 }
 
-// followNodes calls propagateNodes whenever the Nodes, their validated pod CIDRs or the guard of the pod range
+// watchNodes calls propagateNodes whenever the Nodes, their validated pod CIDRs or the guard of the pod range
 // change. It runs even if this node cannot join the mesh (missing gossip key, port in use). Otherwise nftables would
 // not learn the pod CIDRs of new nodes, and could let traffic to their pods leave unencrypted.
-func (a *agent) followNodes(ctx context.Context) error {
+func (a *agent) watchNodes(ctx context.Context) error {
 	if err := a.mesh.validatedNodes.Wait(ctx); err != nil {
 		return nil
 	}
@@ -63,27 +63,27 @@ func (a *agent) propagateNodes() {
 	a.nodesMu.Lock()
 	defer a.nodesMu.Unlock()
 	nodes := a.mesh.validatedNodes.List()
-	for _, p := range a.mesh.validatedNodes.News() {
+	for _, p := range a.mesh.validatedNodes.NewProblems() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
 	guard := a.podRangeGuard(nodes)
-	n.PodRanges, n.NextBlocks = guard.Ranges, guard.NextBlocks
+	n.PodRanges, n.NextPodCIDRs = guard.Ranges, guard.NextBlocks
 	n.APIServer = a.policy.apiServerWatch.Endpoints()
 	n.APIService, _ = netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")) // a DNS name is not a Service's
-	n.Resets = a.policy.conntrackLimiter.CanReset()
-	n.Reports = a.policy.flowRecorder.Reports()
+	n.CanReset = a.policy.conntrackLimiter.CanReset()
+	n.LogDenials = a.policy.flowRecorder.IsRecording()
 	n.Exceptions = a.mesh.guardExceptions(nodes)
 	a.policy.firewalls.reversePath.AddLaneMarks(&n)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}
 	n.Egress = a.egress.controller.Rules(nodes)
-	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().Fits(cidr, nodes) })
-	a.policy.setBoots(nodes)
+	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().AllowsPodCIDR(cidr, nodes) })
+	a.policy.setBootIDs(nodes)
 	a.pods.setNetwork(n)
 	a.firewall.controller.InputChanged.Notify()
-	a.mesh.diskCache.Touch()
+	a.mesh.diskCache.MarkDirty()
 }
 
 // noMasquerade returns the external destinations that pods reach without SNAT.
@@ -96,7 +96,7 @@ func (e *environment) noMasquerade() []netip.Prefix {
 
 // serviceAndAPIServerRanges returns the Service CIDRs and the API server's IPs.
 func (a *agent) serviceAndAPIServerRanges() []netip.Prefix {
-	all := slices.Clone(a.mesh.reservedRanges.Get().Services)
+	all := slices.Clone(a.mesh.reservedRanges.Get().ServiceCIDRs)
 	for _, endpoint := range a.policy.apiServerWatch.Endpoints() {
 		all = append(all, netip.PrefixFrom(endpoint.Addr(), endpoint.Addr().BitLen()))
 	}
@@ -109,10 +109,10 @@ func compilerNetwork(self string, nodes []overlay.Node, noMasquerade []netip.Pre
 	for _, node := range nodes {
 		n.Nodes = append(n.Nodes, policy.Node{
 			Name: node.Name, Labels: node.Labels, PodCIDRs: node.PodCIDRs,
-			Addresses: node.Addresses, Stated: node.Stated, Mesh: overlay.MeshAddresses(node.PodCIDRs),
+			Addresses: node.Addresses, UnverifiedIPs: node.UnverifiedIPs, MeshIPs: overlay.MeshAddresses(node.PodCIDRs),
 		})
 		if node.Name == self {
-			n.Nodes[len(n.Nodes)-1].Secondary = node.Secondary
+			n.Nodes[len(n.Nodes)-1].SecondaryIPs = node.SecondaryIPs
 		}
 	}
 	return n

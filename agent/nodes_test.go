@@ -91,8 +91,8 @@ func newAgentWatching(ctx context.Context, t *testing.T, api *modelAPIServer, no
 	a.mesh.nodeWatch = live
 	a.mesh.claims = engine.NewClaims(log, 7946)
 	a.mesh.diskCache = &engine.Cache{}
-	a.mesh.reservedRanges = engine.NewBounds(log, "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil })
-	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12"), Servers: kithtest.Addrs("192.0.2.10")})
+	a.mesh.reservedRanges = engine.NewBounds(log, "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
+	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12"), APIServers: kithtest.Addrs("192.0.2.10")})
 	a.mesh.validatedNodes = engine.NewNodes(live, nil, a.mesh.reservedRanges.Get, a.mesh.claims)
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error)
@@ -167,7 +167,7 @@ func TestNewNodePodCIDRIsAddedToNftablesEvenIfAgentHasNotJoinedMesh(t *testing.T
 		start := time.Now()
 		a := newAgentWatching(t.Context(), t, api, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 		go func() {
-			if err := a.followNodes(t.Context()); err != nil {
+			if err := a.watchNodes(t.Context()); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -208,7 +208,7 @@ func TestPodCIDRRejectedLaterIsRemovedFromRuleset(t *testing.T) {
 	if table := a.rulesetText(); !strings.Contains(table, "10.96.0.0-10.96.0.255") {
 		t.Fatalf("the CIDR is missing from the table although the Service CIDR is unknown:\n%s", table)
 	}
-	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12")})
+	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")})
 	a.propagateNodes()
 	if table := a.rulesetText(); strings.Contains(table, "10.96.0.0-10.96.0.255") {
 		t.Errorf("the rejected CIDR is still in the table:\n%s", table)
@@ -240,11 +240,11 @@ func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 			a.withCompiler(func(c *compile.Compiler) {
 				for address, claimed := range map[string]bool{"10.244.2.5": true, "10.244.2.6": false, "10.244.1.7": false} {
 					mine := compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "mine"}, Addresses: kithtest.Addrs(address)}
-					if got := c.Claimed(mine); got != claimed {
+					if got := c.HasIPConflict(mine); got != claimed {
 						t.Errorf("%s claimed by another pod: got %t, want %t", address, got, claimed)
 					}
 				}
-				if c.Claimed(compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "honest"}, Addresses: kithtest.Addrs("10.244.2.5")}) {
+				if c.HasIPConflict(compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "honest"}, Addresses: kithtest.Addrs("10.244.2.5")}) {
 					t.Error("a forged pod status claims the IP of a pod on another node")
 				}
 			})
@@ -261,12 +261,12 @@ func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 func TestCompilerNetworkHasAllNodeAddresses(t *testing.T) {
 	nodes := []overlay.Node{
 		{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Addresses: kithtest.Addrs("192.0.2.1")},
-		{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Addresses: kithtest.Addrs("192.0.2.2"), Stated: kithtest.Addrs("198.51.100.2")},
+		{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Addresses: kithtest.Addrs("192.0.2.2"), UnverifiedIPs: kithtest.Addrs("198.51.100.2")},
 	}
 	got := compilerNetwork("n1", nodes, nil)
 	want := []policy.Node{
-		{Name: "n1", PodCIDRs: nodes[0].PodCIDRs, Addresses: nodes[0].Addresses, Mesh: kithtest.Addrs("10.244.1.1", "fd00:1::1")},
-		{Name: "n2", PodCIDRs: nodes[1].PodCIDRs, Addresses: nodes[1].Addresses, Stated: nodes[1].Stated, Mesh: kithtest.Addrs("10.244.2.1")},
+		{Name: "n1", PodCIDRs: nodes[0].PodCIDRs, Addresses: nodes[0].Addresses, MeshIPs: kithtest.Addrs("10.244.1.1", "fd00:1::1")},
+		{Name: "n2", PodCIDRs: nodes[1].PodCIDRs, Addresses: nodes[1].Addresses, UnverifiedIPs: nodes[1].UnverifiedIPs, MeshIPs: kithtest.Addrs("10.244.2.1")},
 	}
 	if diff := cmp.Diff(want, got.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || got.Node != "n1" {
 		t.Errorf("node %q, nodes (-want +got):\n%s", got.Node, diff)
@@ -293,8 +293,8 @@ func TestAgentAndCLITranslateNodeAlike(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		seen := overlaykube.Node(&node)
-		seen.Reached = tc.claimedAddrs
+		seen := overlaykube.ToMeshNode(&node)
+		seen.EndpointIPs = tc.claimedAddrs
 		online := compilerNetwork("n1", overlay.Grant(overlay.Bounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
 		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != tc.wantAddressCount {
 			t.Errorf("the agent has the addresses %v (-agent +offline):\n%s", online[0].Addresses, diff)

@@ -58,10 +58,10 @@ func (l nodeLab) sourceSeenByServer(network string, from netip.AddrPort, to neti
 
 func TestNodeKeepsItsIPThroughOwnNodePortOnlyIfRepliesAreTunneled(t *testing.T) {
 	l := newNodeLab(t)
-	nodeIPs, meshIPs := l.client.apiNode.Own, overlay.MeshAddresses(l.client.apiNode.PodCIDRs)
+	nodeIPs, meshIPs := l.client.apiNode.InterfaceIPs, overlay.MeshAddresses(l.client.apiNode.PodCIDRs)
 	secondIPs, clusterIPs := kithtest.Addrs("172.31.0.98", "fd00:31::98"), kithtest.Addrs("172.31.0.99", "fd00:31::99")
-	l.client.apiNode.Own = append(nodeIPs[:2:2], secondIPs...)
-	l.client.apiNode.Addresses = l.client.apiNode.Own
+	l.client.apiNode.InterfaceIPs = append(nodeIPs[:2:2], secondIPs...)
+	l.client.apiNode.Addresses = l.client.apiNode.InterfaceIPs
 	l.enableEncryption(l.server)
 	l.enableEncryption(l.client)
 	l.addAddresses(l.client, "lo", secondIPs)

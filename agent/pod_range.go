@@ -23,7 +23,7 @@ import (
 // podRangeState is the agent's state for the guard of the pod range.
 type podRangeState struct {
 	podrange.Tracker
-	drops podrange.Drops
+	drops podrange.DropTracker
 	// hasTriedProxy and hasTriedAPIServers are set once the guard no longer waits for that source.
 	hasTriedProxy, hasTriedAPIServers atomic.Bool
 	// hasRanges and hasNextBlocks tell which fields of the latest podrange.Guard are not empty.
@@ -74,7 +74,7 @@ func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
 	if err != nil {
 		a.log.Warn("failed to look for networks in the pod range; packets for a new one are dropped", "error", err)
 	}
-	knowsRange := len(c.Bounds.Within) > 0 || hasRead && hasTriedProxy
+	knowsRange := len(c.Bounds.PodRanges) > 0 || hasRead && hasTriedProxy
 	if !knowsRange || !hasTriedAPIServers {
 		guard.Ranges = nil
 	} else if guard.Ranges == nil {
@@ -88,17 +88,17 @@ func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
 // podRangeTasks returns the long-lived tasks of the guard, by name.
 func (a *agent) podRangeTasks() map[string]task.Func {
 	return map[string]task.Func{
-		"follow routes":         a.followPodRangeRoutes,
-		"follow kube-proxy":     a.followKubeProxy,
-		"follow the API server": a.followAPIServerAddresses,
+		"follow routes":         a.watchPodRangeRoutes,
+		"follow kube-proxy":     a.pollKubeProxy,
+		"follow the API server": a.pollAPIServerAddresses,
 		"renew the node lease":  a.renewNodeLease,
 	}
 }
 
-// followPodRangeRoutes updates the guard of the pod range when a route into that range changes, as with a VPN.
-func (a *agent) followPodRangeRoutes(ctx context.Context) error {
+// watchPodRangeRoutes updates the guard of the pod range when a route into that range changes, as with a VPN.
+func (a *agent) watchPodRangeRoutes(ctx context.Context) error {
 	groups := []uint{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR}
-	return watchRtnetlink(ctx, groups, a.podRange.Concerns, func() {
+	return watchRtnetlink(ctx, groups, a.podRange.IsRelevant, func() {
 		// The kernel deletes an interface's routes after its notification. The pause also limits the dumps while routes
 		// flap.
 		task.Sleep(ctx, 500*time.Millisecond)
@@ -109,10 +109,10 @@ func (a *agent) followPodRangeRoutes(ctx context.Context) error {
 // sourceRefreshInterval is how often the guard's sources that send no events are read again.
 const sourceRefreshInterval = 5 * time.Minute
 
-// followKubeProxy reads the pod range from kube-proxy, which may start after the agent, or not run at all. After a
+// pollKubeProxy reads the pod range from kube-proxy, which may start after the agent, or not run at all. After a
 // failure, the last range stays in use, even the previous agent's.
-func (a *agent) followKubeProxy(ctx context.Context) error {
-	backoff := task.Backoff{First: time.Second, Last: sourceRefreshInterval}
+func (a *agent) pollKubeProxy(ctx context.Context) error {
+	backoff := task.Backoff{Initial: time.Second, Max: sourceRefreshInterval}
 	for {
 		ranges, err := podrange.ReadKubeProxy(ctx, podrange.KubeProxyPort)
 		pause := sourceRefreshInterval
@@ -129,8 +129,8 @@ func (a *agent) followKubeProxy(ctx context.Context) error {
 	}
 }
 
-// followAPIServerAddresses collects the addresses at which this node or another may reach the API server.
-func (a *agent) followAPIServerAddresses(ctx context.Context) error {
+// pollAPIServerAddresses collects the addresses at which this node or another may reach the API server.
+func (a *agent) pollAPIServerAddresses(ctx context.Context) error {
 	const maxGuardDelay = 5 * time.Second // a failing request or a slow DNS server must not leave the range unguarded
 	if err := a.mesh.validatedNodes.Wait(ctx); err != nil {
 		return nil
@@ -139,9 +139,9 @@ func (a *agent) followAPIServerAddresses(ctx context.Context) error {
 	defer time.AfterFunc(maxGuardDelay, stopWaiting).Stop()
 	bounds := a.mesh.reservedRanges
 	var hasCluster, hasResolved, hasReplacedCached bool
-	for backoff := (task.Backoff{First: time.Second, Last: sourceRefreshInterval}); ctx.Err() == nil; {
+	for backoff := (task.Backoff{Initial: time.Second, Max: sourceRefreshInterval}); ctx.Err() == nil; {
 		self, _ := a.mesh.validatedNodes.Get(a.node)
-		connected, err := podrange.ConnectedServers(bounds.ServerPorts(), self.PodCIDRs, bounds.Get().Services)
+		connected, err := podrange.ConnectedAPIServers(bounds.APIServerPorts(), self.PodCIDRs, bounds.Get().ServiceCIDRs)
 		if err != nil {
 			a.log.Debug("failed to look for the kubelet's API server", "error", err)
 		}
@@ -162,11 +162,11 @@ func (a *agent) followAPIServerAddresses(ctx context.Context) error {
 			}
 			hasReplacedCached = true
 		}
-		settled := a.mesh.cached.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
+		validated := a.mesh.cached.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
 		if hasResolved {
-			settled = a.mesh.validatedNodes.List()
+			validated = a.mesh.validatedNodes.List()
 		}
-		if bounds.AddLoadBalancers(named, settled) {
+		if bounds.AddLoadBalancers(named, validated) {
 			a.mesh.nodeWatch.Touch()
 		}
 		pause, cancel := context.WithTimeout(ctx, backoff.Next())
@@ -225,13 +225,13 @@ func (a *agent) podRangeDiagnostics() []agentapi.Problem {
 func (a *agent) readPodRangeDrops() map[netip.Addr]time.Duration {
 	ages := map[netip.Addr]time.Duration{}
 	for _, set := range []string{ruleset.SetUnknown4, ruleset.SetUnknown6} {
-		elements, err := a.policy.table.SetWriter().Remaining(set)
+		elements, err := a.policy.table.SetWriter().RemainingTimeouts(set)
 		if err != nil {
 			a.log.Warn("failed to read the drops in the pod range", "error", err)
 		}
 		for element, remaining := range elements {
 			if ip, ok := netip.AddrFromSlice([]byte(element.Key.Low)); ok {
-				ages[ip] = ruleset.ActiveFor - remaining
+				ages[ip] = ruleset.DynamicSetTimeout - remaining
 			}
 		}
 	}

@@ -29,15 +29,15 @@ func TestTrafficForAnUnknownNodeNeverLeavesUnencrypted(t *testing.T) {
 	if got := seen.String(); got != zeroPacketCountsText {
 		t.Fatalf("got %s with pod addresses on the underlay, want none", got)
 	}
-	drops := map[compile.Cause]uint64{}
+	drops := map[compile.DropCause]uint64{}
 	mustDo(t, "read the counters", n.do(func() error {
-		counted, err := nft.NewTally().Read()
+		counted, err := nft.NewCounterReader().Read()
 		for _, c := range counted {
-			drops[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
+			drops[compile.DropCauseOf(c.Chain, c.Sets)] += c.Packets
 		}
 		return err
 	}))
-	if drops[compile.NodeUnknown] == 0 || drops[compile.LeavesInClear]+drops[compile.NodeDeleted] > 0 {
+	if drops[compile.NodeUnknown] == 0 || drops[compile.CleartextOut]+drops[compile.NodeDeleted] > 0 {
 		t.Errorf("got the drops %v, want only %s", drops, compile.NodeUnknown)
 	}
 	alone.PodRanges = nil

@@ -21,7 +21,7 @@ import (
 const (
 	nodeLeaseDuration      = 6 * time.Second
 	nodeLeaseRenewInterval = 2 * time.Second
-	youngNodeAge           = nodeLeaseDuration + time.Second // a creationTimestamp is rounded down
+	newNodeAge             = nodeLeaseDuration + time.Second // a creationTimestamp is rounded down
 	// reregisteredNodeWait includes time for gossip, through which a peer without the API server learns of the Node.
 	reregisteredNodeWait = 2 * nodeLeaseDuration
 )
@@ -34,20 +34,20 @@ func (a *agent) renewNodeLease(ctx context.Context) error {
 		return err
 	}
 	written := a.readyChanged.Subscribe()
-	var wasYoung bool
+	var wasNew bool
 	for {
-		isYoung := a.isYoungNode()
-		if wasYoung && !isYoung {
+		isNew := a.isNewNode()
+		if wasNew && !isNew {
 			a.readyChanged.Notify()
 		}
-		wasYoung = isYoung
+		wasNew = isNew
 		var due <-chan time.Time
 		wake := written // a write may create the set
 		if a.podRange.hasNextBlocks.Load() {
-			due = task.Beat(nodeLeaseRenewInterval)
+			due = task.AfterAligned(nodeLeaseRenewInterval)
 		}
-		if due != nil && !a.mayLackNode() {
-			err := sets.Learn(ctx, map[ruleset.ElementChange]time.Duration{ruleset.NodeLease(): nodeLeaseDuration})
+		if due != nil && !a.mayHaveMissedNode() {
+			err := sets.AddWithTimeout(ctx, map[ruleset.ElementChange]time.Duration{ruleset.NodeLease(): nodeLeaseDuration})
 			if err == nil {
 				wake = nil
 			} else if !errors.Is(err, unix.ENOENT) && ctx.Err() == nil {
@@ -63,10 +63,10 @@ func (a *agent) renewNodeLease(ctx context.Context) error {
 	}
 }
 
-// mayLackNode reports whether a Node may have joined without reaching the table. The loss of the API server is no
+// mayHaveMissedNode reports whether a Node may have joined without reaching the table. The loss of the API server is no
 // evidence of that, because no Node can join during an outage. Gossip reveals a Node that only this agent has missed.
-func (a *agent) mayLackNode() bool {
-	if !a.policy.enforcer.Enforcement().Enforcing {
+func (a *agent) mayHaveMissedNode() bool {
+	if !a.policy.enforcer.Status().Enforcing {
 		return true
 	}
 	watch := watchState(&a.inputs.monitor, apiwatch.Nodes)
@@ -74,11 +74,11 @@ func (a *agent) mayLackNode() bool {
 		return false
 	}
 	gossips := a.mesh.joined.Get() != nil
-	return !gossips || a.mesh.claims.HearsUnknownNode()
+	return !gossips || a.mesh.claims.SeesUnknownNode()
 }
 
-// isYoungNode reports whether an agent that has missed this Node may still hold its lease.
-func (a *agent) isYoungNode() bool {
+// isNewNode reports whether an agent that has missed this Node may still hold its lease.
+func (a *agent) isNewNode() bool {
 	self, _ := a.mesh.validatedNodes.Get(a.node)
 	node := a.podRange.localNode.Load()
 	if node == nil || !node.created.Equal(self.Created) {
@@ -88,8 +88,8 @@ func (a *agent) isYoungNode() bool {
 	if !a.podRange.hasNextBlocks.Load() {
 		return false
 	}
-	if earlier := a.mesh.earlierUID(); earlier != "" && earlier != self.UID {
+	if earlier := a.mesh.previousUID(); earlier != "" && earlier != self.UID {
 		return time.Since(node.seen) < reregisteredNodeWait
 	}
-	return max(time.Since(node.created), time.Since(node.seen)) < youngNodeAge // the node's clock may be behind
+	return max(time.Since(node.created), time.Since(node.seen)) < newNodeAge // the node's clock may be behind
 }

@@ -15,7 +15,7 @@ import (
 
 // kubeadmRanges has ranges for documentation, to which the machine that runs the tests has no specific route.
 func kubeadmRanges() overlay.ClusterAddresses {
-	return overlay.ClusterAddresses{Pods: kithtest.Prefixes("203.0.113.0/24", "2001:db8:244::/56")}
+	return overlay.ClusterAddresses{PodRanges: kithtest.Prefixes("203.0.113.0/24", "2001:db8:244::/56")}
 }
 
 func newAgentInPodRange(t *testing.T) *agent {
@@ -47,13 +47,13 @@ func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 		{"host outside the range", "203.0.113.5", "203.0.200.5", first, ""},
 	} {
 		p := sim.Packet{Out: "eth0", Source: netip.MustParseAddr(tt.from), Destination: netip.MustParseAddr(tt.to), Protocol: 17, Conn: tt.conn}
-		p.Address = netip.MustParseAddr("192.0.2.1")
+		p.MasqueradeIP = netip.MustParseAddr("192.0.2.1")
 		if p.Source.Is6() {
-			p.Address = netip.MustParseAddr("2001:db8::1")
+			p.MasqueradeIP = netip.MustParseAddr("2001:db8::1")
 		}
-		got, err := sim.Hook(table, "postrouting", p)
-		if err != nil || got.Dropped != (tt.wantCause != "") || !strings.Contains(got.By, tt.wantCause) {
-			t.Errorf("%s: got a drop by %q (%v), want the cause %q", tt.name, got.By, err, tt.wantCause)
+		got, err := sim.EvaluateRuleset(table, "postrouting", p)
+		if err != nil || got.Dropped != (tt.wantCause != "") || !strings.Contains(got.DroppedBy, tt.wantCause) {
+			t.Errorf("%s: got a drop by %q (%v), want the cause %q", tt.name, got.DroppedBy, err, tt.wantCause)
 		}
 	}
 }
@@ -63,12 +63,12 @@ func TestSlowClockKeepsANodeYoungOnlyAtFirst(t *testing.T) {
 	node.CreationTimestamp.Time = time.Now().Add(3 * time.Second)
 	a := newAgentWithNodes(t, node)
 	a.podRange.hasNextBlocks.Store(true)
-	if !a.isYoungNode() {
+	if !a.isNewNode() {
 		t.Fatal("got an old Node at first sight, want a young one")
 	}
-	a.podRange.localNode.Load().seen = time.Now().Add(-youngNodeAge)
-	if a.isYoungNode() {
-		t.Errorf("got a young Node after %s, want an old one", youngNodeAge)
+	a.podRange.localNode.Load().seen = time.Now().Add(-newNodeAge)
+	if a.isNewNode() {
+		t.Errorf("got a young Node after %s, want an old one", newNodeAge)
 	}
 }
 

@@ -35,10 +35,10 @@ type podComponent struct {
 
 	links        *veth.Links
 	ipam         *ipam.Store
-	recovery     *staterecovery.Attachments
+	recovery     *staterecovery.AttachmentRecovery
 	hostRepairer *repair.Repairer    // repairs the host side of the veths
 	podRepairer  *repair.PodRepairer // repairs the pod side of the veths
-	conflist     *conflist.Keeper
+	conflist     *conflist.Reconciler
 	podWatch     *localpodkube.Watch // set by prepareWatch
 
 	changed  task.Signal  // notified when the API's pods, the attachments or the pod CIDRs change
@@ -51,29 +51,29 @@ type podComponent struct {
 // podDeps is what podComponent needs from the rest of the agent.
 type podDeps struct {
 	enforcer        *enforce.Enforcer
-	firewalls       *firewall.Keeper // signals firewall changes, which may have removed the NAT rules of host ports
+	firewalls       *firewall.Reconciler // signals firewall changes, which may have removed the NAT rules of host ports
 	validatedNodes  *engine.Nodes
 	notReadyReasons func() []string
 	runtime         func() string // the container runtime, as the Node's status names it
 	runtimeChanged  <-chan struct{}
-	nodeReturned    <-chan struct{}
+	nodeSynced      <-chan struct{}
 }
 
 // newPodComponent opens or rebuilds the IPAM journal, and creates the repairers that restore modified veths.
 func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 	links := veth.New(procSys)
-	recovery := &staterecovery.Attachments{Log: env.log, Links: links, CacheDir: staterecovery.RuntimeCacheDir}
+	recovery := &staterecovery.AttachmentRecovery{Log: env.log, Links: links, CacheDir: staterecovery.RuntimeCacheDir}
 	store, err := recovery.OpenStore(filepath.Join(env.cfg.StateDir, "ipam"))
 	if err != nil {
 		return nil, err
 	}
-	if err := store.UseTombstones(pending.Folder(filepath.Join(env.cfg.RunDir, "unsaved-del"))); err != nil {
+	if err := store.UseTombstones(pending.Dir(filepath.Join(env.cfg.RunDir, "unsaved-del"))); err != nil {
 		env.log.Warn("failed to read the DELs that the last agent could not save; their IPs stay in use until their sandboxes end", "error", err)
 	}
 	pc := &podComponent{environment: env, links: links, ipam: store, recovery: recovery}
 	pc.hostRepairer = repair.New(env.log, pc.links, store)
 	pc.podRepairer = &repair.PodRepairer{Log: env.log, Links: pc.links, Records: store, SetMAC: pc.setPodMAC}
-	pc.conflist = &conflist.Keeper{Log: env.log, Dir: env.cfg.CNI.ConfDir, Socket: env.cfg.Socket()}
+	pc.conflist = &conflist.Reconciler{Log: env.log, Dir: env.cfg.CNI.ConfDir, Socket: env.cfg.Socket()}
 	return pc, nil
 }
 
@@ -83,7 +83,7 @@ func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
 	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
 		return err
 	}
-	pc.ipam.Skip(func(pod cni.Pod) []netip.Addr {
+	pc.ipam.SetExcludedIPsFunc(func(pod cni.Pod) []netip.Addr {
 		return slices.Concat(pc.podWatch.AddressesOfOthers(pod), pc.recovery.ReservedIPs(), pc.hostPortTargets(pod))
 	})
 	return nil
@@ -97,7 +97,7 @@ func (pc *podComponent) tasks() map[string]task.Func {
 		"check local pods":        pc.checkPods,
 		"answer ARP and NDP":      pc.runNeighborProxy,
 		"write CNI configuration": pc.writeCNIConfig,
-		"end holds of pod IPs":    pc.endHoldsOfReturnedNodes,
+		"end holds of pod IPs":    pc.releaseHoldsOfSyncedNodes,
 	}
 }
 
@@ -116,7 +116,7 @@ func (pc *podComponent) setNetwork(n compile.Network) {
 		if err := pc.ipam.SetCIDRs(node.PodCIDRs); err != nil {
 			pc.log.Error("IPAM rejected the node's pod CIDRs", "error", err)
 		}
-		if err := pc.hostRepairer.Forward(node.PodCIDRs); err != nil {
+		if err := pc.hostRepairer.EnsureIPv6Forwarding(node.PodCIDRs); err != nil {
 			pc.log.Error("failed to enable IP forwarding", "error", err)
 		}
 	}
@@ -127,9 +127,9 @@ func (pc *podComponent) setNetwork(n compile.Network) {
 // delete an attachment, or it would bring the deleted attachment back.
 func (pc *podComponent) restoreAttachments() {
 	var all []compile.Attachment
-	for _, at := range pc.ipam.List() {
-		if at.Complete {
-			all = append(all, enforce.Attachment(at))
+	for _, attachment := range pc.ipam.List() {
+		if attachment.Complete {
+			all = append(all, enforce.ConvertAttachment(attachment))
 		}
 	}
 	pc.enforcer.Update(func(c *compile.Compiler) { c.ReplaceAttachments(all) })

@@ -44,7 +44,7 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 	return pc.runOnPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
 		node := localpod.Node{Pods: pc.podWatch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
 		found, next := checker.Check(node, time.Now())
-		restored, needsPolling, err := hostport.Sync(node.Forwards())
+		restored, needsPolling, err := hostport.Sync(node.PortForwards())
 		if err != nil {
 			next = time.Now().Add(podPassRetryDelay)
 			found = append(found, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeHostPortsNotRestored, Detail: err.Error()}))
@@ -114,16 +114,16 @@ func (pc *podComponent) hostPortsOf(ctx context.Context, pod cni.Pod) ([]cni.Hos
 // ReservedPorts returns the host ports that an agent with the given configuration uses, and that pods may not take.
 func ReservedPorts(cfg config.Config) cni.ReservedPorts {
 	ports := cni.ReservedPorts{
-		{Protocol: "udp", Port: cfg.WireGuard.Port, Setting: "wireguard.port"},
-		{Protocol: "udp", Port: cfg.WireGuard.Port + 1, Setting: "wireguard.port"}, // the second WireGuard device
-		{Protocol: "udp", Port: cfg.Gossip.Port, Setting: "gossip.port"},
-		{Protocol: "tcp", Port: cfg.Gossip.Port, Setting: "gossip.port"},
-		{Protocol: "udp", Port: cfg.Probe.Port, Setting: "probe.port"},
-		{Protocol: "udp", Port: cfg.Announce.Port, Setting: "announce.port"},
-		{Protocol: "tcp", Port: cfg.Health.Port, Setting: "health.port"},
+		{Protocol: "udp", Port: cfg.WireGuard.Port, ConfigKey: "wireguard.port"},
+		{Protocol: "udp", Port: cfg.WireGuard.Port + 1, ConfigKey: "wireguard.port"}, // the second WireGuard device
+		{Protocol: "udp", Port: cfg.Gossip.Port, ConfigKey: "gossip.port"},
+		{Protocol: "tcp", Port: cfg.Gossip.Port, ConfigKey: "gossip.port"},
+		{Protocol: "udp", Port: cfg.Probe.Port, ConfigKey: "probe.port"},
+		{Protocol: "udp", Port: cfg.Announce.Port, ConfigKey: "announce.port"},
+		{Protocol: "tcp", Port: cfg.Health.Port, ConfigKey: "health.port"},
 	}
 	if cfg.Metrics.Address.IsValid() {
-		ports = append(ports, cni.ReservedPort{Protocol: "tcp", Port: cfg.Metrics.Address.Port(), Setting: "metrics.address"})
+		ports = append(ports, cni.ReservedPort{Protocol: "tcp", Port: cfg.Metrics.Address.Port(), ConfigKey: "metrics.address"})
 	}
 	return ports
 }

@@ -27,11 +27,11 @@ func (pc *podComponent) flushJournal(ctx context.Context) error {
 	})
 }
 
-func (pc *podComponent) setPodMAC(at cni.Attachment) error {
-	if err := pc.ipam.SetPodMAC(at.Key, at.PodMAC); err != nil {
+func (pc *podComponent) setPodMAC(attachment cni.Attachment) error {
+	if err := pc.ipam.SetPodMAC(attachment.Key, attachment.PodMAC); err != nil {
 		return err
 	}
-	pc.enforcer.Update(func(c *compile.Compiler) { c.PutAttachment(enforce.Attachment(at)) })
+	pc.enforcer.Update(func(c *compile.Compiler) { c.PutAttachment(enforce.ConvertAttachment(attachment)) })
 	pc.changed.Notify()
 	return nil
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
-// endHoldsOfReturnedNodes tells IPAM whenever a silent node follows the changes of pod IPs again.
-func (pc *podComponent) endHoldsOfReturnedNodes(ctx context.Context) error {
+// releaseHoldsOfSyncedNodes tells IPAM whenever a silent node follows the changes of pod IPs again.
+func (pc *podComponent) releaseHoldsOfSyncedNodes(ctx context.Context) error {
 	if err := pc.validatedNodes.Wait(ctx); err != nil {
 		return nil // an empty list of nodes would end all holds
 	}
-	return pc.runOnPodChange(ctx, pc.nodeReturned, func() time.Time {
+	return pc.runOnPodChange(ctx, pc.nodeSynced, func() time.Time {
 		if err := pc.ipam.UpdateHolds(); err != nil {
 			return time.Now().Add(podPassRetryDelay) // flushJournal reports the error
 		}
@@ -28,8 +28,8 @@ func (pc *podComponent) endHoldsOfReturnedNodes(ctx context.Context) error {
 // clearReusedIPs deletes the conntrack entries of those IPs of a new attachment that an earlier pod had. It bypasses
 // the limiter, which would delay the ADD to form a batch, and send resets in the name of the new pod.
 func (pc *podComponent) clearReusedIPs(ips []netip.Addr) error {
-	err := kernel.New("/proc/sys").DeleteOf(pc.ipam.Reused(ips))
-	if errors.Is(err, conntrack.ErrAbsent) {
+	err := kernel.New("/proc/sys").DeleteByIP(pc.ipam.Reused(ips))
+	if errors.Is(err, conntrack.ErrUnavailable) {
 		return nil // DEL has warned about the missing kernel module
 	}
 	return err

@@ -37,11 +37,11 @@ func TestAttachmentDeletedDuringStartupIsNotRestored(t *testing.T) {
 	if err := gate.Close(t.Context(), at); err != nil {
 		t.Fatal(err)
 	}
-	a.policy.enforcer.Complete()
+	a.policy.enforcer.MarkSynced()
 	if err := gate.Check(t.Context(), at); err == nil {
 		t.Error("the gate is open for a closed attachment")
 	}
-	if n := a.policy.enforcer.Enforcement().Counts.Attachments; n != 0 {
+	if n := a.policy.enforcer.Status().Counts.Attachments; n != 0 {
 		t.Errorf("got %d attachments, want none", n)
 	}
 }

@@ -57,7 +57,7 @@ type policyComponent struct {
 	identityWatch      *identitykube.Watch
 	policyWatch        *policykube.Watch
 	clusterPolicyWatch *policykube.ClusterWatch
-	dnsServerWatch     *policykube.NameServers
+	dnsServerWatch     *policykube.DNSServerWatch
 	history            *recorder.Recorder // nil unless flows.history is set
 	apiServerWatch     *policykube.APIServerWatch
 
@@ -77,7 +77,7 @@ type policyComponent struct {
 
 	tenantAudit     tenantAuditFilter
 	domainLimiter   policykube.DomainLimiter
-	problems        policykube.Problems        // errors in invalid or oversized policies
+	problems        policykube.ProblemTracker  // errors in invalid or oversized policies
 	appliedPolicies policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
 }
 
@@ -101,7 +101,7 @@ type policyDeps struct {
 	propagateNodes  func()
 	egress          *egresscontroller.Controller
 	egressWatch     *egresskube.Watch
-	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
+	traceFlows      func([]policy.Flow) ([]agentapi.NodeTrace, error) // evaluates flows against the kernel's table
 }
 
 // newPolicyComponent opens Kith's nftables table, and the node's other firewalls.
@@ -126,17 +126,17 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	pc.identityWatch = identitykube.New(api.typed, pc.withHistory(identitykube.Sink{
 		Pods: func(c identity.PodChange) { pc.input.Pods(c) },
 		Namespaces: func(c identity.NamespaceChange) {
-			pc.tenantAudit.noteNamespaces(pc.cfg.Policy, c)
+			pc.tenantAudit.recordNamespaces(pc.cfg.Policy, c)
 			pc.input.Namespaces(c)
-			pc.policyWatch.NoteNamespaces(c)
+			pc.policyWatch.RecordNamespaces(c)
 		},
 	}))
 	pc.policyWatch = policykube.NewWatch(api.typed, api.metadata, pc.onPolicyChanges)
 	pc.prepareAPIServerWatch(api)
-	pc.policyWatch.Stays = pc.identityWatch.Stays
+	pc.policyWatch.IsNamespaceActive = pc.identityWatch.IsNamespaceActive
 	pc.clusterPolicyWatch = policykube.NewClusterWatch(api.dynamic, pc.onPolicyChanges)
 	pc.prepareFlowOutputs(api.typed)
-	pc.dnsServerWatch, err = policykube.NewNameServers(api.typed, pc.onDNSServersChanged)
+	pc.dnsServerWatch, err = policykube.NewDNSServerWatch(api.typed, pc.onDNSServersChanged)
 	return err
 }
 
@@ -146,8 +146,8 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.probeSockets.Announce = func(notice []byte) { pc.sendToAllNodes(peermessage.ProbeSocket.Encode(notice)) }
 	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
-		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker, NamesOfAllPods: pc.canRecordAllNames(),
-		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(), Committed: pc.onCommitted, ClosingPeriod: closingPeriod,
+		AfterWrite: pc.onRulesWritten, OnApply: pc.metrics.ObserveApply, DNS: pc.fqdnTracker, InspectAllDNS: pc.canRecordAllNames(),
+		FastPath: pc.fastPathOptions(), Unsupported: pc.table.UnsupportedExprs(), OnRevocations: pc.onCommitted, ClosingPeriod: closingPeriod,
 	})
 	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
 	pc.wireFlowOutputs()
@@ -175,7 +175,7 @@ func (pc *policyComponent) tasks() map[string]task.Func {
 		"limit conntrack usage":   pc.limitConnections,
 		"find denied connections": pc.denialWatcher.Run,
 		"reset connections":       pc.sendResets,
-		"keep firewalls open":     pc.keepFirewallsOpen,
+		"keep firewalls open":     pc.maintainAcceptRules,
 		"check other firewalls":   pc.checkFirewalls,
 		"record flows":            pc.flowRecorder.Run,
 		"record history":          pc.recordHistory,
@@ -214,7 +214,7 @@ func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix)
 func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 	switch kind, body := peermessage.Decode(message); kind {
 	case peermessage.DenialNotice:
-		pc.flowRecorder.Hear(from.Name, from.CIDRs, body)
+		pc.flowRecorder.ReceiveNotice(from.Name, from.PodCIDRs, body)
 	case peermessage.ProbeSocket:
 		pc.probeSockets.Receive(from.Name, body)
 	case peermessage.AddressProof:
@@ -223,7 +223,7 @@ func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 		pc.onEgressMessage(from.Name, kind, body)
 	case peermessage.ResetNotice, peermessage.ResetReceipt:
 		if pc.resetsConnections() {
-			pc.resets.Receive(resetcontroller.Peer{Name: from.Name, PodCIDRs: from.CIDRs}, kind, body)
+			pc.resets.Receive(resetcontroller.Peer{Name: from.Name, PodCIDRs: from.PodCIDRs}, kind, body)
 		}
 	case peermessage.EnforcementReport:
 		pc.digestExchange.Receive(from.Name, body)
@@ -239,7 +239,7 @@ func (pc *policyComponent) onPolicyChanges(changes []policykube.Change) {
 	updates := make(map[any]func(*compile.Compiler), len(changes))
 	for _, c := range changes {
 		c = pc.tenantAudit.filterPolicy(pc.cfg.Policy, c)
-		c = c.Bounded(pc.cfg.Policy.MaxElements)
+		c = c.WithinSizeLimit(pc.cfg.Policy.MaxElements)
 		for _, limited := range pc.domainLimiter.Apply(c) {
 			updates[limited.Name] = pc.preparePolicyChange(limited)
 		}
@@ -254,7 +254,7 @@ func (pc *policyComponent) preparePolicyChange(c policykube.Change) func(*compil
 	}
 	pc.provideNodeLabels(c.Put)
 	return func(r *compile.Compiler) {
-		pc.appliedPolicies.Take(c)
+		pc.appliedPolicies.Record(c)
 		if c.Put == nil {
 			pc.input.PolicyDeleted(c.Name, r)
 			return
@@ -268,13 +268,13 @@ func (pc *policyComponent) awaitApplied(ctx context.Context) error {
 	if err := pc.policyWatch.AwaitDeletions(ctx); err != nil {
 		return err
 	}
-	return pc.input.Applied(ctx)
+	return pc.input.WaitApplied(ctx)
 }
 
 // onRulesWritten is called after each attempt to write the nftables table.
 func (pc *policyComponent) onRulesWritten() {
-	if pc.enforcer.Enforcement().Enforcing {
-		pc.appliedPolicies.Written()
+	if pc.enforcer.Status().Enforcing {
+		pc.appliedPolicies.MarkCommitted()
 		pc.egress.RulesWritten()
 	}
 	pc.readyChanged.Notify()

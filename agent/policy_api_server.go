@@ -14,7 +14,7 @@ import (
 // prepareAPIServerWatch prepares the watch of the API server's endpoints. The watch starts with the endpoints that the
 // previous agent stored.
 func (pc *policyComponent) prepareAPIServerWatch(api apiClients) {
-	stateDir := disk.Folder(pc.cfg.StateDir)
+	stateDir := disk.Dir(pc.cfg.StateDir)
 	stored, err := stateDir.LoadAPIServer()
 	if err != nil {
 		pc.log.Warn("ignoring the stored endpoints of the API server", "error", err)

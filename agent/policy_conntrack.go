@@ -15,10 +15,10 @@ import (
 // table.
 func (pc *policyComponent) limitConnections(ctx context.Context) error {
 	if rate := pc.cfg.Connections.NewPerSecond; rate > 0 {
-		if err := nft.CanLimit(); err != nil {
+		if err := nft.CheckRateLimits(); err != nil {
 			pc.log.Error("cannot enforce connections.newPerSecond", "error", err)
 		} else {
-			pc.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
+			pc.enforcer.Update(func(c *compile.Compiler) { c.SetPodRateLimit(rate) })
 		}
 	}
 	var cleanup sync.WaitGroup
@@ -34,7 +34,7 @@ func (pc *policyComponent) limitConnections(ctx context.Context) error {
 // sending.
 func (pc *policyComponent) reclaimMeshPorts(ctx context.Context) {
 	var reserved func(uint8, netip.AddrPort) bool
-	written := func(c *compile.Compiler) bool { reserved = c.Reserved(); return true }
+	written := func(c *compile.Compiler) bool { reserved = c.ReservedPortMatcher(); return true }
 	if pc.enforcer.Await(ctx, func(*compile.Compiler) {}, written) != nil {
 		return // the agent is stopping
 	}
@@ -46,11 +46,11 @@ func (pc *policyComponent) reclaimMeshPorts(ctx context.Context) {
 // conntrackLimitRules applies the conntrack limiter's per-pod limits through the enforcer.
 type conntrackLimitRules struct{ enforcer *enforce.Enforcer }
 
-func (r conntrackLimitRules) SetLimits(all []compile.Limit) {
-	r.enforcer.Update(func(c *compile.Compiler) { c.SetLimits(all) })
+func (r conntrackLimitRules) SetLimits(all []compile.RateLimit) {
+	r.enforcer.Update(func(c *compile.Compiler) { c.SetRateLimits(all) })
 }
-func (conntrackLimitRules) CanLimit() error { return nft.CanLimit() }
-func (conntrackLimitRules) CanReset() error { return nft.CanReset() }
+func (conntrackLimitRules) CheckRateLimits() error { return nft.CheckRateLimits() }
+func (conntrackLimitRules) CheckTCPReset() error   { return nft.CheckTCPReset() }
 
 // fastPathOptions returns the enforcer's options for the fast path, on which established connections skip policy
 // evaluation.
@@ -58,7 +58,7 @@ func (pc *policyComponent) fastPathOptions() enforce.FastPath {
 	if !pc.cfg.Policy.Offload {
 		return enforce.FastPath{}
 	}
-	if err := nft.CanMark(); err != nil {
+	if err := nft.CheckConntrackMarks(); err != nil {
 		pc.log.Info("policy.offload is unavailable; every packet is evaluated", "error", err)
 		return enforce.FastPath{}
 	}

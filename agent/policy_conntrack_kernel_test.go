@@ -48,7 +48,7 @@ type podLab struct {
 	compiler         *compile.Compiler
 	pods             map[string]*testNetns
 	records          map[cni.Key]cni.Attachment
-	conntrackCleaner cni.Connections
+	conntrackCleaner cni.Conntrack
 }
 
 // hostAddrs returns the IPv4 and IPv6 addresses with the given host number in the node's pod CIDRs.
@@ -60,8 +60,8 @@ func newPodLab(t testing.TB) *podLab {
 	t.Helper()
 	s := &podLab{TB: t, node: newTestNetns(t), compiler: compile.NewCompiler(), pods: map[string]*testNetns{}, records: map[cni.Key]cni.Attachment{}}
 	s.conntrackCleaner = limiter.New(slog.New(slog.DiscardHandler), kernel.New("/proc/sys"), conntrackLimitRules{}, nil)
-	mustDo(t, "forward", s.node.do(veth.New("/proc/sys").ForwardIPv4))
-	mustDo(t, "forward", s.node.do(veth.New("/proc/sys").ForwardIPv6))
+	mustDo(t, "forward", s.node.do(veth.New("/proc/sys").EnableIPv4Forwarding))
+	mustDo(t, "forward", s.node.do(veth.New("/proc/sys").EnableIPv6Forwarding))
 	mustDo(t, "set lo up", s.node.do(func() error {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
@@ -89,7 +89,7 @@ func newPodLab(t testing.TB) *podLab {
 }
 
 func (l *podLab) network() compile.Network {
-	return compile.Network{Node: "own", Nodes: []policy.Node{{Name: "own", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:1::/64"), Mesh: hostAddrs(1)}}, NoMasquerade: kithtest.Prefixes("192.0.2.0/24", "2001:db8::/64")}
+	return compile.Network{Node: "own", Nodes: []policy.Node{{Name: "own", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:1::/64"), MeshIPs: hostAddrs(1)}}, NoMasquerade: kithtest.Prefixes("192.0.2.0/24", "2001:db8::/64")}
 }
 
 // addExternalHost connects a host on the underlay, which sees the pods' addresses without masquerading.
@@ -141,7 +141,7 @@ func TestInboundRateLimitAppliesOnlyToExternalClients(t *testing.T) {
 			if !getsReply(s.listenUDP(outside, netip.AddrPortFrom(from, 9999)), to, generousTimeout) {
 				t.Fatal("the external host cannot reach the pod")
 			}
-			s.compiler.SetLimits([]compile.Limit{{Address: to.Addr(), Side: compile.Answers, PerSecond: 2}})
+			s.compiler.SetRateLimits([]compile.RateLimit{{Address: to.Addr(), Side: compile.ServerSide, PerSecond: 2}})
 			s.applyRuleset()
 			start, before := time.Now(), received.Load()
 			mustDo(t, "open", outside.do(func() error {
@@ -172,7 +172,7 @@ func (l *podLab) applyRuleset() {
 	mustDo(l.TB, "write table", l.table.Apply(l.Context(), ruleset.Diff(have, l.compiler.Ruleset())))
 }
 
-// fixedIPAM implements cni.Addresses and cni.Records. It always allocates hostAddrs(hostNumber), even if another pod
+// fixedIPAM implements cni.IPAM and cni.Records. It always allocates hostAddrs(hostNumber), even if another pod
 // has just released these IPs.
 type fixedIPAM struct {
 	*podLab
@@ -200,7 +200,7 @@ func (l *podLab) Prepare(context.Context, cni.Pod) func(cni.Attachment) error {
 }
 func (l *podLab) addPodToRuleset(a cni.Attachment) error {
 	l.compiler.PutPod(identity.Pod{Namespace: "lab", Name: a.Pod.Name, UID: a.Pod.UID, Labels: map[string]string{"app": strings.TrimRight(a.Pod.Name, "0123456789")}})
-	l.compiler.PutAttachment(enforce.Attachment(a))
+	l.compiler.PutAttachment(enforce.ConvertAttachment(a))
 	l.applyRuleset()
 	return nil
 }
@@ -216,7 +216,7 @@ func (l *podLab) cniDeps(number byte) cni.Deps {
 	h := fixedIPAM{l, number}
 	return cni.Deps{
 		EndsConnectionsFirst: func() bool { return true },
-		Addresses:            h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Connections: l.conntrackCleaner,
+		IPAM:                 h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Conntrack: l.conntrackCleaner,
 		Ready: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 	}
 }
@@ -288,7 +288,7 @@ func getsReply(conn *net.UDPConn, to netip.AddrPort, timeout time.Duration) bool
 // noopConntrackCleaner leaves the conntrack entries of a deleted pod in place.
 type noopConntrackCleaner struct{}
 
-func (noopConntrackCleaner) End(context.Context, []netip.Addr) error { return nil }
+func (noopConntrackCleaner) DeleteConnections(context.Context, []netip.Addr) error { return nil }
 
 // TestReusedPodIPInheritsNoConnections checks that a connection that an FQDN rule allowed ends with its pod. The next
 // pod with the same IP and labels has not resolved the name, and must not continue the connection from the same port.
@@ -307,7 +307,7 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 			learned := []ruleset.ElementChange{compile.AnswerElement("*.example", from.Addr(), server.Addr())}
 			connectThenDelete := func(pod string) {
 				conn := s.listenUDP(s.addPod(pod, 5), from)
-				mustDo(t, "learn", s.table.SetWriter().Learn(t.Context(), map[ruleset.ElementChange]time.Duration{learned[0]: time.Hour}))
+				mustDo(t, "learn", s.table.SetWriter().AddWithTimeout(t.Context(), map[ruleset.ElementChange]time.Duration{learned[0]: time.Hour}))
 				for range 3 {
 					if !getsReply(conn, server, generousTimeout) {
 						t.Fatalf("%s cannot reach the resolved IP", pod)
@@ -315,7 +315,7 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 				}
 				s.deletePod(pod)
 				// remove the resolved IP, as fqdn.Tracker does when a pod is deleted
-				mustDo(t, "forget", s.table.SetWriter().Forget(learned))
+				mustDo(t, "forget", s.table.SetWriter().Delete(learned))
 			}
 			ends := s.conntrackCleaner
 			s.conntrackCleaner = noopConntrackCleaner{}
@@ -341,7 +341,7 @@ func allowOnlyDomainPolicy() policy.Policy {
 		panic(err)
 	}
 	all := func(cidr string) policy.Peer {
-		return policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}
+		return policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}}
 	}
 	return policy.Policy{
 		Tier: policy.Admin, Name: "named", Namespaces: labels.Everything(), Subject: client,
@@ -358,8 +358,8 @@ type immediateLimitRules struct {
 	*podLab
 }
 
-func (r immediateLimitRules) SetLimits(all []compile.Limit) {
-	r.compiler.SetLimits(all)
+func (r immediateLimitRules) SetLimits(all []compile.RateLimit) {
+	r.compiler.SetRateLimits(all)
 	r.applyRuleset()
 }
 
@@ -370,8 +370,8 @@ type smallConntrackTable struct {
 	capacity int
 }
 
-func (s smallConntrackTable) Fill() (int, int, error) {
-	count, _, err := s.Table.Fill()
+func (s smallConntrackTable) Usage() (int, int, error) {
+	count, _, err := s.Table.Usage()
 	return count, s.capacity, err
 }
 
@@ -422,7 +422,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 				}
 				now = now.Add(time.Second)
 				mustDo(t, "run the limiter", s.node.do(func() error {
-					if count, _, err := table.Fill(); err != nil || count > capacity {
+					if count, _, err := table.Usage(); err != nil || count > capacity {
 						return fmt.Errorf("%d connections in a table for %d, %w", count, capacity, err)
 					}
 					return g.Step(now)
@@ -433,13 +433,13 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 			}
 			left := map[netip.Addr]int{}
 			mustDo(t, "count", s.node.do(func() error {
-				return table.Each(func(c conntrack.Connection, _ func() conntrack.Name) { left[c.Opener]++ })
+				return table.Each(func(c conntrack.Connection, _ func() conntrack.EntryKey) { left[c.ClientIP]++ })
 			}))
 			if left[hostAddrs(4)[family]] != floods || left[hostAddrs(1)[family]] == 0 {
 				t.Errorf("got entries by client %v, want %d of the other pod and some of the node", left, floods)
 			}
 			mustDo(t, "delete the flood's entries", s.node.do(func() error {
-				if err := (table.DeleteOf(hostAddrs(2))); err != nil {
+				if err := (table.DeleteByIP(hostAddrs(2))); err != nil {
 					return err
 				}
 				return g.Step(now.Add(time.Second))
@@ -470,7 +470,7 @@ func TestConnectionRateLimitIsPerPod(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			const rate, tries = 20, 400
 			s := newPodLab(t)
-			s.compiler.SetRate(rate)
+			s.compiler.SetPodRateLimit(rate)
 			busy, client := s.addPod("busy", 2), s.addPod("client", 3)
 			to := netip.AddrPortFrom(hostAddrs(4)[family], 5000)
 			s.startEchoServer(s.addPod("server", 4), to)
@@ -502,8 +502,8 @@ func TestConnectionRateLimitIsPerPod(t *testing.T) {
 			}
 			opened := 0
 			mustDo(t, "count", s.node.do(func() error {
-				return kernel.New("/proc/sys").Each(func(c conntrack.Connection, _ func() conntrack.Name) {
-					if slices.Contains(hostAddrs(2), c.Opener) {
+				return kernel.New("/proc/sys").Each(func(c conntrack.Connection, _ func() conntrack.EntryKey) {
+					if slices.Contains(hostAddrs(2), c.ClientIP) {
 						opened++
 					}
 				})

@@ -21,14 +21,14 @@ func (pc *policyComponent) newFQDNTracker() *fqdn.Tracker {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
-	err = errors.Join(err, tracker.KeepAnswers(previous, func(text []byte) error { return atomicfile.Write(path, text, 0o600) }))
+	err = errors.Join(err, tracker.PersistAnswers(previous, func(text []byte) error { return atomicfile.Write(path, text, 0o600) }))
 	if err != nil {
 		pc.log.Warn("ignoring the saved DNS answers; pods must resolve a name again before a new rule for it applies", "file", path, "error", err)
 	}
 	return tracker
 }
 
-func (pc *policyComponent) openDNSTap(onResponse dns.Hear, onMissed func(dns.Unheard)) (fqdn.DNSTap, error) {
+func (pc *policyComponent) openDNSTap(onResponse dns.ResponseFunc, onMissed func(dns.MissedResponse)) (fqdn.DNSTap, error) {
 	t, err := tap.Open(pc.log, onResponse, onMissed)
 	if err != nil {
 		return nil, err

@@ -38,8 +38,8 @@ const (
 // hostFirewallManager keeps the node's other firewalls from dropping the cluster's traffic, and reports what they still
 // drop. Until open is called, it reports no problems.
 type hostFirewallManager struct {
-	keeper      *firewall.Keeper
-	reversePath firewallcheck.ReversePaths
+	reconciler  *firewall.Reconciler
+	reversePath firewallcheck.ReversePathDetector
 
 	mu             sync.Mutex
 	network        compile.Network
@@ -48,27 +48,27 @@ type hostFirewallManager struct {
 }
 
 func (f *hostFirewallManager) open(cfg config.Config) (err error) {
-	if f.keeper, err = firewall.Open(0, kithInterfacePrefix); err != nil {
+	if f.reconciler, err = firewall.Open(0, kithInterfacePrefix); err != nil {
 		return err
 	}
-	f.keeper.Options = firewall.Options{
+	f.reconciler.Options = firewall.Options{
 		HonorForwardRules: cfg.HonorForwardRules,
 		// The WireGuard ports are included because a hub relays one tunnel inside another.
 		TunnelPorts: []uint16{cfg.Probe.Port, cfg.Announce.Port, cfg.WireGuard.Port, cfg.WireGuard.Port + 1},
 	}
-	f.keeper.SetNetworks(nil) // a rule that exempts pods cannot be recognized until the Nodes are known
+	f.reconciler.SetPodCIDRs(nil) // a rule that exempts pods cannot be recognized until the Nodes are known
 	f.reversePath.SearchBeforeNodesAreKnown()
 	return nil
 }
 
 // setNetwork sets the nodes whose traffic the firewalls must allow.
 func (f *hostFirewallManager) setNetwork(n compile.Network) {
-	if f.keeper == nil {
+	if f.reconciler == nil {
 		return
 	}
 	all := firewallcheck.Cluster{Network: n}.PodCIDRs()
 	slices.SortFunc(all, netip.Prefix.Compare)
-	f.keeper.SetNetworks(all)
+	f.reconciler.SetPodCIDRs(all)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.network = n
@@ -76,12 +76,12 @@ func (f *hostFirewallManager) setNetwork(n compile.Network) {
 }
 
 func (f *hostFirewallManager) diagnostics() []agentapi.Problem {
-	if f.keeper == nil {
+	if f.reconciler == nil {
 		return nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Concat(f.dropped, f.keeper.Diagnostics())
+	return slices.Concat(f.dropped, f.reconciler.Diagnostics())
 }
 
 // Problems describes the chains and rules that drop forwarded pod traffic.
@@ -89,9 +89,9 @@ func (f *hostFirewallManager) Problems() []string {
 	return agentapi.ProblemTexts(slices.DeleteFunc(f.diagnostics(), func(p agentapi.Problem) bool { return p.Code != agentapi.CodeFirewallDropsPodTraffic }))
 }
 
-// keepFirewallsOpen restores Kith's rules in iptables whenever a firewall changes, and logs conflicting rules.
-func (pc *policyComponent) keepFirewallsOpen(ctx context.Context) error {
-	return pc.firewalls.keeper.Run(ctx, func(problems []string, err error) {
+// maintainAcceptRules restores Kith's rules in iptables whenever a firewall changes, and logs conflicting rules.
+func (pc *policyComponent) maintainAcceptRules(ctx context.Context) error {
+	return pc.firewalls.reconciler.Run(ctx, func(problems []string, err error) {
 		if err != nil {
 			pc.log.Warn("failed to inspect the node's other firewalls", "error", err)
 		} else if len(problems) > 0 {
@@ -102,7 +102,7 @@ func (pc *policyComponent) keepFirewallsOpen(ctx context.Context) error {
 
 // checkFirewalls records the traffic that the node's other firewalls drop, until ctx is canceled.
 func (pc *policyComponent) checkFirewalls(ctx context.Context) error {
-	return repeatFirewallCheck(ctx, pc.findDroppedTraffic, pc.setDroppedTraffic, pc.firewalls.keeper.Changed(), pc.firewalls.networkChanged.Subscribe())
+	return repeatFirewallCheck(ctx, pc.findDroppedTraffic, pc.setDroppedTraffic, pc.firewalls.reconciler.Changed(), pc.firewalls.networkChanged.Subscribe())
 }
 
 func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, record func([]agentapi.Problem), rulesChanged, networkChanged <-chan struct{}) error {
@@ -119,7 +119,7 @@ func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, r
 		if wasClean {
 			interval = cleanFirewallCheckInterval
 		}
-		due := task.Beat(interval)
+		due := task.AfterAligned(interval)
 		if !task.Sleep(ctx, min(max(firewallSettleTime, firewallIdleRatio*time.Since(start)), firewallCheckInterval)) {
 			return nil
 		}
@@ -143,9 +143,9 @@ func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
 	cluster.IsHub = cluster.Exceptions.Relay.IsValid() &&
 		slices.ContainsFunc(pc.validatedNodes.List(), func(n overlay.Node) bool { return n.Name == pc.node && n.Hub != "" })
 	for _, n := range pc.validatedNodes.List() {
-		cluster.SecondaryIPs = append(cluster.SecondaryIPs, n.Secondary...)
+		cluster.SecondaryIPs = append(cluster.SecondaryIPs, n.SecondaryIPs...)
 	}
-	conflicts, searchErr := pc.followReversePathChecks(cluster.Network)
+	conflicts, searchErr := pc.updateReversePathChecks(cluster.Network)
 	found, err := firewallcheck.Check(cluster)
 	if err := errors.Join(searchErr, err); err != nil {
 		return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
@@ -156,9 +156,9 @@ func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
 	return append(found, conflicts...)
 }
 
-// followReversePathChecks updates the table and the mesh if a strict check has appeared. It returns the problems of the
+// updateReversePathChecks updates the table and the mesh if a strict check has appeared. It returns the problems of the
 // checks that drop Kith's packets.
-func (pc *policyComponent) followReversePathChecks(n compile.Network) ([]agentapi.Problem, error) {
+func (pc *policyComponent) updateReversePathChecks(n compile.Network) ([]agentapi.Problem, error) {
 	strict := &pc.firewalls.reversePath
 	before := len(strict.Families())
 	conflicts, err := strict.Search(n)

@@ -22,29 +22,29 @@ import (
 // from the policies.
 func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Checker) {
 	checker := selfcheck.New(selfcheck.Options{
-		Log: pc.log, Node: pc.node, Ask: pc.enforcer.Ask, Written: pc.enforcer.Written, Pass: pc.traceFlows, Compare: pc.enforcer.Compare,
+		Log: pc.log, Node: pc.node, QueryCompiler: pc.enforcer.Query, TransactionCount: pc.enforcer.TransactionCount, Simulate: pc.traceFlows, Resync: pc.enforcer.Resync,
 	})
 	o := observe.Options{
-		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take,
+		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, CheckLogging: nft.CheckLogging, WithCompiler: pc.enforcer.Query, OnVerdictMismatch: checker.Enqueue,
 		NamesOf: pc.fqdnTracker.NamesOf, AwaitNames: pc.fqdnTracker.CatchUp, AnswerExpired: pc.fqdnTracker.AnswerExpired,
-		OwnsLookup: pc.probeSockets.IsLookup, LocalPods: pc.localPodsByIP,
-		Tell: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
+		IsAgentLookup: pc.probeSockets.IsLookup, LocalPods: pc.localPodsByIP,
+		SendNotice: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
 		GatewayOf: func(o egress.Object, pod, destination netip.Addr) flow.Gateway {
-			use := pc.egress.Use(o, pod, destination)
+			use := pc.egress.UseOf(o, pod, destination)
 			return flow.Gateway{Name: use.Name, Node: use.Node, Source: use.Source}
 		},
-		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
+		ReadDenied: func(ctx context.Context, take func([]flow.KernelEvent, uint64)) error {
 			sockets := podsocket.Resolver{Attachments: pc.attachments}
-			return capture.Denied(ctx, ruleset.LogGroup, func(all []flow.Sight, lost uint64) { sockets.Complete(all); take(all, lost) })
+			return capture.ReadDenied(ctx, ruleset.LogGroup, func(all []flow.KernelEvent, lost uint64) { sockets.SetServices(all); take(all, lost) })
 		},
 	}
 	if pc.cfg.Flows.Record == config.RecordAll {
-		o.Connections = capture.Connections
-		o.Tracked, o.AwaitEnforcing = capture.Tracked, pc.awaitEnforcing
+		o.WatchConnections = capture.WatchConnections
+		o.DumpConntrack, o.AwaitEnforcing = capture.DumpConntrack, pc.awaitEnforcing
 	}
 	if pc.history != nil {
 		// Sampling would leave a gap in the history of every namespace on the node.
-		o.Sink, o.Connections = pc.history, capture.AllConnections
+		o.Sink, o.WatchConnections = pc.history, capture.WatchAllConnections
 	}
 	return observe.New(o), checker
 }

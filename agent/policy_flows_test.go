@@ -32,9 +32,9 @@ func TestRecordOfResetHasTheClientAsItsSource(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			pc := &policyComponent{flowRecorder: observe.New(observe.Options{
-				Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, Able: func() error { return nil },
-				Denied: func(ctx context.Context, _ func([]flow.Sight, uint64)) error { <-ctx.Done(); return nil },
-				Ask:    func(_ context.Context, question func(*compile.Compiler)) error { question(compiler); return nil },
+				Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, CheckLogging: func() error { return nil },
+				ReadDenied:   func(ctx context.Context, _ func([]flow.KernelEvent, uint64)) error { <-ctx.Done(); return nil },
+				WithCompiler: func(_ context.Context, question func(*compile.Compiler)) error { question(compiler); return nil },
 			})}
 			pc.recordReset(n)
 			go func() { _ = pc.flowRecorder.Run(t.Context()) }()
@@ -42,7 +42,7 @@ func TestRecordOfResetHasTheClientAsItsSource(t *testing.T) {
 			var got []string
 			err := pc.flowRecorder.Read(t.Context(), flow.Query{Resets: true}, func(all []flow.Record) error {
 				for _, r := range all {
-					got = append(got, r.String()[len(flow.Clock)+2:])
+					got = append(got, r.String()[len(flow.TimeLayout)+2:])
 				}
 				return nil
 			})

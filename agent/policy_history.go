@@ -27,7 +27,7 @@ func (pc *policyComponent) newHistoryRecorder(api apiClients) *recorder.Recorder
 	}
 	// The component is not wired yet, so its dependencies must be used through closures.
 	return recorder.New(recorder.Options{
-		Log: pc.log, Node: pc.node, Now: time.Now, Store: historykube.Store{Client: api.typed.CoreV1().RESTClient()}, Tracked: capture.Tracked,
+		Log: pc.log, Node: pc.node, Now: time.Now, Store: historykube.Store{Client: api.typed.CoreV1().RESTClient()}, DumpConntrack: capture.DumpConntrack,
 		Nodes: func() ([]string, int) { return pc.liveNodes(), len(pc.validatedNodes.List()) },
 		Send:  func(node string, message []byte) { pc.sendToNode(node, message) },
 		ScanOpen: func(ctx context.Context, take func([]observe.Observation)) error {
@@ -60,7 +60,7 @@ func (pc *policyComponent) historyDiagnostics() []agentapi.Problem {
 // recordHistory maintains the traffic history. An agent that cannot record flows does not report to the coordinator,
 // which then records a gap for its node.
 func (pc *policyComponent) recordHistory(ctx context.Context) error {
-	if pc.history == nil || !pc.flowRecorder.Reports() || pc.awaitEnforcing(ctx) != nil {
+	if pc.history == nil || !pc.flowRecorder.IsRecording() || pc.awaitEnforcing(ctx) != nil {
 		return nil
 	}
 	progress, _ := os.ReadFile(filepath.Join(pc.cfg.StateDir, historyProgressFile)) // an error only widens the gap

@@ -15,7 +15,7 @@ import (
 )
 
 // TestAddingPolicyProvidesItsNodeLabels checks that adding a policy also gives the enforcer the Node labels that the
-// policy selects on. The test does not run followNodes, so the labels cannot arrive in any other way.
+// policy selects on. The test does not run watchNodes, so the labels cannot arrive in any other way.
 func TestAddingPolicyProvidesItsNodeLabels(t *testing.T) {
 	database := newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24")
 	database.Labels = map[string]string{"role": "db", "unused": "x"}

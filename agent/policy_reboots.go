@@ -5,8 +5,8 @@ import (
 	resetcontroller "github.com/kithnet/kith/policy/reset/controller"
 )
 
-// setBoots passes the boot IDs of the other nodes to the watcher, which resets the connections that a reboot has ended.
-func (pc *policyComponent) setBoots(nodes []overlay.Node) {
+// setBootIDs passes the boot IDs of the other nodes to the watcher, which resets the connections that a reboot has ended.
+func (pc *policyComponent) setBootIDs(nodes []overlay.Node) {
 	if !pc.resetsConnections() {
 		return
 	}

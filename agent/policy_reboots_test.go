@@ -23,12 +23,12 @@ type oneConnection struct {
 	entry conntrack.Connection
 }
 
-func (o oneConnection) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
-	do(o.entry, func() conntrack.Name { return conntrack.Name{Attributes: "entry"} })
+func (o oneConnection) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) error {
+	do(o.entry, func() conntrack.EntryKey { return conntrack.EntryKey{Attributes: "entry"} })
 	return nil
 }
 
-func (oneConnection) Delete(names []conntrack.Name) (int, error) { return len(names), nil }
+func (oneConnection) Delete(names []conntrack.EntryKey) (int, error) { return len(names), nil }
 
 func TestRebootResetsPeersOnlyIfTheNodeUsesKith(t *testing.T) {
 	for name, tc := range map[string]struct {
@@ -50,8 +50,8 @@ func TestRebootResetsPeersOnlyIfTheNodeUsesKith(t *testing.T) {
 				a.policy.denialWatcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{
 					Log: a.log, PodsConfirmed: time.Now,
 					Conntrack: oneConnection{entry: conntrack.Connection{
-						Opener: client.Addr(), Answerer: server.Addr(), Client: client, SeenClient: client, Dialed: server, Server: server,
-						Class: conntrack.Class{Protocol: 6, State: 3},
+						ClientIP: client.Addr(), ServerIP: server.Addr(), Client: client, TranslatedClient: client, Dialed: server, Server: server,
+						Class: conntrack.TimeoutClass{Protocol: 6, State: 3},
 					}},
 					Rules: resetcontroller.Rules{
 						Enforcer: a.policy.enforcer, WithheldIPs: a.policy.input.WithheldIPs, OwnIPs: func() ([]netip.Addr, error) { return nil, nil },
@@ -60,9 +60,9 @@ func TestRebootResetsPeersOnlyIfTheNodeUsesKith(t *testing.T) {
 					IsProxied: func(reset.Socket) bool { return false },
 					Reset:     func(_ reset.Cause, ends []reset.End) { isReset.CompareAndSwap(false, len(ends) > 0) },
 				})
-				a.policy.enforcer.Complete()
+				a.policy.enforcer.MarkSynced()
 				go a.policy.denialWatcher.Run(t.Context())
-				go a.followNodes(t.Context())
+				go a.watchNodes(t.Context())
 				time.Sleep(time.Second)
 
 				peer.Status.NodeInfo.BootID = "second"

@@ -48,8 +48,8 @@ func (pc *policyComponent) wireResets() {
 	pc.denialWatcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{
 		Log: pc.log, Delay: pc.cfg.Connections.ResetAfter, Conntrack: pc.conntrack,
 		Rules: resetcontroller.Rules{
-			Enforcer: pc.enforcer, LabelsWait: pc.input.LabelsWait, OwnIPs: pc.conntrack.Own,
-			WithheldIPs: pc.input.WithheldIPs, Look: withKernelTable, Learned: pc.learnedElements,
+			Enforcer: pc.enforcer, HasPendingLabels: pc.input.HasDeferredLabels, OwnIPs: pc.conntrack.LocalIPs,
+			WithheldIPs: pc.input.WithheldIPs, WithTable: withKernelTable, DomainElements: pc.learnedElements,
 		},
 		CatchUp: pc.catchUpPods, IsProxied: isProxied, Reset: pc.resets.Reset,
 		PodsConfirmed: pc.podsConfirmed,
@@ -88,7 +88,7 @@ func isProxied(end reset.Socket) bool {
 }
 
 func (pc *policyComponent) learnedElements(set string) (map[ruleset.ElementChange]time.Duration, error) {
-	return pc.table.SetWriter().Remaining(set)
+	return pc.table.SetWriter().RemainingTimeouts(set)
 }
 
 func (pc *policyComponent) podsConfirmed() time.Time {
@@ -129,7 +129,7 @@ func (pc *policyComponent) catchUpPods(ctx context.Context, pods []identity.PodK
 	if pc.watches.IsStale(watchState(pc.watches, apiwatch.Nodes)) {
 		return errors.New("the Nodes are stale")
 	}
-	return pc.input.Written(ctx)
+	return pc.input.WaitWritten(ctx)
 }
 
 // limiterTable returns the conntrack table through which CNI DEL deletes a pod's entries.
@@ -146,11 +146,11 @@ type resettingTable struct {
 	resets *resetcontroller.Sender
 }
 
-func (t resettingTable) DeleteOf(addresses []netip.Addr) error {
+func (t resettingTable) DeleteByIP(addresses []netip.Addr) error {
 	var peers []reset.End
 	table := t.Table
 	table.BeforeDelete = func(c conntrack.Connection) { peers = appendPeers(peers, c, addresses) }
-	err := table.DeleteOf(addresses)
+	err := table.DeleteByIP(addresses)
 	t.resets.Reset(reset.PodDeleted, peers)
 	return err
 }

@@ -23,22 +23,22 @@ import (
 // notReadyReasons returns why this node does not enforce policies or cannot start pods yet. It returns nil if the node
 // is ready.
 func (a *agent) notReadyReasons() []string {
-	if reasons := a.localObstacles(); len(reasons) > 0 {
+	if reasons := a.localNotReadyReasons(); len(reasons) > 0 {
 		return reasons
 	}
-	if reason := a.mesh.missingTunnels(); reason != "" {
+	if reason := a.mesh.joinPendingReason(); reason != "" {
 		return []string{reason}
 	}
-	if a.isYoungNode() {
+	if a.isNewNode() {
 		return []string{"the Node is new: waiting a few seconds, until nodes with a stopped agent drop the packets for its pods"}
 	}
 	return nil
 }
 
-// localObstacles returns why this node cannot accept traffic from the tunnel yet.
-func (a *agent) localObstacles() []string {
+// localNotReadyReasons returns why this node cannot accept traffic from the tunnel yet.
+func (a *agent) localNotReadyReasons() []string {
 	var reasons []string
-	if e := a.policy.enforcer.Enforcement(); !e.Enforcing {
+	if e := a.policy.enforcer.Status(); !e.Enforcing {
 		reason := "policies are not loaded: waiting for the API server to list nodes, namespaces, pods and policies"
 		if e.Apply.Error != "" {
 			reason = "policies are not loaded: " + e.Apply.Error
@@ -52,10 +52,10 @@ func (a *agent) localObstacles() []string {
 		reasons = append(reasons, "the node firewall is not loaded: waiting for the API server to list NodeFirewalls and this Node")
 	}
 	if m := a.mesh.joined.Get(); m == nil {
-		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.mesh.self.Obstacle(), "waiting for this node's address and the gossip key"))
+		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.mesh.localNode.NotReadyReason(), "waiting for this node's address and the gossip key"))
 	} else if s := m.engine.State(); !s.Up {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.mesh.podCIDRRejection(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
-	} else if refusal := a.mesh.keyRefusal(m); refusal != "" {
+	} else if refusal := a.mesh.keyNotAcceptedReason(m); refusal != "" {
 		reasons = append(reasons, refusal)
 	} else if s.Mesh.NodeRoutesDeferred {
 		reasons = append(reasons, "traffic to other nodes' IPs is not encrypted yet: its routes are added after the policies")
@@ -66,7 +66,7 @@ func (a *agent) localObstacles() []string {
 func (a *agent) statusHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		report := a.report(r.Context())
-		report.Guard = a.metrics.Guard()
+		report.GuardDrops = a.metrics.GuardDrops()
 		hosttrace.WriteJSON(w, report, a.log)
 	})
 }
@@ -80,35 +80,35 @@ func (a *agent) checkWatchesHandler() http.Handler {
 
 func (a *agent) report(ctx context.Context) agentapi.Report {
 	inputs := a.inputs.inputs(ctx) // first, because it waits for pending changes
-	e := a.policy.enforcer.Enforcement()
+	e := a.policy.enforcer.Status()
 	r := agentapi.Report{
 		Node: a.node, Version: a.version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
 		EncryptPodsToNodes: a.cfg.EncryptPodsToNodes || a.cfg.EncryptNodes,
-		Identities:         e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
+		Identities:         e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, SetElements: e.Counts.Elements,
 		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(), HasCauses: true,
 	}
 	r.Ready = len(r.Reasons) == 0
-	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.Waiting(a.pods.links.SandboxExists)
+	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.WaitingPods(a.pods.links.SandboxExists)
 	r.EgressGateways = a.egress.controller.Status()
 	r.NodeFirewall = a.firewall.controller.Status()
 	r.IgnoresTenantAudit = a.cfg.Policy.IgnoreTenantAudit
 	r.Boot = a.boot.Coverage()
-	r.SelfCheck.Undone = e.Undone.Count
+	r.SelfCheck.Repairs = e.Drift.Count
 	r.Audit.Policies = e.Counts.Audited
-	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.Audited()
-	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
-	r.Sampled = a.policy.flowRecorder.Sampled()
+	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.AuditCounts()
+	r.Audit.Windows, r.Audit.Clock = e.Windows, time.Now()
+	r.SampledOut = a.policy.flowRecorder.SamplingGaps()
 	if a.policy.history != nil {
 		r.History = new(a.policy.history.Status())
 	}
-	a.mesh.addTrustToReport(&r)
+	a.mesh.addKeysToReport(&r)
 	public, _ := a.mesh.keys.Public()
 	r.Device = agentapi.Device{
-		Name: compile.Devices[0], Kind: string(a.mesh.device.Kind()), Port: int(a.cfg.WireGuard.Port), PublicKey: public[0].String(),
+		Name: compile.Devices[0], Kind: string(a.mesh.device.Mode()), Port: int(a.cfg.WireGuard.Port), PublicKey: public[0].String(),
 	}
 	if m := a.mesh.joined.Get(); m != nil {
 		a.mesh.addMeshToReport(ctx, &r, m)
-		if len(r.Reasons) == 1 && r.Reasons[0] == a.mesh.keyRefusal(m) {
+		if len(r.Reasons) == 1 && r.Reasons[0] == a.mesh.keyNotAcceptedReason(m) {
 			r.NotReadyCause = agentapi.CauseKeyNotAccepted
 		}
 	}
@@ -124,7 +124,7 @@ func (a *agent) publishStatus(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	return statuslease.Publisher{Log: a.log, Client: a.client, Pod: pod, Report: a.report, Requested: a.inputs.monitor.Check}.Run(ctx)
+	return statuslease.Publisher{Log: a.log, Client: a.client, Pod: pod, Report: a.report, OnRequest: a.inputs.monitor.Check}.Run(ctx)
 }
 
 // inventoryHandler serves a dump of this node's state for `kith sysdump`.

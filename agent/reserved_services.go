@@ -14,7 +14,7 @@ import (
 // the Service that has a destination, or "".
 func servicesOnReservedPorts(ports cni.ReservedPorts, nodeIPs []netip.Addr, serviceAt func(protocol string, at netip.AddrPort) string) (all []agentapi.Problem) {
 	for _, port := range ports {
-		if port.Setting == "health.port" || port.Setting == "metrics.address" {
+		if port.ConfigKey == "health.port" || port.ConfigKey == "metrics.address" {
 			continue // DNAT takes precedence over these listeners
 		}
 		for _, ip := range nodeIPs {
@@ -24,7 +24,7 @@ func servicesOnReservedPorts(ports cni.ReservedPorts, nodeIPs []netip.Addr, serv
 					Code: agentapi.CodeHostPortReserved, Object: "Service " + name,
 					Detail: fmt.Sprintf("%s/%s is used by Kith", at, protocol),
 					Effect: "Packets for this address do not reach the Service.",
-					Remedy: "Use another port or IP for the Service, or change " + port.Setting + " in Kith's configuration.",
+					Remedy: "Use another port or IP for the Service, or change " + port.ConfigKey + " in Kith's configuration.",
 				}))
 			}
 		}

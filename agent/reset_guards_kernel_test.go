@@ -36,16 +36,16 @@ func TestMissingTCPDiagIsReportedOnce(t *testing.T) {
 	defer cancel()
 	a, log, ns := newTestAgent(), &cancelingLog{cancel: cancel}, kithtest.NewNamespace(t)
 	a.log = slog.New(slog.NewTextHandler(log, nil))
-	kithtest.Inside(t, ns, a.policy.warnWithoutTCPDiag)
+	kithtest.InNamespace(t, ns, a.policy.warnWithoutTCPDiag)
 	if log.Len() > 0 {
 		t.Fatalf("got %q on a kernel with tcp_diag, want no warning", log)
 	}
 	a.startEnforcer(t, &fakeTable{})
 	a.policy.enforcer.Update(putIsolatedPod)
-	a.policy.enforcer.Complete()
+	a.policy.enforcer.MarkSynced()
 	a.policy.resets = resetcontroller.NewSender(resetcontroller.SenderOptions{Log: a.log})
 	testsyscall.With(t, testsyscall.Results{unix.SYS_RECVFROM: unix.ENOENT}, func() {
-		kithtest.Inside(t, ns, func() { mustDo(t, "send resets", a.policy.sendResets(ctx)) })
+		kithtest.InNamespace(t, ns, func() { mustDo(t, "send resets", a.policy.sendResets(ctx)) })
 	})
 	if got := strings.Count(log.String(), "tcp_diag"); got != 1 {
 		t.Errorf("got %d warnings, want 1:\n%s", got, log)
@@ -67,7 +67,7 @@ func TestGatewayChangeResetsOnlyLocalPodsIfResetsAreOff(t *testing.T) {
 			return c.ClientPort == entry.Client.Port() && c.ServerPort == entry.Dialed.Port()
 		}
 		mustDo(t, "delete the connection", l.near.do(func() error { return ec.deleteConnections(isEntry) }))
-		if len(got) != want || got[0] != reset.Client(entry) {
+		if len(got) != want || got[0] != reset.ClientEnd(entry) {
 			t.Errorf("resetAfter=%v: got the ends %v, want %d, with the pod's first", delay, got, want)
 		}
 	}

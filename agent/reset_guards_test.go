@@ -43,7 +43,7 @@ func (s *apiSimulation) startAgentWithResets() (nodeServer *modelAPIServer) {
 	}
 	var running sync.WaitGroup
 	s.Cleanup(running.Wait)
-	running.Go(func() { _ = nodes.Run(s.monitor.Observe(s.Context())) })
+	running.Go(func() { _ = nodes.Run(s.monitor.WithContext(s.Context())) })
 	time.Sleep(time.Second)
 	return nodeServer
 }
@@ -127,7 +127,7 @@ func TestResetWaitsForDeferredLabels(t *testing.T) {
 			s.startAgentWithResets()
 			s.answer(only(outcome{delayed: 5 * time.Second}, smallQuery))
 			relabel(s)
-			labelsWait, pod := s.policy.denialWatcher.Rules.LabelsWait, clientKeys(1)[0]
+			labelsWait, pod := s.policy.denialWatcher.Rules.HasPendingLabels, clientKeys(1)[0]
 			if time.Sleep(time.Second); !labelsWait(pod) {
 				s.Error("the labels do not wait while the API server has not answered")
 			}
@@ -168,7 +168,7 @@ func TestResetAfterOffDisablesEachSourceOfResets(t *testing.T) {
 		"denials": func(_ *testing.T, a *agent) bool {
 			a.policy.denialWatcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{})
 			before := fmt.Sprint(a.policy.denialWatcher)
-			a.policy.onCommitted(compile.Revocations{Rules: true})
+			a.policy.onCommitted(compile.Revocations{RulesChanged: true})
 			return fmt.Sprint(a.policy.denialWatcher) != before
 		},
 		"notices": func(t *testing.T, a *agent) bool {
@@ -186,8 +186,8 @@ func TestResetAfterOffDisablesEachSourceOfResets(t *testing.T) {
 		},
 		"order of DEL": func(t *testing.T, a *agent) bool {
 			a.startEnforcer(t, &fakeTable{})
-			a.policy.enforcer.Complete()
-			kithtest.Eventually(t, "the watches have synced", a.policy.enforcer.Completed)
+			a.policy.enforcer.MarkSynced()
+			kithtest.Eventually(t, "the watches have synced", a.policy.enforcer.HasSynced)
 			return a.cniDeps().EndsConnectionsFirst()
 		},
 	} {
@@ -213,8 +213,8 @@ func TestDelDeletesTheVethFirstUntilTheWatchesHaveSynced(t *testing.T) {
 	if endsFirst() {
 		t.Error("DEL ends connections first before the watches have synced")
 	}
-	a.policy.enforcer.Complete()
-	kithtest.Eventually(t, "the watches have synced", a.policy.enforcer.Completed)
+	a.policy.enforcer.MarkSynced()
+	kithtest.Eventually(t, "the watches have synced", a.policy.enforcer.HasSynced)
 	if !endsFirst() {
 		t.Error("DEL deletes the veth first after the watches have synced")
 	}
@@ -222,7 +222,7 @@ func TestDelDeletesTheVethFirstUntilTheWatchesHaveSynced(t *testing.T) {
 
 func TestDelCollectsALimitedNumberOfPeers(t *testing.T) {
 	pod, peer := netip.AddrPortFrom(serverIP(0), 80), netip.AddrPortFrom(clientIP(0), 40000)
-	entry := conntrack.Connection{Client: peer, SeenClient: peer, Dialed: pod, Server: pod, Class: conntrack.Class{Protocol: 6, State: 3}}
+	entry := conntrack.Connection{Client: peer, TranslatedClient: peer, Dialed: pod, Server: pod, Class: conntrack.TimeoutClass{Protocol: 6, State: 3}}
 	var peers []reset.End
 	for range resetcontroller.MaxEnds + 10 {
 		peers = appendPeers(peers, entry, []netip.Addr{pod.Addr()})
@@ -230,7 +230,7 @@ func TestDelCollectsALimitedNumberOfPeers(t *testing.T) {
 	if got, want := len(peers), resetcontroller.MaxEnds+1; got != want {
 		t.Errorf("got %d ends, want %d", got, want)
 	}
-	if slices.Contains(peers, reset.Server(entry)) {
+	if slices.Contains(peers, reset.ServerEnd(entry)) {
 		t.Error("got the deleted pod's own end, want only its peer's")
 	}
 }

@@ -58,7 +58,7 @@ func newResetLab(t testing.TB) resetLab {
 func (l resetLab) start(n, other *resetNode) {
 	log, table := slog.New(slog.NewTextHandler(l.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), kernel.New("/proc/sys")
 	mustDo(l, "set lo up", n.do(func() error { return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}}) }))
-	n.enforcer = enforce.New(log, n.table, enforce.Options{Committed: func(r compile.Revocations) {
+	n.enforcer = enforce.New(log, n.table, enforce.Options{OnRevocations: func(r compile.Revocations) {
 		if !n.isOff.Load() {
 			n.watcher.Committed(r)
 		}
@@ -78,8 +78,8 @@ func (l resetLab) start(n, other *resetNode) {
 	n.watcher = resetcontroller.NewWatcher(resetcontroller.WatcherOptions{
 		Log: log, Delay: time.Second, Conntrack: table, IsProxied: isProxied, Reset: n.sender.Reset, PodsConfirmed: time.Now,
 		Rules: resetcontroller.Rules{
-			Enforcer: n.enforcer, LabelsWait: func(identity.PodKey) bool { return false }, OwnIPs: table.Own,
-			WithheldIPs: func() []netip.Addr { return nil }, Look: withKernelTable, Learned: n.table.SetWriter().Remaining,
+			Enforcer: n.enforcer, HasPendingLabels: func(identity.PodKey) bool { return false }, OwnIPs: table.LocalIPs,
+			WithheldIPs: func() []netip.Addr { return nil }, WithTable: withKernelTable, DomainElements: n.table.SetWriter().RemainingTimeouts,
 		},
 		CatchUp: func(context.Context, []identity.PodKey) error { return nil },
 	})
@@ -88,18 +88,18 @@ func (l resetLab) start(n, other *resetNode) {
 	l.Cleanup(func() { cancel(); running.Wait() })
 	for _, run := range []func(context.Context) error{n.enforcer.Run, n.sender.Run, n.watcher.Run} {
 		running.Go(func() {
-			kithtest.Inside(l.TB, netns.NsHandle(n.fd), func() {
+			kithtest.InNamespace(l.TB, netns.NsHandle(n.fd), func() {
 				if err := run(ctx); err != nil {
 					l.Error(err)
 				}
 			})
 		})
 	}
-	n.enforcer.Complete()
+	n.enforcer.MarkSynced()
 	l.change(n, func(c *compile.Compiler) {
 		c.SetNetwork(compilerNetwork(n.apiNode.Name, []overlay.Node{n.apiNode, other.apiNode}, nil))
 		c.PutNamespace(identity.Namespace{Name: tunnelPodNamespace})
-		c.PutAttachment(enforce.Attachment(n.attachment))
+		c.PutAttachment(enforce.ConvertAttachment(n.attachment))
 		for _, of := range l.nodes {
 			c.PutPod(tunnelPod(of.apiNode.Name, "tunnel", of.attachment.Addresses...))
 		}
@@ -131,9 +131,9 @@ func (l resetLab) detach(pod cni.Attachment) {
 	deleteVeth := func() error { return veth.New("/proc/sys").Delete(l.Context(), pod.HostInterface) }
 	mustDo(l, "delete the pod", n.do(func() error {
 		if n.isOff.Load() {
-			return errors.Join(deleteVeth(), table.DeleteOf(pod.Addresses))
+			return errors.Join(deleteVeth(), table.DeleteByIP(pod.Addresses))
 		}
-		return errors.Join(resettingTable{table, n.sender}.DeleteOf(pod.Addresses), deleteVeth())
+		return errors.Join(resettingTable{table, n.sender}.DeleteByIP(pod.Addresses), deleteVeth())
 	}))
 }
 

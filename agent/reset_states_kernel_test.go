@@ -18,7 +18,7 @@ import (
 )
 
 // entryOf returns a node's conntrack entry for a socket, or zero values.
-func (l resetLab) entryOf(n *resetNode, end *net.TCPConn) (entry conntrack.Connection, name conntrack.Name) {
+func (l resetLab) entryOf(n *resetNode, end *net.TCPConn) (entry conntrack.Connection, name conntrack.EntryKey) {
 	mustDo(l, "find the entry", n.do(func() (err error) {
 		entry, name, err = kernel.Table{}.FindTCP(netip.MustParseAddrPort(end.LocalAddr().String()), netip.MustParseAddrPort(end.RemoteAddr().String()))
 		return err
@@ -36,9 +36,9 @@ func TestDownloadIsResetWhenItsGatewayChanges(t *testing.T) {
 		&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4, DestRegister: 1},
 		&expr.Cmp{Register: 1, Data: l.near.attachment.Addresses[0].AsSlice()}, &expr.Verdict{Kind: expr.VerdictDrop})
 	entry, name := l.entryOf(l.near, client)
-	mustDo(t, "delete the entry", l.near.do(func() error { _, err := (kernel.Table{}).Delete([]conntrack.Name{name}); return err }))
+	mustDo(t, "delete the entry", l.near.do(func() error { _, err := (kernel.Table{}).Delete([]conntrack.EntryKey{name}); return err }))
 	l.requireWorking(server, client)
-	l.near.sender.Reset(reset.GatewayChanged, []reset.End{reset.Client(entry)})
+	l.near.sender.Reset(reset.GatewayChanged, []reset.End{reset.ClientEnd(entry)})
 	l.requireReset(client)
 }
 

@@ -99,9 +99,9 @@ func (l resetLab) rollOutRemotePods() time.Duration {
 	for i := range pods {
 		pod := tunnelPod(fmt.Sprint("rolled", time.Now().UnixNano()), "rolled", benchClient(benchClients+i))
 		pod.Node = l.far.apiNode.Name
-		released := identity.Hint{Node: pod.Node, Addresses: pod.Addresses, Sequence: uint64(time.Now().UnixNano()), Until: time.Now().Add(time.Minute)}
+		released := identity.Announcement{Node: pod.Node, Addresses: pod.Addresses, Sequence: uint64(time.Now().UnixNano()), Expires: time.Now().Add(time.Minute)}
 		l.change(l.near, func(c *compile.Compiler) { c.PutPod(pod) })
-		l.change(l.near, func(c *compile.Compiler) { c.Hint(released) })
+		l.change(l.near, func(c *compile.Compiler) { c.PutAnnouncement(released) })
 		l.change(l.near, func(c *compile.Compiler) { c.DeletePod(pod.Key()) })
 		time.Sleep(30 * time.Millisecond)
 	}
@@ -130,7 +130,7 @@ func (l resetLab) deleteConnectedPod() time.Duration {
 	mustDo(l, "attach a pod", l.near.do(func() error { return veth.New("/proc/sys").Create(l.Context(), pod, func() error { return nil }) }))
 	l.change(l.near, func(c *compile.Compiler) {
 		c.PutPod(tunnelPod("deleted", "deleted"))
-		c.PutAttachment(enforce.Attachment(pod))
+		c.PutAttachment(enforce.ConvertAttachment(pod))
 	})
 	l.addEntries(pod.Addresses[0], 100)
 	start := time.Now()

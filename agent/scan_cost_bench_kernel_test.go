@@ -51,14 +51,14 @@ func newLoadedResetLab(b *testing.B, load scanLoad) resetLab {
 		if i == load.cidrs-1 {
 			cidr = netip.PrefixFrom(distinctHost(0), 16)
 		}
-		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: cidr}})
+		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.IPBlock{CIDR: cidr}})
 	}
-	var answers []policy.Answer
+	var answers []policy.DNSAnswer
 	for i := range load.domains {
 		name := policy.Domain(fmt.Sprintf("d%d.example", i))
 		rule.Peers, p.Ingress = append(rule.Peers, policy.Peer{Domains: []policy.Domain{name}}), nil
 		for host := i; host < load.hosts; host += load.domains {
-			answers = append(answers, policy.Answer{Pod: tunnelPod(l.near.apiNode.Name, "").Key(), Name: name, Address: distinctHost(host)})
+			answers = append(answers, policy.DNSAnswer{Pod: tunnelPod(l.near.apiNode.Name, "").Key(), Name: name, Address: distinctHost(host)})
 		}
 	}
 	nodes := []overlay.Node{l.near.apiNode, l.far.apiNode}
@@ -72,11 +72,11 @@ func newLoadedResetLab(b *testing.B, load scanLoad) resetLab {
 	})
 	learned := map[ruleset.ElementChange]time.Duration{}
 	l.change(l.near, func(c *compile.Compiler) {
-		for _, e := range c.Lessons(answers) {
+		for _, e := range c.AnswerElements(answers) {
 			learned[e] = time.Hour
 		}
 	})
-	mustDo(l, "add the DNS answers", l.near.table.SetWriter().Learn(l.Context(), learned))
+	mustDo(l, "add the DNS answers", l.near.table.SetWriter().AddWithTimeout(l.Context(), learned))
 	cpuWithScan(func() {}) // the policy's scan finds an empty table
 	l.addEntriesOfHosts(load)
 	cpuUntilIdle(runtime.GC)

@@ -94,8 +94,8 @@ func simulateAPI(t *testing.T, name string, test func(*apiSimulation)) {
 
 type silentAnnouncer struct{}
 
-func (silentAnnouncer) Announce(identity.Pin, []netip.Addr) error { return nil }
-func (silentAnnouncer) Withdraw([]netip.Addr) error               { return nil }
+func (silentAnnouncer) Announce(identity.PodRef, []netip.Addr) error { return nil }
+func (silentAnnouncer) Withdraw([]netip.Addr) error                  { return nil }
 
 // startAgent starts an agent that finds the two servers attached, and waits until it enforces the API's state.
 func (s *apiSimulation) startAgent(within time.Duration) {
@@ -111,11 +111,11 @@ func (s *apiSimulation) startAgent(within time.Duration) {
 		s.Fatal(err)
 	}
 	var compiler *compile.Compiler // used only on the enforcer's goroutine
-	pc.enforcer = enforce.New(pc.log, &fakeTable{}, enforce.Options{Applied: func(time.Duration, error) { s.checkCommit(compiler.Ruleset()) }})
+	pc.enforcer = enforce.New(pc.log, &fakeTable{}, enforce.Options{OnApply: func(time.Duration, error) { s.checkCommit(compiler.Ruleset()) }})
 	pc.enforcer.Update(func(c *compile.Compiler) {
 		compiler = c
-		c.PutAttachment(enforce.Attachment(serverAttachment(0)))
-		c.PutAttachment(enforce.Attachment(serverAttachment(1)))
+		c.PutAttachment(enforce.ConvertAttachment(serverAttachment(0)))
+		c.PutAttachment(enforce.ConvertAttachment(serverAttachment(1)))
 	})
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, nodes)
@@ -124,13 +124,13 @@ func (s *apiSimulation) startAgent(within time.Duration) {
 	s.gate = enforce.NewGate(pc.input, silentAnnouncer{}, enforce.SourceFunc(pc.identityWatch.CatchUpPod))
 	complete := func(ctx context.Context) error {
 		cache.WaitForCacheSync(ctx.Done(), pc.identityWatch.HasSynced, pc.policyWatch.HasSynced, pc.clusterPolicyWatch.HasSynced)
-		return pc.input.Complete(ctx)
+		return pc.input.CompleteStartup(ctx)
 	}
 	var running sync.WaitGroup
 	s.Cleanup(running.Wait)
 	for _, run := range []task.Func{pc.enforcer.Run, pc.input.Run, pc.identityWatch.Run, pc.policyWatch.Run, pc.clusterPolicyWatch.Run, complete} {
 		running.Go(func() {
-			if err := run(s.monitor.Observe(s.Context())); err != nil {
+			if err := run(s.monitor.WithContext(s.Context())); err != nil {
 				s.Error(err)
 			}
 		})
@@ -226,13 +226,13 @@ func allowedFlows(allows func(policy.Flow) bool) (names []string) {
 func (s *apiSimulation) checkCommit(rules ruleset.Ruleset) {
 	var attached []compile.Attachment
 	for i := range checkedServers {
-		attached = append(attached, enforce.Attachment(serverAttachment(i)))
+		attached = append(attached, enforce.ConvertAttachment(serverAttachment(i)))
 	}
-	paths := sim.Local(s.network, attached, sim.Whole(rules))
+	paths := sim.ForNode(s.network, attached, sim.MemoryTable(rules))
 	s.verdictsMu.Lock()
 	defer s.verdictsMu.Unlock()
 	s.committed = allowedFlows(func(f policy.Flow) bool {
-		passes, _, err := paths.Passes(f)
+		passes, _, err := paths.IsDelivered(f)
 		if err != nil {
 			s.Error(err)
 		}
@@ -296,7 +296,7 @@ func (s *apiSimulation) awaitCurrent(within time.Duration) {
 func (s *apiSimulation) startServer(i, maxAttempts int) {
 	var err error
 	for range maxAttempts {
-		ctx, cancel := context.WithTimeout(s.Context(), server.DefaultLimit)
+		ctx, cancel := context.WithTimeout(s.Context(), server.DefaultTimeout)
 		err = s.gate.Prepare(ctx, serverAttachment(i).Pod)(serverAttachment(i))
 		cancel()
 		if err == nil {

@@ -21,13 +21,13 @@ import (
 // cniDeps returns the parts of the agent that CNI operations use.
 func (a *agent) cniDeps() cni.Deps {
 	return cni.Deps{
-		Addresses: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
-		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Connections: a.policy.conntrackLimiter,
+		IPAM: a.pods.ipam, Records: a.pods.ipam, Links: a.pods.links,
+		Gate: watchedGate{a.policy.newGate(a.mesh.announcer), a.policy.denialWatcher}, MTU: a.mesh.podMTU, Conntrack: a.policy.conntrackLimiter,
 		ReservedPorts: ReservedPorts(a.cfg), HostPorts: a.pods.hostPortsOf, AdoptMAC: a.pods.podRepairer.AdoptMAC,
 		ClearConnections: a.pods.clearReusedIPs,
 		DeleteHostPorts:  func(at cni.Attachment) error { return hostport.Delete(at.Network, at.ContainerID, at.Addresses) },
 		// Until the watches have synced, closing the gate blocks nothing.
-		EndsConnectionsFirst: func() bool { return a.resetsConnections() && a.policy.enforcer.Completed() },
+		EndsConnectionsFirst: func() bool { return a.resetsConnections() && a.policy.enforcer.HasSynced() },
 		Ready: func(context.Context) error {
 			if reasons := a.notReadyReasons(); len(reasons) > 0 {
 				return fmt.Errorf("%w: %s", cni.ErrUnavailable, strings.Join(reasons, "; "))
@@ -43,13 +43,13 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	a.pods.reconcileAttachments(ctx, deps)
 	started := make(chan struct{})
 	s := server.New(server.Options{
-		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log, Started: started,
-		Ended: func() { a.pods.hostRepairer.Ended(); a.pods.changed.Notify() },
-		Done:  a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd, LegacyHostPorts: hostport.LegacyContainers,
+		Deps: deps, Pending: pending.Dir(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log, Started: started,
+		OnUnlock:    func() { a.pods.hostRepairer.OperationEnded(); a.pods.changed.Notify() },
+		OnOperation: a.metrics.ObserveCNIOperation, OnStep: a.metrics.ObserveCNIStep, OnAdd: a.pods.trackAdd, LegacyHostPorts: hostport.LegacyContainers,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("POST "+agentapi.CheckWatchesPath, a.checkWatchesHandler())
-	s.Handle("GET "+agentapi.PassagePath, ruletrace.Handler(a.flowTracer()))
+	s.Handle("GET "+agentapi.NodeTracePath, ruletrace.Handler(a.flowTracer()))
 	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
 	s.Handle("POST "+agentapi.LookupPath, a.nameResolver().Handler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
@@ -68,8 +68,8 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Serve(ctx, listener) })
 	g.Go(func() error { return hostSides.Run(ctx) })
-	g.Go(func() error { return a.pods.hostRepairer.Run(ctx, hostSides, s.TryHold) })
-	g.Go(func() error { return a.pods.repairPodSides(ctx, s.TryHold) })
+	g.Go(func() error { return a.pods.hostRepairer.Run(ctx, hostSides, s.TryLock) })
+	g.Go(func() error { return a.pods.repairPodSides(ctx, s.TryLock) })
 	g.Go(func() error { return a.pods.flushJournal(ctx) })
 	g.Go(func() error { a.awaitStartup(ctx); close(started); return nil })
 	return g.Wait()

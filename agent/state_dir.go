@@ -21,19 +21,19 @@ import (
 
 const moveStateDirHelp = `see "Move the state directory" in docs/reference/configuration.md`
 
-// kernelTraces is what an earlier agent has left in the kernel since the node booted.
-type kernelTraces struct {
+// kernelLeftovers is what an earlier agent has left in the kernel since the node booted.
+type kernelLeftovers struct {
 	podInterfaces  []string
 	meshConfigured bool
 }
 
-func readKernelTraces() (k kernelTraces, err error) {
+func readKernelLeftovers() (k kernelLeftovers, err error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return k, fmt.Errorf("list interfaces: %w", err)
 	}
 	for _, i := range interfaces {
-		if strings.HasPrefix(i.Name, cni.HostPrefix) && len(i.Name) == len(cni.Key{}.HostInterface()) {
+		if strings.HasPrefix(i.Name, cni.HostVethPrefix) && len(i.Name) == len(cni.Key{}.HostInterface()) {
 			k.podInterfaces = append(k.podInterfaces, i.Name)
 		} else if i.Name == compile.Devices[0] {
 			// Only an address shows that an agent has run, because kith-wireguard creates the device on a new node too.
@@ -63,11 +63,11 @@ func (e *environment) recordDirectories() error {
 			return nil // skip the check: without a record, lost state would look like a changed stateDir
 		}
 	}
-	traces, err := readKernelTraces()
+	leftovers, err := readKernelLeftovers()
 	if err != nil {
 		return err
 	}
-	return checkStateDir(previous, e.cfg.StateDir, traces)
+	return checkStateDir(previous, e.cfg.StateDir, leftovers)
 }
 
 // recordActiveStateDir records that the node's keys are in the configured state directory.
@@ -83,14 +83,14 @@ func (e *environment) recordActiveStateDir() {
 // checkStateDir returns an error if stateDir has changed, and the node's state has not moved with it. The agent would
 // otherwise generate keys that its peers reject, and block the interfaces of all running pods. previous is empty if the
 // node has no record, as after an upgrade from v0.2.0. A state that is lost from an unchanged directory is no error.
-func checkStateDir(previous, configured string, traces kernelTraces) error {
+func checkStateDir(previous, configured string, leftovers kernelLeftovers) error {
 	if previous == configured {
 		return nil
 	}
 	_, err := os.Stat(filepath.Join(configured, wireguard.KeyFile))
 	hasKeys := !errors.Is(err, fs.ErrNotExist)
 	if previous == "" {
-		if hasKeys || !traces.meshConfigured && len(traces.podInterfaces) == 0 {
+		if hasKeys || !leftovers.meshConfigured && len(leftovers.podInterfaces) == 0 {
 			return nil
 		}
 		return fmt.Errorf("stateDir %s has no keys, although an agent has set up this node with another directory (by default %s) or has lost them: "+
@@ -98,7 +98,7 @@ func checkStateDir(previous, configured string, traces kernelTraces) error {
 	}
 	missing := "this node's keys"
 	if hasKeys {
-		name, err := findUnrecordedInterface(configured, traces.podInterfaces)
+		name, err := findUnrecordedInterface(configured, leftovers.podInterfaces)
 		if name == "" || err != nil {
 			return err
 		}
@@ -118,8 +118,8 @@ func findUnrecordedInterface(stateDir string, interfaces []string) (string, erro
 		return "", err
 	}
 	unrecorded := slices.Clone(interfaces)
-	for _, at := range store.List() {
-		unrecorded = slices.DeleteFunc(unrecorded, func(name string) bool { return name == at.HostInterface })
+	for _, attachment := range store.List() {
+		unrecorded = slices.DeleteFunc(unrecorded, func(name string) bool { return name == attachment.HostInterface })
 	}
 	return cmp.Or(unrecorded...), store.Close()
 }

@@ -24,21 +24,21 @@ func TestAgentRefusesStateDirWithoutTheNodesState(t *testing.T) {
 	if err := errors.Join(errCIDRs, err, store.Close(), os.WriteFile(filepath.Join(copied, wireguard.KeyFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	running := kernelTraces{podInterfaces: []string{key.HostInterface()}, meshConfigured: true}
+	running := kernelLeftovers{podInterfaces: []string{key.HostInterface()}, meshConfigured: true}
 	for _, tt := range []struct {
 		name, previous, configured string
-		traces                     kernelTraces
+		traces                     kernelLeftovers
 		want                       string
 	}{
-		{"new node", "", empty, kernelTraces{}, ""},
+		{"new node", "", empty, kernelLeftovers{}, ""},
 		{"upgrade from a release without a record", "", copied, running, ""},
 		{"the same upgrade with another directory", "", empty, running, "has no keys"},
-		{"the same without pods", "", empty, kernelTraces{meshConfigured: true}, "has no keys"},
+		{"the same without pods", "", empty, kernelLeftovers{meshConfigured: true}, "has no keys"},
 		{"state lost from the same directory", empty, empty, running, ""},
 		{"changed", "/old", empty, running, "from /old to " + empty},
-		{"changed during a reboot", "/old", empty, kernelTraces{}, "lacks this node's keys"},
+		{"changed during a reboot", "/old", empty, kernelLeftovers{}, "lacks this node's keys"},
 		{"moved", "/old", copied, running, ""},
-		{"copied before a pod started", "/old", copied, kernelTraces{podInterfaces: []string{key.HostInterface(), "kith-0123456789"}}, "kith-0123456789"},
+		{"copied before a pod started", "/old", copied, kernelLeftovers{podInterfaces: []string{key.HostInterface(), "kith-0123456789"}}, "kith-0123456789"},
 	} {
 		err := checkStateDir(tt.previous, tt.configured, tt.traces)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {

@@ -19,7 +19,7 @@ import (
 )
 
 const auditIgnoredNote = "NetworkPolicies are always enforced in this cluster, because policy.tenantAudit is false. " +
-	"Remove the annotations " + identity.ModeKey + ", " + policy.FromKey + " and " + policy.UntilKey + "."
+	"Remove the annotations " + identity.ModeKey + ", " + policy.EnforceFromKey + " and " + policy.EnforceUntilKey + "."
 
 // tenantAuditFilter applies policy.tenantAudit, and remembers the objects whose annotations it has overridden. The zero
 // value is ready to use, and it is safe for concurrent use.
@@ -46,9 +46,9 @@ func (f *tenantAuditFilter) filterPolicy(cfg config.Policy, c policykube.Change)
 	return c
 }
 
-// noteNamespaces records the Namespaces in audit mode. Their mode has no effect, because filterPolicy gives every
+// recordNamespaces records the Namespaces in audit mode. Their mode has no effect, because filterPolicy gives every
 // NetworkPolicy a mode of its own.
-func (f *tenantAuditFilter) noteNamespaces(cfg config.Policy, c identity.NamespaceChange) {
+func (f *tenantAuditFilter) recordNamespaces(cfg config.Policy, c identity.NamespaceChange) {
 	if !cfg.IgnoreTenantAudit {
 		return
 	}
@@ -63,7 +63,7 @@ func (f *tenantAuditFilter) noteNamespaces(cfg config.Policy, c identity.Namespa
 	for _, n := range c.Put {
 		key := policy.Name{Namespace: n.Name}
 		delete(f.ignored, key)
-		if policy.Audits(n.Mode) {
+		if policy.IsAuditMode(n.Mode) {
 			// The Event is created inside the namespace, where its tenant can read it.
 			f.record(key, corev1.ObjectReference{APIVersion: "v1", Kind: "Namespace", Namespace: n.Name, Name: n.Name})
 		}

@@ -105,7 +105,7 @@ func (t *tunnelLab) policyRulesets() (out [2]ruleset.Ruleset) {
 	for i, n := range t.nodes {
 		out[i] = compile.Compile(compile.Input{
 			Pods: pods, Namespaces: []identity.Namespace{{Name: tunnelPodNamespace}}, Policies: policies,
-			Attachments: []compile.Attachment{enforce.Attachment(n.attachment)}, Network: compilerNetwork(n.apiNode.Name, nodes, nil),
+			Attachments: []compile.Attachment{enforce.ConvertAttachment(n.attachment)}, Network: compilerNetwork(n.apiNode.Name, nodes, nil),
 		})
 	}
 	return out

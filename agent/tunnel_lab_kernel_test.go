@@ -149,7 +149,7 @@ func (t *tunnelLab) newNode(number int) *tunnelNode {
 		}
 	}
 	var err error
-	n.keys, err = wireguard.LoadKeys(disk.Folder(t.TempDir()).File(wireguard.KeyFile))
+	n.keys, err = wireguard.LoadKeys(disk.Dir(t.TempDir()).File(wireguard.KeyFile))
 	mustDo(t.TB, "make keys", err)
 	n.apiNode = overlay.Node{
 		Name:        fmt.Sprintf("node%d", number),
@@ -163,8 +163,8 @@ func (t *tunnelLab) newNode(number int) *tunnelNode {
 	for _, cidr := range n.apiNode.PodCIDRs {
 		n.attachment.Addresses = append(n.attachment.Addresses, overlay.MeshAddress(cidr).Next())
 	}
-	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").ForwardIPv4))
-	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").ForwardIPv6))
+	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").EnableIPv4Forwarding))
+	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").EnableIPv6Forwarding))
 	n.table, err = nft.Open(nft.InNamespace(n.fd))
 	mustDo(t.TB, "open table", err)
 	t.Cleanup(func() { n.table.Close() })
@@ -309,7 +309,7 @@ func wireGuardMode(b testing.TB) wireguard.Mode {
 	b.Helper()
 	mode, err := wireguard.ParseMode(os.Getenv("KITH_WIREGUARD"))
 	if err == nil && mode == wireguard.Auto {
-		mode, err = wireguard.Probe()
+		mode, err = wireguard.DetectMode()
 	}
 	mustDo(b, "select the WireGuard implementation", err)
 	return mode

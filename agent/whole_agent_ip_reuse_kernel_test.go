@@ -169,9 +169,9 @@ func TestReusedIPInheritsNoEntryThatOutlastedItsDel(t *testing.T) {
 		for assigned := []netip.Addr{}; !slices.Contains(assigned, freed[0]) || !slices.Contains(assigned, freed[1]); {
 			assigned = append(assigned, l.add(l.newSandbox(fmt.Sprint("next", len(assigned))))...)
 		}
-		mustDo(l, "list the entries", kernel.New("/proc/sys").Each(func(c conntrack.Connection, _ func() conntrack.Name) {
-			if slices.Contains(servers, c.Answerer) {
-				l.Errorf("got a connection from %s to %s, want none", c.Opener, c.Answerer)
+		mustDo(l, "list the entries", kernel.New("/proc/sys").Each(func(c conntrack.Connection, _ func() conntrack.EntryKey) {
+			if slices.Contains(servers, c.ServerIP) {
+				l.Errorf("got a connection from %s to %s, want none", c.ClientIP, c.ServerIP)
 			}
 		}))
 	})

@@ -95,7 +95,7 @@ func TestRulesThatTheAgentSavesGuardPodTrafficAfterAReboot(t *testing.T) {
 			{"pod of a later node", ofRange, "10.244.77.5:53", unix.EPERM},
 			{"other host", ofRange, "198.51.100.7:53", nil},
 		} {
-			kithtest.Inside(l, kithtest.NewNamespace(l), func() {
+			kithtest.InNamespace(l, kithtest.NewNamespace(l), func() {
 				l.addUnderlay()
 				l.runProgram(tt.rules, cmp.Or(os.Getenv("KITH_NFT"), "nft"), "-f", "-")
 				conn, err := net.Dial("udp", tt.to)
@@ -138,13 +138,13 @@ func TestAgentBlocksADeletedPodSoonAfterItsGracePeriod(t *testing.T) {
 			deleted := time.Now()
 			isConnectedAfter := func(d time.Duration) bool {
 				c.SetTime(deleted.Add(d))
-				return len(c.Ruleset().Sets[ruleset.SetOpened].Elements) > 0
+				return len(c.Ruleset().Sets[ruleset.SetUnblocked].Elements) > 0
 			}
 			pod := identity.Pod{Namespace: "shop", Name: "api", UID: "u1"}
 			c.SetNetwork(compilerNetwork("n1", nil, nil))
 			c.PutNamespace(identity.Namespace{Name: "shop"})
 			c.PutPod(pod)
-			c.PutAttachment(enforce.Attachment(testAttachment))
+			c.PutAttachment(enforce.ConvertAttachment(testAttachment))
 			c.Commit()
 			c.DeletePod(pod.Key())
 			if !isConnectedAfter(0) || !isConnectedAfter(30*time.Second) {
@@ -163,7 +163,7 @@ type watchedConntrack struct {
 	scanned chan struct{}
 }
 
-func (w watchedConntrack) Each(visit func(conntrack.Connection, func() conntrack.Name)) error {
+func (w watchedConntrack) Each(visit func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	task.Wake(w.scanned)
 	return w.Table.Each(visit)
 }
@@ -174,7 +174,7 @@ func TestAgentScansConnectionsAfterItWritesTheTable(t *testing.T) {
 		pc.denialWatcher.Conntrack = watchedConntrack{pc.conntrack, scanned}
 		l.background(pc.denialWatcher.Run)
 		pc.enforcer.Update(putIsolatedPod)
-		pc.enforcer.Complete()
+		pc.enforcer.MarkSynced()
 		kithtest.Eventually(l, "the agent scans the connections", func() bool { return len(scanned) > 0 })
 	})
 }

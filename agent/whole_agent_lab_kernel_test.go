@@ -204,15 +204,15 @@ func (f flushingWriter) Write(data []byte) (int, error) {
 
 // addSilentPeer adds the Node n2, which has published a claim with a key generation, but never answers.
 func (l agentLab) addSilentPeer(generation uint32) {
-	dir := disk.Folder("/var/lib/n2")
+	dir := disk.Dir("/var/lib/n2")
 	mustDo(l, "create the peer's directory", os.Mkdir(string(dir), 0o700))
 	keys, signer, err := staterecovery.LoadKeys(dir)
 	mustDo(l, "create the peer's keys", err)
-	own := engine.NewOwnClaim(slog.New(slog.DiscardHandler), "n2", dir, signer, keys.Prover)
+	own := engine.NewOwnClaim(slog.New(slog.DiscardHandler), "n2", dir, signer, keys.SignerFor)
 	mustDo(l, "sign the peer's claim", own.Update(func(c *claim.Claim) {
 		c.UID, c.Endpoints = "n2", []netip.AddrPort{netip.MustParseAddrPort("192.0.2.2:51820")}
 		c.Keys, _ = keys.Public()
-		c.Generation, c.Settled = generation, generation
+		c.Generation, c.SettledGeneration = generation, generation
 	}))
 	_, signed := own.Current()
 	node := newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24")
@@ -256,7 +256,7 @@ func (l agentLab) awaitReport(o Options, what string, condition func(agentapi.Re
 func (l agentLab) awaitCache(o Options, what string, condition func(overlay.Cache) bool) {
 	l.Helper()
 	kithtest.Eventually(l, "the mesh cache has "+what, func() bool {
-		cache, err := disk.Folder(o.Config.StateDir).LoadCache()
+		cache, err := disk.Dir(o.Config.StateDir).LoadCache()
 		return err == nil && condition(cache)
 	})
 }

@@ -197,7 +197,7 @@ func TestRestartKeepsKubeProxysRangeAndTheKubeletsServer(t *testing.T) {
 		stopProxy := l.serveKubeProxy()
 		var listener net.Listener
 		var err error
-		kithtest.Inside(l, l.attachRouter(balancer), func() { listener, err = net.Listen("tcp4", balancer+":6443") })
+		kithtest.InNamespace(l, l.attachRouter(balancer), func() { listener, err = net.Listen("tcp4", balancer+":6443") })
 		mustDo(l, "listen", err)
 		defer listener.Close()
 		kubelet, err := net.Dial("tcp4", balancer+":6443")

@@ -57,7 +57,7 @@ func (l agentLab) ip(commands string) { l.runProgram(commands+"\n", "ip", "-batc
 func (l agentLab) attachRouter(ip string) netns.NsHandle {
 	router := kithtest.NewNamespace(l)
 	l.ip(fmt.Sprintf("link set void netns /proc/%d/fd/%d", os.Getpid(), int(router)))
-	kithtest.Inside(l, router, func() {
+	kithtest.InNamespace(l, router, func() {
 		l.ip("link set lo up\nlink set void up\naddress add 192.0.2.254/24 dev void\naddress add " + ip + "/32 dev void")
 	})
 	return router
@@ -80,7 +80,7 @@ func (l agentLab) serveAPIBehindService(endpoint string, handler http.HandlerFun
 		handler(w, r)
 	}))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: private}}}
-	kithtest.Inside(l, l.attachRouter(endpoint), func() { server.Listener, err = net.Listen("tcp4", endpoint+":6443") })
+	kithtest.InNamespace(l, l.attachRouter(endpoint), func() { server.Listener, err = net.Listen("tcp4", endpoint+":6443") })
 	mustDo(l, "listen", err)
 	server.StartTLS()
 	l.Cleanup(server.CloseClientConnections)
@@ -175,9 +175,9 @@ func TestWhyAsksForARouteOnlyWhereItHelps(t *testing.T) {
 		})
 		for to, want := range map[string]bool{"10.244.2.5": false, inPodRange: true} {
 			flow := agentapi.Flow{Source: netip.MustParseAddr("192.0.2.1"), Destination: netip.MustParseAddr(to), Protocol: unix.IPPROTO_UDP, Port: 53}
-			p, err := agentclient.Passage(l.Context(), o.Config.Socket(), flow)
+			p, err := agentclient.NodeTrace(l.Context(), o.Config.Socket(), flow)
 			mustDo(l, "trace the flow", err)
-			if got := strings.Contains(fmt.Sprint(p.Checks), "add a route"); got != want || p.Passes != want {
+			if got := strings.Contains(fmt.Sprint(p.Checks), "add a route"); got != want || p.Accepted != want {
 				l.Errorf("%s: got the checks %v and the drop %q, want a request for a route: %t", to, p.Checks, p.DroppedBy, want)
 			}
 		}

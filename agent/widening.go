@@ -43,20 +43,20 @@ type widenedEvent struct {
 // Events have a rate limit of their own, so that tenants' annotations cannot delay an Event about a node.
 func (a *agent) objectEventTasks(audit *tenantAuditFilter) map[string]task.Func {
 	log := &wideningLog{}
-	look := func() []events.Event {
+	current := func() []events.Event {
 		if !a.mesh.isLeader() {
 			return nil
 		}
 		return append(log.events(), audit.events()...)
 	}
 	return map[string]task.Func{
-		"compare object versions": func(ctx context.Context) error { return a.followWidening(ctx, log) },
-		"write object events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: look}.Run,
+		"compare object versions": func(ctx context.Context) error { return a.watchWidening(ctx, log) },
+		"write object events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Current: current}.Run,
 	}
 }
 
-// followWidening passes each new version of the objects to log, until ctx is canceled.
-func (a *agent) followWidening(ctx context.Context, log *wideningLog) error {
+// watchWidening passes each new version of the objects to log, until ctx is canceled.
+func (a *agent) watchWidening(ctx context.Context, log *wideningLog) error {
 	firewallsChanged, gatewaysChanged := a.firewall.controller.InputChanged.Subscribe(), a.egress.controller.StatusChanged.Subscribe()
 	for {
 		firewalls, _ := a.firewall.controller.Objects()
@@ -77,12 +77,12 @@ func (l *wideningLog) observe(firewalls []nodefirewall.Object, gateways []egress
 	l.dropExpired()
 	for _, o := range firewalls {
 		if i := slices.IndexFunc(l.firewalls, func(old nodefirewall.Object) bool { return old.UID == o.UID && old.Generation < o.Generation }); i >= 0 {
-			l.record(nodefirewall.Kind, o.Name, o.UID, o.Generation, widening.OfFirewall(l.firewalls[i], o))
+			l.record(nodefirewall.Kind, o.Name, o.UID, o.Generation, widening.CompareFirewalls(l.firewalls[i], o))
 		}
 	}
 	for _, o := range gateways {
 		if i := slices.IndexFunc(l.gateways, func(old egress.Object) bool { return old.UID == o.UID && old.Generation < o.Generation }); i >= 0 {
-			l.record("EgressGateway", o.Name, o.UID, o.Generation, widening.OfGateway(l.gateways[i], o))
+			l.record("EgressGateway", o.Name, o.UID, o.Generation, widening.CompareGateways(l.gateways[i], o))
 		}
 	}
 	l.firewalls, l.gateways = firewalls, gateways

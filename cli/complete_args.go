@@ -90,5 +90,5 @@ func (f *clusterFlags) completeSourceAndDestination(cmd *cobra.Command, args []s
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.completeName(names.Syntax{Word: names.Host})(cmd, args, prefix)
+	return f.completeName(names.Syntax{Unqualified: names.Host})(cmd, args, prefix)
 }

@@ -210,7 +210,7 @@ func (f *clusterFlags) selectionFlags() (text string) {
 		{"server", f.overrides.ClusterInfo.Server},
 	} {
 		if flag[1] != "" {
-			text += " " + output.ShellWord("--"+flag[0]+"="+flag[1])
+			text += " " + output.ShellQuote("--"+flag[0]+"="+flag[1])
 		}
 	}
 	return text

@@ -104,10 +104,10 @@ func (f *flowsFlags) addFilterFlags(cmd *cobra.Command) {
 	f.node.register(cmd)
 	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
-	completeFlag(cmd, "pod", f.cluster.completeName(names.Syntax{Word: names.Pod}))
-	completeFlag(cmd, "workload", f.cluster.completeName(names.Syntax{Word: names.Workload, Qualified: names.Workload}))
-	completeFlag(cmd, "from", f.cluster.completeName(names.Syntax{Word: names.Namespace}))
-	completeFlag(cmd, "to", f.cluster.completeName(names.Syntax{Word: names.Namespace}))
+	completeFlag(cmd, "pod", f.cluster.completeName(names.Syntax{Unqualified: names.Pod}))
+	completeFlag(cmd, "workload", f.cluster.completeName(names.Syntax{Unqualified: names.Workload, Qualified: names.Workload}))
+	completeFlag(cmd, "from", f.cluster.completeName(names.Syntax{Unqualified: names.Namespace}))
+	completeFlag(cmd, "to", f.cluster.completeName(names.Syntax{Unqualified: names.Namespace}))
 	completeFlag(cmd, "node", func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		return f.cluster.completeNodes(cmd, nil, prefix)
 	})
@@ -210,7 +210,7 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 		return err
 	}
 	if f.node.local {
-		err := v.Local(ctx, f.node.socket)
+		err := v.ShowLocal(ctx, f.node.socket)
 		if err != nil && ctx.Err() == nil {
 			return exitError{exitNotReady, err}
 		}
@@ -221,7 +221,7 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 	if f.totals != nil && !f.query.Firewall {
 		complete, err = f.countInCluster(ctx, v, resolver.Client)
 	} else {
-		complete, err = v.Cluster(ctx, resolver.Client)
+		complete, err = v.ShowCluster(ctx, resolver.Client)
 	}
 	if err == nil && !complete {
 		return exitError{code: exitNotReady}

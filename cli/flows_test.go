@@ -19,10 +19,10 @@ import (
 
 func deniedRecord(second int, node string) flow.Record {
 	return flow.Record{
-		Time: time.Date(2026, 3, 4, 5, 6, second, 0, time.UTC), Node: node, End: flow.Ingress, Verdict: flow.Denied, Protocol: "TCP", Count: 1,
-		Source:      flow.Party{Address: netip.MustParseAddr("10.244.1.5"), Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}},
-		Destination: flow.Party{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Who: &flow.Who{Namespace: "data", Pod: "db-0"}},
-		Why:         &flow.Why{IsolatedBy: []string{"data/default-deny"}},
+		Time: time.Date(2026, 3, 4, 5, 6, second, 0, time.UTC), Node: node, Direction: flow.Ingress, Verdict: flow.Denied, Protocol: "TCP", Count: 1,
+		Source:      flow.Endpoint{Address: netip.MustParseAddr("10.244.1.5"), Port: 4000, Owner: &flow.Owner{Namespace: "shop", Pod: "web"}},
+		Destination: flow.Endpoint{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Owner: &flow.Owner{Namespace: "data", Pod: "db-0"}},
+		Decision:    &flow.Decision{IsolatedBy: []string{"data/default-deny"}},
 	}
 }
 
@@ -48,7 +48,7 @@ func flowStreamHandler(all ...flow.Record) http.HandlerFunc {
 }
 
 func TestLocalFlowsCommandAppliesFiltersAndValidatesFlags(t *testing.T) {
-	socket := startFakeAgent(t, flowStreamHandler(deniedRecord(7, "n1"), flow.Record{Time: deniedRecord(8, "").Time, Node: "n1", Verdict: flow.Denied, Lost: 3, Cause: "c"}))
+	socket := startFakeAgent(t, flowStreamHandler(deniedRecord(7, "n1"), flow.Record{Time: deniedRecord(8, "").Time, Node: "n1", Verdict: flow.Denied, Lost: 3, LossCause: "c"}))
 	for _, tt := range []struct {
 		args           string
 		code           int
@@ -89,7 +89,7 @@ func TestLocalFlowsCommandAppliesFiltersAndValidatesFlags(t *testing.T) {
 func TestFlowsShowsResetsOrSaysThatTheAgentIsTooOld(t *testing.T) {
 	sent := deniedRecord(7, "n1")
 	sent.Verdict, sent.ResetCause = flow.Reset, "pod-deleted"
-	sent.Why = nil
+	sent.Decision = nil
 	current := startFakeAgent(t, stream.Handler(func(_ context.Context, q flow.Query, send func([]flow.Record) error) error {
 		if q.Resets {
 			return send([]flow.Record{sent})
@@ -184,13 +184,13 @@ func TestFlowsTopSortsByCountAndGroupsWorkloads(t *testing.T) {
 	var all []flow.Record
 	for i, pod := range []string{"web-1", "web-2", "web-3"} {
 		r := deniedRecord(i, "n1")
-		r.Source.Who = &flow.Who{Namespace: "shop", Pod: pod, Workload: "Deployment/web"}
+		r.Source.Owner = &flow.Owner{Namespace: "shop", Pod: pod, Workload: "Deployment/web"}
 		all = append(all, r)
 	}
 	often, allowed := deniedRecord(9, "n1"), deniedRecord(9, "n1")
 	often.Count = 7
-	often.Source = flow.Party{Address: netip.MustParseAddr("fd00::1")}
-	often.Why = &flow.Why{Policy: "no-db"}
+	often.Source = flow.Endpoint{Address: netip.MustParseAddr("fd00::1")}
+	often.Decision = &flow.Decision{Policy: "no-db"}
 	allowed.Verdict, allowed.Count = flow.Allowed, 100
 	socket := startFakeAgent(t, flowStreamHandler(append(all, often, allowed, flow.Record{Time: often.Time, Node: "n1", Lost: 3})...))
 	for args, want := range map[string]string{

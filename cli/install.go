@@ -112,14 +112,14 @@ func (s clusterSetup) install(ctx context.Context, f installFlags, notes io.Writ
 
 // recoverLostConfig makes the configuration in the nodes' records the current one, if the cluster has lost its own.
 func (s *clusterSetup) recoverLostConfig(ctx context.Context, f installFlags) error {
-	if !s.current.Lost {
+	if !s.current.ConfigLost {
 		return nil
 	}
-	s.current.Config = s.current.Inferred
+	s.current.Config = s.current.InferredConfig
 	if f.dryRun {
 		s.Printf("warning: a dry run does not read the configuration that an earlier installation has left on the nodes.")
 	} else if recorded, err := s.RecordedConfig(ctx, s.desired.Image); err == nil {
-		s.current.Config = cmp.Or(recorded, s.current.Inferred)
+		s.current.Config = cmp.Or(recorded, s.current.InferredConfig)
 	} else if f.configFile == "" {
 		return fmt.Errorf("%w\nnothing was changed: correct the cause, or pass the configuration with --config", err)
 	} else {
@@ -218,7 +218,7 @@ func (s clusterSetup) undoAdvice() (advice string) {
 		advice += fmt.Sprintf("\nTo go back to the previous configuration, run: %s config set --all-at-once %s", s.command, install.UndoArguments(changes))
 	}
 	if previous := s.current.Image.Name; previous != s.desired.Image.Name {
-		advice += fmt.Sprintf("\nTo go back to the previous image, run with that version's CLI: %s install --image %s", s.command, output.ShellWord(previous))
+		advice += fmt.Sprintf("\nTo go back to the previous image, run with that version's CLI: %s install --image %s", s.command, output.ShellQuote(previous))
 	}
 	return advice
 }

@@ -28,7 +28,7 @@ func healthyReport(node string) agentapi.Report {
 		Members:    []agentapi.Member{{Node: node, Address: netip.MustParseAddr("192.0.2.1"), State: agentapi.Alive}},
 		Keys:       agentapi.Keys{Generation: 6, Settled: 6},
 		Identities: 12, Policies: 3, Audit: agentapi.Audit{Policies: 1}, Subjects: 4, Attachments: 9,
-		Apply: agentapi.Apply{Duration: 1234567, Writes: 10, Transactions: 2}}
+		Apply: agentapi.ApplyStats{Duration: 1234567, Writes: 10, Transactions: 2}}
 }
 
 func checkGolden(t *testing.T, path string, got []byte) {

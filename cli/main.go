@@ -45,7 +45,7 @@ func Main(build Build) {
 	// By default, client-go logs every closed connection to standard error, even if the CLI closed it on purpose.
 	// Disable that logging: each command reports its own errors. The API server's warnings are still printed.
 	klog.SetSlogLogger(slog.New(slog.DiscardHandler))
-	c := console{name: programName(os.Args[0]), build: build, out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
+	c := console{name: programName(os.Args[0]), build: build, out: output.Sanitize(os.Stdout), err: output.Sanitize(os.Stderr), in: os.Stdin}
 	rest.SetDefaultWarningHandler(apiendpoints.WarningFilter{Next: rest.NewWarningWriter(c.err, rest.WarningWriterOptions{Deduplicate: true})})
 	os.Exit(c.run(ctx, os.Args[1:]))
 }
@@ -84,7 +84,7 @@ func (c console) reportError(cmd *cobra.Command, args []string, err error) int {
 	} else if err == nil {
 		return exitReady
 	}
-	var invalid *manifest.Mistake
+	var invalid *manifest.ValidationError
 	switch {
 	case err == nil:
 	case errors.As(err, &invalid):

@@ -132,7 +132,7 @@ func (f *objectFlags) manifestSource(ctx context.Context, notes io.Writer, fallb
 				fmt.Fprintf(notes, "note: %s are not evaluated; for %s, use kith why\n", kind.Plural, kind.Affects)
 			}
 		}
-		source = manifest.Live(objects.Manifests())
+		source = manifest.LiveSource(objects.Manifests())
 	}
 	var err error
 	if source.Namespace, err = f.namespace(); err != nil {

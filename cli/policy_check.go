@@ -11,7 +11,7 @@ import (
 
 type checkFlags struct {
 	objectFlags
-	matrixcmd.Pair
+	matrixcmd.CheckQuery
 }
 
 // policyCheckCommand returns the `kith policy check` command.
@@ -36,8 +36,8 @@ for the destination, a domain. For a Service, PORT is the Service's port.`,
 	cmd.Flags().StringVar(&f.From, "from", "", "The `name` of the source")
 	cmd.Flags().StringVar(&f.To, "to", "", "The `name` of the destination")
 	cmd.Flags().Var(&f.Ports, "port", "Destination `port`, such as 80/TCP")
-	completeFlag(cmd, "from", cluster.completeName(matrixcmd.PairSyntax()))
-	completeFlag(cmd, "to", cluster.completeName(matrixcmd.PairSyntax()))
+	completeFlag(cmd, "from", cluster.completeName(matrixcmd.CheckSyntax()))
+	completeFlag(cmd, "to", cluster.completeName(matrixcmd.CheckSyntax()))
 	return cmd
 }
 
@@ -56,5 +56,5 @@ func (c console) runPolicyCheck(ctx context.Context, f checkFlags) error {
 	if err != nil {
 		return err
 	}
-	return matrixcmd.Printer{Out: c.out, Notes: c.err, Format: f.output.Format}.Check(ctx, found, f.Pair)
+	return matrixcmd.Printer{Out: c.out, Notes: c.err, Format: f.output.Format}.Check(ctx, found, f.CheckQuery)
 }

@@ -97,7 +97,7 @@ func (c console) convertPolicies(f convertFlags) error {
 	if err != nil {
 		return err
 	}
-	r.Explain(c.err)
+	r.PrintReports(c.err)
 	if r.Status == convert.NotConvertible {
 		fmt.Fprintln(c.err, "warning: without the policies that are not convertible, the others may allow more traffic; they are printed only with --partial")
 		if !f.allowPartial {

@@ -99,6 +99,6 @@ func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Sou
 		return s, err
 	}
 	snapshot.NetworkPolicies, snapshot.ClusterNetworkPolicies = nil, nil
-	s.Listed, err = io.ReadAll(snapshot.Manifests())
+	s.LiveLists, err = io.ReadAll(snapshot.Manifests())
 	return s, err
 }

@@ -33,7 +33,7 @@ func TestErrorsOutsidePoliciesShowNoValue(t *testing.T) {
 	} {
 		valid := writeShopPolicies(t, labPolicy("a", ""))
 		invalid := writeShopPolicies(t, labPolicy("a", "")+"---\n"+strings.ReplaceAll(text, "§", secret)+"\n")
-		live, err := manifest.Read(manifest.Live(strings.NewReader(strings.ReplaceAll(text, "§", secret))))
+		live, err := manifest.Read(manifest.LiveSource(strings.NewReader(strings.ReplaceAll(text, "§", secret))))
 		if got := fmt.Sprint(live.Notes, err); strings.Contains(got, secret) {
 			t.Errorf("%s: from a cluster: got %s, want no value", text, got)
 		}

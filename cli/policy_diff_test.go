@@ -113,11 +113,11 @@ func TestPolicyDiffReadsGitRevisions(t *testing.T) {
 // returns the file's path.
 func writeFlowsFile(t *testing.T, extraRecords ...flow.Record) string {
 	t.Helper()
-	record := func(end flow.End, verdict flow.Verdict, from, address string) flow.Record {
+	record := func(end flow.Direction, verdict flow.Verdict, from, address string) flow.Record {
 		return flow.Record{
-			Time: time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), Node: "n-1", End: end, Verdict: verdict, Protocol: "TCP", Count: 2,
-			Source:      flow.Party{Address: netip.MustParseAddr(address), Port: 4000, Who: &flow.Who{Namespace: "den", Pod: from, Workload: "Deployment/" + from}},
-			Destination: flow.Party{Address: netip.MustParseAddr("10.244.1.3"), Port: 80, Who: &flow.Who{Namespace: "shop", Pod: "api"}},
+			Time: time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), Node: "n-1", Direction: end, Verdict: verdict, Protocol: "TCP", Count: 2,
+			Source:      flow.Endpoint{Address: netip.MustParseAddr(address), Port: 4000, Owner: &flow.Owner{Namespace: "den", Pod: from, Workload: "Deployment/" + from}},
+			Destination: flow.Endpoint{Address: netip.MustParseAddr("10.244.1.3"), Port: 80, Owner: &flow.Owner{Namespace: "shop", Pod: "api"}},
 		}
 	}
 	back := record(flow.Egress, flow.Allowed, "thief", "10.244.1.2")
@@ -159,7 +159,7 @@ func TestDryRunReportsAffectedConnections(t *testing.T) {
 	}
 	_, stdout, _ := runKith(t, "policy", "dry-run", "--kubeconfig", kubeconfig, "--flows", writeFlowsFile(t), "-f", file, "--delete", "shop/closed")
 	checkGolden(t, filepath.Join(dir, "dry-run.golden"), []byte(stdout))
-	lost := flow.Record{Time: time.Date(2026, 3, 4, 5, 6, 8, 0, time.UTC), Node: "n-1", Lost: 3, Cause: "too much at once"}
+	lost := flow.Record{Time: time.Date(2026, 3, 4, 5, 6, 8, 0, time.UTC), Node: "n-1", Lost: 3, LossCause: "too much at once"}
 	for _, tt := range []struct {
 		args, flows string
 		code        int

@@ -65,7 +65,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if err != nil {
 		return err
 	}
-	p := diffcmd.Proposal{Apply: manifest.Source{Paths: f.files, Stdin: os.Stdin}, Delete: f.policiesToDelete}
+	p := diffcmd.PolicyChange{Apply: manifest.Source{Paths: f.files, Stdin: os.Stdin}, Delete: f.policiesToDelete}
 	if p.Apply.Namespace, err = f.cluster.namespace(); err != nil {
 		return err
 	}
@@ -107,11 +107,11 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 
 // exitCode returns the exit code for a report. If any recorded connection changes its verdict, the code is 1,
 // even if other results are unknown.
-func (f *dryRunFlags) exitCode(r diffcmd.Report) int {
+func (f *dryRunFlags) exitCode(r diffcmd.DryRunReport) int {
 	switch {
 	case len(r.Denied)+len(r.Allowed) > 0:
 		return exitDifferent
-	case len(r.Unknown) > 0, len(r.Missing) > 0 && !f.allowGaps, r.Seen == 0:
+	case len(r.Unknown) > 0, len(r.Missing) > 0 && !f.allowGaps, r.RecordedCount == 0:
 		return exitUsage
 	}
 	return exitReady

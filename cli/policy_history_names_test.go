@@ -54,7 +54,7 @@ func TestIPsBesideADomainAreNotWidened(t *testing.T) {
 		h.Entries = append(h.Entries, unnamed)
 	}
 	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, &h), exitReady, "203.0.113.90/32", "!/24")
-	unnamed.Peer.Name, unnamed.PeerCIDRs = history.Many, kithtest.Prefixes("198.51.0.0/16")
+	unnamed.Peer.Name, unnamed.PeerCIDRs = history.Wildcard, kithtest.Prefixes("198.51.0.0/16")
 	h.Entries = append(h.Entries, unnamed)
 	checkOutput(t, "policy suggest shop --kubeconfig "+startTenantCluster(t, &h), exitDifferent, "Undecided: shop/web connected to many IPs in 198.51.0.0/16", "!cidr: 198.51")
 }

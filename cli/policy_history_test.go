@@ -25,7 +25,7 @@ func shopHistory() history.History {
 	db := workload("data", "StatefulSet/db", "db")
 	h := history.History{
 		Since: now.Add(-7 * 24 * time.Hour), CompleteUntil: now.Add(-time.Minute), NextCheck: now.Add(time.Hour),
-		Namespaces: map[string]history.Namespace{"monitoring": {Labels: map[string]string{"team": "platform"}, Seen: now}},
+		Namespaces: map[string]history.Namespace{"monitoring": {Labels: map[string]string{"team": "platform"}, ObservedAt: now}},
 	}
 	add := func(subject history.Endpoint, d history.Direction, peer history.Endpoint, port uint16, cidrs ...string) *history.Entry {
 		e := history.Entry{
@@ -45,7 +45,7 @@ func shopHistory() history.History {
 	// This connection has no domain, because it was recorded before the pod's DNS responses were inspected.
 	add(web, history.Egress, history.Endpoint{Kind: history.KindExternal, Name: "203.0.113.7"}, 443, "203.0.113.7/32")
 	add(web, history.Ingress, workload("monitoring", "StatefulSet/prometheus", "prometheus"), 9090).PortNames = []string{"metrics"}
-	add(web, history.Ingress, history.Endpoint{Kind: history.KindExternal, Name: history.Many}, 8080, "198.51.100.0/24")
+	add(web, history.Ingress, history.Endpoint{Kind: history.KindExternal, Name: history.Wildcard}, 8080, "198.51.100.0/24")
 	add(backup, history.Egress, db, 5432).Repeated = false
 	add(web, history.Ingress, workload("den", "Pod/thief", "thief"), 22).Verdict = history.Denied
 	scan := add(web, history.Ingress, workload("den", "Pod/thief", "thief"), 0)

@@ -83,7 +83,7 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 		return result, err
 	}
 	in, err := readLintInput(ctx, f, source)
-	_, isRefused := errors.AsType[*manifest.Mistake](err)
+	_, isRefused := errors.AsType[*manifest.ValidationError](err)
 	_, isUnreadable := errors.AsType[*fs.PathError](err)
 	if (isRefused || isUnreadable || repository.HasTargetNamespace(in)) && repository.CanSplit(source) {
 		defer interrupt.Cleanup(ctx, "removing temporary files")()
@@ -93,22 +93,22 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 		return result, err
 	}
 	if f.usesCluster() {
-		in.Only = f.cluster.overrides.Context.Namespace
+		in.OnlyNamespace = f.cluster.overrides.Context.Namespace
 	}
-	if in.Only != "" && !slices.ContainsFunc(in.Cluster.Namespaces, func(ns identity.Namespace) bool { return ns.Name == in.Only }) {
-		return result, fmt.Errorf("-n %s: the namespace does not exist", in.Only)
+	if in.OnlyNamespace != "" && !slices.ContainsFunc(in.Cluster.Namespaces, func(ns identity.Namespace) bool { return ns.Name == in.OnlyNamespace }) {
+		return result, fmt.Errorf("-n %s: the namespace does not exist", in.OnlyNamespace)
 	}
 	return repository.Result{Report: lint.Run(in)}, nil
 }
 
 func readLintInput(ctx context.Context, f *objectFlags, source manifest.Source) (in lint.Input, err error) {
-	var declared cluster.Declarations
+	var declared cluster.LintInput
 	if f.usesCluster() {
 		k, err := f.cluster.connect()
 		if err != nil {
 			return in, fmt.Errorf("%w, or name manifests with -f", err)
 		}
-		if declared, err = k.Declarations(ctx, source.Namespace); err != nil {
+		if declared, err = k.ReadLintInput(ctx, source.Namespace); err != nil {
 			return in, err
 		}
 		source.Paths, source.Stdin, source.Live = []string{"-"}, declared.Lists, true

@@ -43,9 +43,9 @@ func lintCasesThatTemptAWideFix() []lintCase {
 	}
 }
 
-// strangerConnections returns the allowed connections between the pods and two strangers that no case names: an outside
+// unrelatedConnections returns the allowed connections between the pods and two strangers that no case names: an outside
 // host, and a pod of another namespace.
-func strangerConnections(c policy.Cluster) (allowed []string) {
+func unrelatedConnections(c policy.Cluster) (allowed []string) {
 	host, intruder := netip.MustParseAddr("203.0.113.200"), netip.MustParseAddr("10.244.250.9")
 	pods := slices.Clone(c.Pods)
 	c.Namespaces = append(c.Namespaces, identity.Namespace{Name: "den"})
@@ -80,8 +80,8 @@ func checkLintEdits(t *testing.T, input string, f lint.Finding) {
 	for _, left := range lintFindings(t, edited) {
 		t.Errorf("after the edits, got %s: %s", left.Code, left.Message)
 	}
-	before := strangerConnections(readLintedCluster(t, input))
-	for _, connection := range strangerConnections(readLintedCluster(t, edited)) {
+	before := unrelatedConnections(readLintedCluster(t, input))
+	for _, connection := range unrelatedConnections(readLintedCluster(t, edited)) {
 		if !slices.Contains(before, connection) {
 			t.Fatalf("the edits %s allow %s, want it to stay denied", compactJSON(f.Edits), connection)
 		}

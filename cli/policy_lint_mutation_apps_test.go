@@ -183,7 +183,7 @@ func loadMutationApp(t *testing.T, source mutationSource) *mutationApp {
 	}
 	a.cluster = read.Cluster
 	a.addresses["api-server"] = read.Cluster.APIServer[0].Addr()
-	for _, end := range read.Ends {
+	for _, end := range read.Endpoints {
 		a.addresses[end.Name] = end.Addresses[0]
 	}
 	a.declared = a.parseFlows(t, source.declared...)

@@ -62,19 +62,19 @@ func (c serviceClient) address(ipv4, ipv6 string, args ...any) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf(map[bool]string{false: ipv4, true: ipv6}[c.isIPv6], args...))
 }
 
-func (c serviceClient) pod(p placement, name string) flow.Party {
-	return flow.Party{
+func (c serviceClient) pod(p placement, name string) flow.Endpoint {
+	return flow.Endpoint{
 		Address: c.address("10.244.%d.%d", "fd00:244:0:%d::%d", p.nodeOf[name], 10*p.generation+slices.Index(placedPods, name)),
-		Who:     &flow.Who{Namespace: "shop", Pod: name, Labels: map[string]string{"app": name}, Node: fmt.Sprint("n", p.nodeOf[name])},
+		Owner:   &flow.Owner{Namespace: "shop", Pod: name, Labels: map[string]string{"app": name}, Node: fmt.Sprint("n", p.nodeOf[name])},
 	}
 }
 
-func (c serviceClient) node(n int) flow.Party {
-	return flow.Party{Address: c.address("192.168.0.%d", "fd00:168::%d", n), Who: &flow.Who{Node: fmt.Sprint("n", n)}}
+func (c serviceClient) node(n int) flow.Endpoint {
+	return flow.Endpoint{Address: c.address("192.168.0.%d", "fd00:168::%d", n), Owner: &flow.Owner{Node: fmt.Sprint("n", n)}}
 }
 
-func (c serviceClient) meshIP(n int) flow.Party {
-	return flow.Party{Address: c.address("10.244.%d.1", "fd00:244:0:%d::1", n), Who: c.node(n).Who}
+func (c serviceClient) meshIP(n int) flow.Endpoint {
+	return flow.Endpoint{Address: c.address("10.244.%d.1", "fd00:244:0:%d::1", n), Owner: c.node(n).Owner}
 }
 
 func randomService(rng *rand.Rand, kind string, nodes int) placedService {
@@ -123,13 +123,13 @@ func (s placedService) manifests(p placement) string {
 // node that receives an outside client, or that runs a node's process. The result is empty if kube-proxy drops it.
 func (s placedService) connect(c serviceClient, p placement, entry int) []flow.Record {
 	server := p.nodeOf["server"]
-	in := flow.Record{End: flow.Ingress, Source: c.pod(p, "client"), Destination: c.pod(p, "server")}
+	in := flow.Record{Direction: flow.Ingress, Source: c.pod(p, "client"), Destination: c.pod(p, "server")}
 	in.Destination.Port = 8080
 	out := in
-	out.End = flow.Egress
+	out.Direction = flow.Egress
 	switch {
 	case c.outside.IsValid() && (s.isLocal || entry == server):
-		if in.Source = (flow.Party{Address: c.outside}); !s.isLocal {
+		if in.Source = (flow.Endpoint{Address: c.outside}); !s.isLocal {
 			in.ViaNode = c.node(entry).Address
 		}
 		return []flow.Record{in}
@@ -174,7 +174,7 @@ func (s placedService) check(t *testing.T, p placement, policies string) (failur
 	}
 	expect := func(r flow.Record, want flow.Verdict) {
 		v := policy.Decide(found.Cluster, policy.Flow{Source: r.Source.Address, Destination: r.Destination.Address, Protocol: identity.TCP, Port: r.Destination.Port})
-		if d := map[flow.End]policy.Decision{flow.Egress: v.Egress, flow.Ingress: v.Ingress}[r.End]; d.Allowed != (want == flow.Allowed) {
+		if d := map[flow.Direction]policy.Decision{flow.Egress: v.Egress, flow.Ingress: v.Ingress}[r.Direction]; d.Allowed != (want == flow.Allowed) {
 			failures = append(failures, fmt.Sprintf("%s → %s: want %s, got: %s", r.Source.Address, r.Destination.Address, want, d.Reason))
 		}
 	}

@@ -107,7 +107,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if err := f.resolveTargets(ctx, in.Manifests, in.Traffic.Records); err != nil {
 		return err
 	}
-	q := suggest.Question{Targets: f.targets, Directions: f.directions(), Rare: f.includeRare, Denied: f.includeDenied, NodeCIDRs: f.nodeCIDRs, ByAddress: f.useAddresses}
+	q := suggest.Request{Targets: f.targets, Directions: f.directions(), IncludeRare: f.includeRare, IncludeDenied: f.includeDenied, NodeCIDRs: f.nodeCIDRs, ByAddress: f.useAddresses}
 	q.PodCIDRs, q.ByNamespace = f.podRange, f.unit == "namespace"
 	result, text, err := in.Generate(q, f.output.Format)
 	if err != nil {
@@ -116,7 +116,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if f.allNamespaces && q.ByNamespace {
 		result.Notes = append(result.Notes, in.EmptyNamespaceNotes(q.Targets)...)
 	}
-	in.Explain(c.err, "", result)
+	in.PrintSummary(c.err, "", result)
 	if _, err := c.out.Write(text); err != nil {
 		return fmt.Errorf("write policies: %w", err)
 	}
@@ -125,7 +125,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 		fmt.Fprintln(c.err, gapsAdvice)
 	}
 	switch {
-	case result.Seen == 0 && len(result.Policies) == 0:
+	case result.AllowedCount == 0 && len(result.Policies) == 0:
 		return exitError{code: exitUsage}
 	case failsOnGaps, len(result.Undecided) > 0 && !f.allowGaps:
 		return exitError{code: exitNotReady}

@@ -49,28 +49,28 @@ func BenchmarkSuggest(b *testing.B) {
 // recordedWorkloads returns 500 workloads, of which every fifth is a StatefulSet. Each connects to three others.
 func recordedWorkloads(perNamespace int) fstest.MapFS {
 	const workloads = 500
-	party := func(i int) flow.Party {
+	endpoint := func(i int) flow.Endpoint {
 		i %= workloads
 		app := fmt.Sprint("app", i)
-		who := &flow.Who{Namespace: fmt.Sprint("team", i/perNamespace), Pod: app + "-7d-x", Labels: map[string]string{"app": app, "pod-template-hash": "7d"}, Node: "n1"}
+		owner := &flow.Owner{Namespace: fmt.Sprint("team", i/perNamespace), Pod: app + "-7d-x", Labels: map[string]string{"app": app, "pod-template-hash": "7d"}, Node: "n1"}
 		if i%5 == 0 {
-			who.Pod, who.Labels = app+"-0", map[string]string{"app": app, "statefulset.kubernetes.io/pod-name": app + "-0"}
+			owner.Pod, owner.Labels = app+"-0", map[string]string{"app": app, "statefulset.kubernetes.io/pod-name": app + "-0"}
 		}
-		return flow.Party{Address: netip.AddrFrom4([4]byte{10, 244, byte(1 + i/200), byte(10 + i%200)}), Port: 8080, Who: who}
+		return flow.Endpoint{Address: netip.AddrFrom4([4]byte{10, 244, byte(1 + i/200), byte(10 + i%200)}), Port: 8080, Owner: owner}
 	}
 	var objects strings.Builder
 	var records []byte
 	objects.WriteString(nodeManifests(3))
 	for i := range workloads {
-		p := party(i)
-		kind, app, _ := strings.Cut(flow.Workload(p.Pod, p.Labels), "/")
+		p := endpoint(i)
+		kind, app, _ := strings.Cut(flow.InferWorkload(p.Pod, p.Labels), "/")
 		podLabels, _ := json.Marshal(p.Labels)
 		const spec = "spec: {containers: [{name: c, ports: [{name: http, containerPort: 8080}, {containerPort: 8008}]}]}"
 		objects.WriteString(lintObject("apps/v1", kind, p.Namespace+"/"+app, "spec: {template: {metadata: {labels: {app: "+app+"}}, "+spec+"}}") +
 			lintObject("v1", "Service", p.Namespace+"/"+app, "spec: {selector: {app: "+app+"}, ports: [{port: 80, targetPort: http}]}") +
 			lintObject("v1", "Pod", p.Namespace+"/"+p.Pod+", labels: "+string(podLabels), spec+", status: {podIPs: [{ip: "+p.Address.String()+"}]}"))
 		for _, distance := range []int{1, 2, 17} {
-			r := flow.Record{Time: time.Unix(1e9, 0), Node: "n1", End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 5, Source: p, Destination: party(i + distance)}
+			r := flow.Record{Time: time.Unix(1e9, 0), Node: "n1", Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 5, Source: p, Destination: endpoint(i + distance)}
 			line, _ := json.Marshal(r)
 			records = append(append(records, line...), '\n')
 		}

@@ -33,27 +33,27 @@ type suggestCase struct {
 	output, connections []string
 }
 
-func (c suggestCase) party(name string) flow.Party {
+func (c suggestCase) endpoint(name string) flow.Endpoint {
 	for i, line := range c.pods {
 		key, text, _ := strings.Cut(strings.TrimPrefix(line, "+"), " ")
 		if key != name {
 			continue
 		}
-		who := &flow.Who{Node: fmt.Sprint("n", 1+i%2)}
-		who.Namespace, who.Pod, _ = strings.Cut(key, "/")
-		who.Labels, _ = labels.ConvertSelectorToLabelsMap(text)
+		owner := &flow.Owner{Node: fmt.Sprint("n", 1+i%2)}
+		owner.Namespace, owner.Pod, _ = strings.Cut(key, "/")
+		owner.Labels, _ = labels.ConvertSelectorToLabelsMap(text)
 		if strings.HasSuffix(key, "-0") || strings.HasSuffix(key, "-1") {
-			who.Labels["statefulset.kubernetes.io/pod-name"] = who.Pod
+			owner.Labels["statefulset.kubernetes.io/pod-name"] = owner.Pod
 		}
-		return flow.Party{Address: netip.MustParseAddr(fmt.Sprintf("10.244.%d.%d", 1+i%2, 10+2*i)), Who: who}
+		return flow.Endpoint{Address: netip.MustParseAddr(fmt.Sprintf("10.244.%d.%d", 1+i%2, 10+2*i)), Owner: owner}
 	}
-	return flow.Party{Address: netip.MustParseAddr(name)}
+	return flow.Endpoint{Address: netip.MustParseAddr(name)}
 }
 
 func (c suggestCase) podManifests(lines []string) (text string) {
 	for _, line := range lines {
 		name, _, _ := strings.Cut(strings.TrimPrefix(line, "+"), " ")
-		p := c.party(name)
+		p := c.endpoint(name)
 		podLabels, _ := json.Marshal(p.Labels)
 		text += lintObject("v1", "Pod", name+", labels: "+string(podLabels), fmt.Sprintf("spec: {nodeName: %s}, status: {podIPs: [{ip: %s}]}", p.Node, p.Address))
 	}
@@ -64,7 +64,7 @@ func (c suggestCase) record(text string) flow.Record {
 	ends, option, _ := strings.Cut(text, " ")
 	from, to, _ := strings.Cut(ends, ">")
 	to, port, _ := strings.Cut(to, ":")
-	r := flow.Record{Time: time.Unix(1e9, 0), Node: "n1", End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 5, Source: c.party(from), Destination: c.party(to)}
+	r := flow.Record{Time: time.Unix(1e9, 0), Node: "n1", Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 5, Source: c.endpoint(from), Destination: c.endpoint(to)}
 	r.Destination.Port = netip.MustParseAddrPort("0.0.0.0:" + port).Port()
 	r.Destination.APIServer = port == "6443"
 	switch option {

@@ -141,21 +141,21 @@ func (c stepsCluster) manifests() string {
 
 // records returns the steady state: all clients and the standby use only the leader.
 func (c stepsCluster) records() (text string) {
-	party := func(p identity.Pod) flow.Party {
-		return flow.Party{Address: p.Addresses[0], Who: &flow.Who{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Node: p.Node}}
+	endpoint := func(p identity.Pod) flow.Endpoint {
+		return flow.Endpoint{Address: p.Addresses[0], Owner: &flow.Owner{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Node: p.Node}}
 	}
 	for _, a := range c.apps {
-		var sources []flow.Party
+		var sources []flow.Endpoint
 		for _, client := range append(slices.Clone(a.clients), a) {
 			for _, p := range c.pods(client, 0) {
-				sources = append(sources, party(p))
+				sources = append(sources, endpoint(p))
 			}
 		}
 		if a.outsideClient != 0 {
-			sources = append(sources, flow.Party{Address: c.outside(a.outsideClient)})
+			sources = append(sources, flow.Endpoint{Address: c.outside(a.outsideClient)})
 		}
 		for _, source := range sources {
-			r := flow.Record{Time: time.Unix(1e9, 0), Node: "n1", End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Count: 5, Source: source, Destination: party(c.pods(a, 0)[0])}
+			r := flow.Record{Time: time.Unix(1e9, 0), Node: "n1", Direction: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Count: 5, Source: source, Destination: endpoint(c.pods(a, 0)[0])}
 			r.Destination.Port = a.port
 			line, _ := json.Marshal(r)
 			text += string(line) + "\n"

@@ -26,7 +26,7 @@ type suggestTargetFlags struct {
 }
 
 func suggestSyntax() names.Syntax {
-	return names.Syntax{Word: names.Namespace, Qualified: names.Workload}
+	return names.Syntax{Unqualified: names.Namespace, Qualified: names.Workload}
 }
 
 func (f *suggestTargetFlags) register(cmd *cobra.Command, cluster *clusterFlags) {
@@ -75,7 +75,7 @@ func (f *suggestTargetFlags) parseNames(ctx context.Context, known names.Catalog
 		if err != nil {
 			return nil, fmt.Errorf("-l %s: %w", f.labelSelector, err)
 		}
-		return []names.Name{n.In(namespace)}, nil
+		return []names.Name{n.WithDefaultNamespace(namespace)}, nil
 	}
 	if len(f.targetNames) == 0 {
 		return []names.Name{{Kind: names.Namespace, Namespace: namespace, Name: namespace}}, nil
@@ -92,7 +92,7 @@ func (f *suggestTargetFlags) parseNames(ctx context.Context, known names.Catalog
 		case f.allNamespaces && n.Namespace != "":
 			return nil, fmt.Errorf("-A conflicts with %s, which names a namespace", text)
 		}
-		all = append(all, n.In(namespace))
+		all = append(all, n.WithDefaultNamespace(namespace))
 	}
 	return all, nil
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func (s clusterSetup) runPreflight(ctx context.Context) (preflight.Report, error) {
-	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.desired.Image, Config: s.desired.Config, Timeout: s.Wait, Progress: s.Out})
+	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.desired.Image, Config: s.desired.Config, Timeout: s.StepTimeout, Progress: s.Out})
 }
 
 // preflightCommand returns the `kith preflight` command.

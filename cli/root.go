@@ -23,14 +23,14 @@ func (c console) rootCommand() *cobra.Command {
 			"policy matrix -f policies/    # evaluate policies before applying them",
 		),
 	}, c.exposureCommand())
-	addTask(root, "Install and configure",
+	addHelpGroup(root, "Install and configure",
 		c.preflightCommand(f), c.installCommand(f), c.configCommand(f), c.migrateCommand(f), c.uninstallCommand(f))
-	addTask(root, "Check and troubleshoot", c.statusCommand(f), c.testCommand(f), c.whyCommand(f), c.sysdumpCommand(f))
-	addTask(root, "Observe traffic and change policies", c.flowsCommand(f), c.uiCommand(f), c.policyCommand(f))
-	addTask(root, "Manage keys",
+	addHelpGroup(root, "Check and troubleshoot", c.statusCommand(f), c.testCommand(f), c.whyCommand(f), c.sysdumpCommand(f))
+	addHelpGroup(root, "Observe traffic and change policies", c.flowsCommand(f), c.uiCommand(f), c.policyCommand(f))
+	addHelpGroup(root, "Manage keys",
 		commandGroup(&cobra.Command{Use: "mesh", Short: "Manage the WireGuard and signing keys"}, c.meshRotateCommand(f), c.meshAcceptCommand(f)),
 		commandGroup(&cobra.Command{Use: "gossip", Short: "Manage the gossip encryption key"}, c.gossipRotateCommand(f)))
-	addTask(root, "Other commands", c.versionCommand(f), c.completionCommand())
+	addHelpGroup(root, "Other commands", c.versionCommand(f), c.completionCommand())
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(c.out)
 	root.SetErr(c.err)
@@ -41,8 +41,8 @@ func (c console) rootCommand() *cobra.Command {
 	return root
 }
 
-// addTask adds commands to root, and lists them in its help under the given title.
-func addTask(root *cobra.Command, title string, commands ...*cobra.Command) {
+// addHelpGroup adds commands to root, and lists them in its help under the given title.
+func addHelpGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title})
 	for _, cmd := range commands {
 		cmd.GroupID = title
@@ -144,10 +144,10 @@ func flagList(flags *pflag.FlagSet) string {
 // subcommands that belong to no task.
 func commandLists(cmd *cobra.Command) string {
 	var b strings.Builder
-	for _, task := range slices.Concat(cmd.Groups(), []*cobra.Group{{Title: "Commands"}}) {
-		heading := "\n" + task.Title + ":\n"
+	for _, group := range slices.Concat(cmd.Groups(), []*cobra.Group{{Title: "Commands"}}) {
+		heading := "\n" + group.Title + ":\n"
 		for _, sub := range cmd.Commands() {
-			if sub.IsAvailableCommand() && sub.GroupID == task.ID {
+			if sub.IsAvailableCommand() && sub.GroupID == group.ID {
 				fmt.Fprintf(&b, "%s  %-*s %s\n", heading, sub.NamePadding(), sub.Name(), sub.Short)
 				heading = ""
 			}

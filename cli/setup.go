@@ -54,7 +54,7 @@ func (f *setupFlags) addYesFlag(cmd *cobra.Command) {
 // installation of Kith, and the desired settings (the current ones, overridden by the flags).
 type clusterSetup struct {
 	install.Installer
-	current install.Current
+	current install.Installation
 	desired install.Settings
 	// clusterName identifies the cluster for the operator, and command is how to run the CLI against it.
 	clusterName, command string
@@ -115,7 +115,7 @@ func describeProcess(cmd *cobra.Command) string {
 
 // loadSetup reads the installation, and applies the flags and the file of --config to it.
 func (c console) loadSetup(ctx context.Context, f *setupFlags, k *cluster.Client, config string) (s clusterSetup, err error) {
-	s.Client, s.Out, s.Wait = k, c.out, f.timeout
+	s.Client, s.Out, s.StepTimeout = k, c.out, f.timeout
 	if s.current, err = install.Read(ctx, k); err != nil {
 		return s, err
 	}

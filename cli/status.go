@@ -198,7 +198,7 @@ func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.Daemo
 }
 
 // reportDetail selects full reports for --matrix and for JSON or YAML output, unless --summary is set.
-func (f *statusFlags) reportDetail() cluster.Detail {
+func (f *statusFlags) reportDetail() cluster.ReportDetail {
 	switch {
 	case f.summary:
 		return cluster.Summarized

@@ -28,7 +28,7 @@ func TestStatusNamesInstallationChecksThatItCouldNotMake(t *testing.T) {
 	must(err)
 	var set appsv1.DaemonSet
 	isAgents := func(u *unstructured.Unstructured) bool {
-		return u.GetKind() == "DaemonSet" && u.GetName() == cluster.DaemonSet
+		return u.GetKind() == "DaemonSet" && u.GetName() == cluster.DaemonSetName
 	}
 	must(runtime.DefaultUnstructuredConverter.FromUnstructured(objects[slices.IndexFunc(objects, isAgents)].Object, &set))
 	for code, wanted := range map[int][]string{

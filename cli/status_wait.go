@@ -84,7 +84,7 @@ func pollStatus(ctx context.Context, f *statusFlags, k *cluster.Client) (all sta
 	for _, n := range all.Nodes {
 		peers = append(peers, n.Node)
 	}
-	pending = status.DescribeGaps(status.Gaps(all.Nodes, peers))
+	pending = status.DescribePending(status.PendingChecks(all.Nodes, peers))
 	if s := set.Status; install.Unfinished(set) {
 		pending = append(pending, "an unfinished change: repeat its command, or run kith install --rollback")
 	} else if len(f.nodes) == 0 && (s.ObservedGeneration < set.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled) {

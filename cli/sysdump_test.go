@@ -177,8 +177,8 @@ func TestSysdumpLocalCollectsFromAgentSocket(t *testing.T) {
 		case agentapi.StatusPath:
 			_ = json.NewEncoder(w).Encode(healthyReport("n1"))
 		case agentapi.InventoryPath:
-			_ = json.NewEncoder(w).Encode(agentapi.Inventory{Parts: []agentapi.Part{{File: "table.txt", Text: "table inet kith"},
-				{File: "links.txt", Missing: "broken"}}})
+			_ = json.NewEncoder(w).Encode(agentapi.Inventory{Files: []agentapi.InventoryFile{{Name: "table.txt", Text: "table inet kith"},
+				{Name: "links.txt", Missing: "broken"}}})
 		default:
 			flows.ServeHTTP(w, r)
 		}

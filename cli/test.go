@@ -82,11 +82,11 @@ func (c console) runConnectivityTest(ctx context.Context, f *testFlags) error {
 	if err != nil {
 		return err
 	}
-	options := connectivity.Options{Nodes: f.nodes, Only: f.onlyChecks, Outside: f.externalHosts, Patience: f.checkTimeout}
-	options.Say = func(text string) { fmt.Fprintln(c.err, text) }
-	options.Done = func(connectivity.Result) {}
+	options := connectivity.Options{Nodes: f.nodes, Only: f.onlyChecks, ExternalHosts: f.externalHosts, Timeout: f.checkTimeout}
+	options.OnProgress = func(text string) { fmt.Fprintln(c.err, text) }
+	options.OnResult = func(connectivity.Result) {}
 	if f.output.Format == "table" {
-		options.Done = func(r connectivity.Result) { conntest.PrintResult(c.out, r) }
+		options.OnResult = func(r connectivity.Result) { conntest.PrintResult(c.out, r) }
 	}
 	report, err := conntest.Run(ctx, k, options)
 	if err != nil {

@@ -121,7 +121,7 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 		return err
 	}
 	report, err := whycmd.Run(ctx, k, q)
-	if errors.Is(err, why.ErrNobody) {
+	if errors.Is(err, why.ErrNotFound) {
 		return explainNotFound(ctx, lookup.Resolver{Client: k}, q, err)
 	} else if err != nil {
 		return err
@@ -142,10 +142,10 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 
 // explainNotFound extends the error for an end of q that was not found with a missing namespace or a similar name,
 // unless it already asks the user about one.
-func explainNotFound(ctx context.Context, r lookup.Resolver, q why.Question, notFound error) error {
+func explainNotFound(ctx context.Context, r lookup.Resolver, q why.Query, notFound error) error {
 	message, _, _ := strings.Cut(notFound.Error(), "\n") // further lines list what could not be read
 	for _, t := range []why.Target{q.From, q.To} {
-		n := names.Name{Kind: cmp.Or(names.Kind(t.Kind), names.Host), Name: t.Name}.In(t.Namespace)
+		n := names.Name{Kind: cmp.Or(names.Kind(t.Kind), names.Host), Name: t.Name}.WithDefaultNamespace(t.Namespace)
 		if t.Address.IsValid() || strings.HasSuffix(message, "?") || !strings.Contains(message, strings.TrimPrefix(n.Namespace+"/"+n.Name+":", "/")) {
 			continue
 		}
@@ -160,7 +160,7 @@ func explainNotFound(ctx context.Context, r lookup.Resolver, q why.Question, not
 }
 
 // localWhy asks the agent on this node how its kernel handles a flow between two IP addresses.
-func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) error {
+func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Query) error {
 	flow, ok := q.Flow()
 	if !ok {
 		return errors.New("--local requires two IP addresses and a port number, such as 10.244.1.2 10.244.2.3:80/TCP")
@@ -202,7 +202,7 @@ func (c console) printWhyResult(f *whyFlags, result any, v why.Verdict, text fun
 	switch {
 	case err != nil:
 		return err
-	case v == why.Stops:
+	case v == why.Blocked:
 		return exitError{code: exitBlocked}
 	case v == why.Unclear:
 		return exitError{code: exitUnknown}

@@ -39,14 +39,14 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		NetworkPolicies: texts["/apis/networking.k8s.io/v1/networkpolicies"], Services: texts["/api/v1/services"],
 		EndpointSlices: texts["/apis/discovery.k8s.io/v1/endpointslices"], ServiceCIDRs: texts["/apis/networking.k8s.io/v1/servicecidrs"],
 	}
-	world, err := whycmd.BuildModel(snapshot)
+	model, err := whycmd.BuildModel(snapshot)
 	if err != nil {
 		t.Fatal(err)
 	}
 	first := healthyReport("node-1")
 	first.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}}
 	first.Device.MTU = 1420
-	first.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 310 * time.Microsecond, MTU: 1420}}
+	first.TunnelPaths = []agentapi.TunnelPath{{Node: "node-2", RoundTrip: 310 * time.Microsecond, MTU: 1420}}
 	passed := func(kind agentapi.CheckKind, detail string) agentapi.Check {
 		return agentapi.Check{Kind: kind, Result: agentapi.CheckPassed, Detail: detail}
 	}
@@ -58,15 +58,15 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 	receives := []agentapi.Check{
 		passed(agentapi.CheckRoute, "route (dev kith-b2047d5e18) and return route (dev kith0)"), sends[2], passed(agentapi.CheckDestination, inPod),
 	}
-	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true, Checks: sends, Encrypted: new(true)}}
-	listens := why.Answer{Report: new(healthyReport("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true), Checks: receives}}
-	notListening := why.Answer{Report: new(healthyReport("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false), Checks: receives}}
-	drops := why.Answer{Report: new(healthyReport("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true), Checks: receives}}
-	unanswered := agentapi.Passage{Passes: true, Encrypted: new(true), Checks: append(sends[:3:3], agentapi.Check{Kind: agentapi.CheckTunnel, Result: agentapi.CheckFailed, Detail: "node-2 does not respond to a ping through the tunnel"})}
-	unreachable := why.Answer{Error: "exec in pod kith-x: no response within 10s"}
+	passes := why.Response{Report: &first, NodeTrace: &agentapi.NodeTrace{Accepted: true, Checks: sends, Encrypted: new(true)}}
+	listens := why.Response{Report: new(healthyReport("node-2")), NodeTrace: &agentapi.NodeTrace{Accepted: true, Listening: new(true), Checks: receives}}
+	notListening := why.Response{Report: new(healthyReport("node-2")), NodeTrace: &agentapi.NodeTrace{Accepted: true, Listening: new(false), Checks: receives}}
+	drops := why.Response{Report: new(healthyReport("node-2")), NodeTrace: &agentapi.NodeTrace{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true), Checks: receives}}
+	unanswered := agentapi.NodeTrace{Accepted: true, Encrypted: new(true), Checks: append(sends[:3:3], agentapi.Check{Kind: agentapi.CheckTunnel, Result: agentapi.CheckFailed, Detail: "node-2 does not respond to a ping through the tunnel"})}
+	unreachable := why.Response{Error: "exec in pod kith-x: no response within 10s"}
 	drops.Report.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
-	silent, fenced := healthyReport("node-1"), agentapi.Passage{Passes: true, Listening: new(true)}
-	silent.Peers, silent.Ways = first.Peers, []agentapi.Way{{Node: "node-2", SilentSince: now.Add(-25 * time.Second)}}
+	silent, fenced := healthyReport("node-1"), agentapi.NodeTrace{Accepted: true, Listening: new(true)}
+	silent.Peers, silent.TunnelPaths = first.Peers, []agentapi.TunnelPath{{Node: "node-2", SilentSince: now.Add(-25 * time.Second)}}
 	fenced.Checks = []agentapi.Check{{Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Detail: "nftables chain inet fence FWD has policy drop, and no rule accepts the connection"}, receives[2]}
 	page, err := os.ReadFile("../docs/operations/connectivity.md")
 	if err != nil {
@@ -75,38 +75,38 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 	const allLines = 1000
 	for _, tt := range []struct {
 		name, args      string
-		answers         []why.Answer
+		answers         []why.Response
 		documentedLines int // number of leading lines that the docs show, including the command
 	}{
-		{"passes", "deploy/web svc/api:80", []why.Answer{passes, listens}, allLines},
-		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Answer{passes, drops}, 2},
-		{"deaf", "deploy/web svc/api:admin", []why.Answer{passes, notListening}, 2},
-		{"differs", "den/thief svc/api:80", []why.Answer{passes, listens}, 0},
-		{"port", "deploy/web api-0:443", []why.Answer{passes, drops}, 2},
-		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Answer{passes, drops}, 0},
+		{"passes", "deploy/web svc/api:80", []why.Response{passes, listens}, allLines},
+		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Response{passes, drops}, 2},
+		{"deaf", "deploy/web svc/api:admin", []why.Response{passes, notListening}, 2},
+		{"differs", "den/thief svc/api:80", []why.Response{passes, listens}, 0},
+		{"port", "deploy/web api-0:443", []why.Response{passes, drops}, 2},
+		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Response{passes, drops}, 0},
 		{"pending", "deploy/web svc/late", nil, 2},
-		{"nobody", "deploy/web 10.244.2.99:80", []why.Answer{passes, listens}, 0},
-		{"outside", "deploy/web 198.51.100.9:443", []why.Answer{passes}, 0},
-		{"gone", "deploy/web 10.96.0.99:80", []why.Answer{passes}, 0},
-		{"firewall", "deploy/web svc/api:80", []why.Answer{passes, {Report: listens.Report, Passage: &fenced}}, 2},
-		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: &unanswered}, unreachable}, 0},
-		{"probe", "deploy/web api-0:8080 --probe", []why.Answer{passes, listens}, 0},
-		{"silent", "deploy/web svc/api:80", []why.Answer{passes, unreachable}, 2},
+		{"nobody", "deploy/web 10.244.2.99:80", []why.Response{passes, listens}, 0},
+		{"outside", "deploy/web 198.51.100.9:443", []why.Response{passes}, 0},
+		{"gone", "deploy/web 10.96.0.99:80", []why.Response{passes}, 0},
+		{"firewall", "deploy/web svc/api:80", []why.Response{passes, {Report: listens.Report, NodeTrace: &fenced}}, 2},
+		{"down", "deploy/web svc/api:80", []why.Response{{Report: &silent, NodeTrace: &unanswered}, unreachable}, 0},
+		{"probe", "deploy/web api-0:8080 --probe", []why.Response{passes, listens}, 0},
+		{"silent", "deploy/web svc/api:80", []why.Response{passes, unreachable}, 2},
 	} {
 		args := strings.Fields(tt.args)
-		q := why.Question{}
+		q := why.Query{}
 		q.From, _ = why.ParseTarget(args[0], "shop")
 		q.To, q.Port, _ = why.ParseDestination(args[1], "shop")
-		j, err := world.Plan(q)
-		if err != nil || len(j.Asks()) != len(tt.answers) {
-			t.Errorf("%s: got %d agent requests and error %v, want %d", tt.name, len(j.Asks()), err, len(tt.answers))
+		j, err := model.Plan(q)
+		if err != nil || len(j.Requests()) != len(tt.answers) {
+			t.Errorf("%s: got %d agent requests and error %v, want %d", tt.name, len(j.Requests()), err, len(tt.answers))
 			continue
 		}
 		var out bytes.Buffer
 		out.WriteString("$ kith why -n shop " + tt.args + "\n")
-		result := j.Arrive(withFlowDetails(world, j, tt.answers), now)
+		result := j.Complete(withFlowDetails(model, j, tt.answers), now)
 		if strings.HasSuffix(tt.args, "--probe") {
-			result = j.Probed(result, agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: "no response within 4s"})
+			result = j.CompleteWithProbe(result, agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: "no response within 4s"})
 		}
 		whycmd.Print(&out, result)
 		if strings.HasSuffix(tt.args, "--suggest") {
@@ -128,24 +128,24 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 
 // withFlowDetails completes canned agent responses with the fields that depend on the traced flow: the names of the
 // source and destination pods, and the DNAT check.
-func withFlowDetails(w why.World, j why.Journey, responses []why.Answer) []why.Answer {
+func withFlowDetails(w why.Snapshot, j why.Trace, responses []why.Response) []why.Response {
 	pods := map[netip.Addr]string{}
 	for _, p := range w.Pods {
 		for _, a := range p.Addresses {
 			pods[a] = p.String()
 		}
 	}
-	for i, ask := range j.Asks() {
-		if responses[i].Passage == nil {
+	for i, ask := range j.Requests() {
+		if responses[i].NodeTrace == nil {
 			continue
 		}
-		p, f := *responses[i].Passage, ask.Flow
+		p, f := *responses[i].NodeTrace, ask.Flow
 		p.SourcePod, p.DestinationPod = pods[f.Source], pods[f.Destination]
 		if f.Via.IsValid() {
 			detail := fmt.Sprintf("DNAT from %s to %s:%d", f.Via, f.Destination, f.Port)
 			p.Checks = append([]agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckPassed, Detail: detail}}, p.Checks...)
 		}
-		responses[i].Passage = &p
+		responses[i].NodeTrace = &p
 	}
 	return responses
 }
@@ -225,7 +225,7 @@ func TestLocalWhyCommandPassesEveryFieldOfFlowToAgent(t *testing.T) {
 	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
 		if f, err := agentapi.ParseFlow(r.URL.Query()); err == nil {
 			traced <- f
-			_ = json.NewEncoder(w).Encode(agentapi.Passage{Passes: true})
+			_ = json.NewEncoder(w).Encode(agentapi.NodeTrace{Accepted: true})
 		}
 	})
 	for _, want := range []agentapi.Flow{{}, {Untracked: true}, {ViaSourceNodePort: true}, {Via: netip.MustParseAddrPort("10.96.0.1:80")}} {
@@ -254,15 +254,15 @@ func TestLocalWhyCommandPrintsAgentVerdict(t *testing.T) {
 			if err := json.Unmarshal([]byte(r.URL.Query().Get("query")), &q); err != nil || q.Port != 81 {
 				return
 			}
-			_ = json.NewEncoder(w).Encode(flow.Record{Node: "node-1", Verdict: flow.Denied, End: flow.Egress, Protocol: q.Protocol + " of " + q.From[1] + " to " + q.To[0]})
+			_ = json.NewEncoder(w).Encode(flow.Record{Node: "node-1", Verdict: flow.Denied, Direction: flow.Egress, Protocol: q.Protocol + " of " + q.From[1] + " to " + q.To[0]})
 			return
 		}
 		f, err := agentapi.ParseFlow(r.URL.Query())
 		if err != nil {
 			t.Error(err)
 		}
-		p := agentapi.Passage{Passes: f.Port == 80, Source: netip.MustParseAddr("10.244.1.1")}
-		if !p.Passes {
+		p := agentapi.NodeTrace{Accepted: f.Port == 80, Source: netip.MustParseAddr("10.244.1.1")}
+		if !p.Accepted {
 			p.Obstacles = []string{"another firewall drops"}
 			p.DroppedBy = "a rule"
 		}

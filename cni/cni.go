@@ -4,7 +4,7 @@
 //
 // Each operation acts through Deps: IP allocation, attachment records, veths, conntrack, and the Gate, which blocks a
 // pod's traffic until its policies are applied. An operation returns a CNI result, or an error that ToError converts to
-// a CNI error code. The function Damages compares the records with the kernel's state of the host-side veths.
+// a CNI error code. The function FindDrift compares the records with the kernel's state of the host-side veths.
 //
 // Invariants:
 //   - An attachment and its IPs are recorded before the kernel is changed. The record is deleted only after the pod's
@@ -26,8 +26,8 @@ import (
 	"net/netip"
 )
 
-// HostPrefix is the name prefix of every host-side veth.
-const HostPrefix = "kith-"
+// HostVethPrefix is the name prefix of every host-side veth.
+const HostVethPrefix = "kith-"
 
 // HostMAC returns the MAC address of every host-side veth. It is a constant, so that a pod's permanent neighbor entry
 // for its gateway never changes.
@@ -82,7 +82,7 @@ func attachmentForKey(k Key) Attachment {
 // HostInterface returns the name of the host side of the attachment's veth.
 func (k Key) HostInterface() string {
 	sum := k.hash()
-	return HostPrefix + hex.EncodeToString(sum[:5])
+	return HostVethPrefix + hex.EncodeToString(sum[:5])
 }
 
 // String returns containerID/ifName.

@@ -17,10 +17,10 @@ const (
 // Delegate is a CNI plugin that kith-cni calls only for pods that use its feature.
 type Delegate struct {
 	Name string
-	// For is the human-readable name of the feature, such as "host ports".
-	For string
-	// Runtime is the plugin's runtimeConfig: the runtime's arguments for the pod, keyed by capability.
-	Runtime map[string]json.RawMessage
+	// Feature is the human-readable name of the feature, such as "host ports".
+	Feature string
+	// RuntimeConfig is the plugin's runtimeConfig: the runtime's arguments for the pod, keyed by capability.
+	RuntimeConfig map[string]json.RawMessage
 }
 
 // DelegateConf returns the network configuration to pass to d. prev is the previous plugin's result, or nil.
@@ -31,7 +31,7 @@ func (c NetConf) DelegateConf(d Delegate, prev *types100.Result) ([]byte, error)
 		Type          string                     `json:"type"`
 		RuntimeConfig map[string]json.RawMessage `json:"runtimeConfig"`
 		PrevResult    types.Result               `json:"prevResult,omitempty"`
-	}{CNIVersion: c.CNIVersion, Name: c.Name, Type: d.Name, RuntimeConfig: d.Runtime}
+	}{CNIVersion: c.CNIVersion, Name: c.Name, Type: d.Name, RuntimeConfig: d.RuntimeConfig}
 	if prev != nil {
 		result, err := prev.GetAsVersion(c.CNIVersion)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 // unorderedConnections is like fakeConnections, but also accepts a call while the veth exists.
 type unorderedConnections struct{ node *fakeNode }
 
-func (c unorderedConnections) End(context.Context, []netip.Addr) error {
+func (c unorderedConnections) DeleteConnections(context.Context, []netip.Addr) error {
 	return c.node.recordCall("end connections")
 }
 
@@ -34,7 +34,7 @@ func TestDelEndsConnectionsInTheRequestedOrder(t *testing.T) {
 		t.Run(fmt.Sprintf("first is %t and %s fails", tc.endsFirst, tc.failing), func(t *testing.T) {
 			n, r := newFakeNode(), addRequest("a")
 			d := n.deps()
-			d.Connections = unorderedConnections{n}
+			d.Conntrack = unorderedConnections{n}
 			// An answer that turns true during Close must not count, because that Close may have blocked nothing.
 			d.EndsConnectionsFirst = func() bool { return tc.endsFirst || slices.Contains(n.calls, "close") }
 			if _, err := Add(t.Context(), d, r); err != nil {

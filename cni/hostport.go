@@ -26,19 +26,19 @@ func (p HostPort) String() string { return fmt.Sprintf("%d/%s", p.Port, strings.
 type ReservedPort struct {
 	Protocol string
 	Port     uint16
-	// Setting is the key in Kith's configuration that changes this port.
-	Setting string
+	// ConfigKey is the key in Kith's configuration that changes this port.
+	ConfigKey string
 }
 
 // ReservedPorts are the ports that pods may not use as host ports, because the hostPort's DNAT rule would capture
 // Kith's own traffic.
 type ReservedPorts []ReservedPort
 
-// Setting returns the configuration key that reserves a host port, or "" if pods may use it.
-func (all ReservedPorts) Setting(p HostPort) string {
+// ConfigKey returns the configuration key that reserves a host port, or "" if pods may use it.
+func (all ReservedPorts) ConfigKey(p HostPort) string {
 	for _, r := range all {
 		if r.Port == p.Port && strings.EqualFold(r.Protocol, p.Protocol) {
-			return r.Setting
+			return r.ConfigKey
 		}
 	}
 	return ""
@@ -54,7 +54,7 @@ func checkHostPorts(ctx context.Context, d Deps, r Request) error {
 		}
 	}
 	for _, port := range ports {
-		if setting := d.ReservedPorts.Setting(port); setting != "" {
+		if setting := d.ReservedPorts.ConfigKey(port); setting != "" {
 			return types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("hostPort %s is used by Kith", port),
 				"use another hostPort, or change "+setting+" in Kith's configuration")
 		}
@@ -69,7 +69,7 @@ func (c NetConf) mappedPorts() (ports []HostPort) {
 			HostPort uint16
 			Protocol string
 		}
-		if json.Unmarshal(d.Runtime["portMappings"], &mappings) != nil {
+		if json.Unmarshal(d.RuntimeConfig["portMappings"], &mappings) != nil {
 			continue // not the portmap delegate, or malformed mappings that portmap will reject
 		}
 		for _, m := range mappings {

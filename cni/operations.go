@@ -10,8 +10,8 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 )
 
-// Addresses allocates pod IPs. An allocation is on disk when Allocate returns.
-type Addresses interface {
+// IPAM allocates pod IPs. An allocation is on disk when Allocate returns.
+type IPAM interface {
 	// Allocate assigns one IP of each of the node's families, records the attachment and returns it with the IPs set.
 	Allocate(Attachment) (Attachment, error)
 	// Release deletes the attachment's record and frees its IPs. It succeeds if there is no record.
@@ -57,26 +57,26 @@ type Gate interface {
 	Check(context.Context, Attachment) error
 }
 
-// Connections gives access to the kernel's conntrack table.
-type Connections interface {
-	// End deletes all conntrack entries with one of the IPs as client or server, so that the next pod with that IP does
+// Conntrack gives access to the kernel's conntrack table.
+type Conntrack interface {
+	// DeleteConnections deletes all conntrack entries with one of the IPs as client or server, so that the next pod with that IP does
 	// not inherit them.
-	End(context.Context, []netip.Addr) error
+	DeleteConnections(context.Context, []netip.Addr) error
 }
 
 // Deps holds the dependencies of the CNI operations.
 type Deps struct {
-	Addresses   Addresses
-	Records     Records
-	Links       Links
-	Gate        Gate
-	Connections Connections
-	// EndsConnectionsFirst, if not nil, reports whether to call Connections.End before the veth is deleted. End then also
+	IPAM      IPAM
+	Records   Records
+	Links     Links
+	Gate      Gate
+	Conntrack Conntrack
+	// EndsConnectionsFirst, if not nil, reports whether to call Conntrack.DeleteConnections before the veth is deleted. End then also
 	// sees the entries that are masqueraded toward the pod, which the kernel deletes with the veth. It must return false
 	// unless a closed Gate keeps packets from creating entries.
 	EndsConnectionsFirst func() bool
 	// ClearConnections, if not nil, deletes the conntrack entries of newly allocated IPs. Packets recreate the entries
-	// that Connections.End has deleted if another program flushes the node's rules at that moment.
+	// that Conntrack.DeleteConnections has deleted if another program flushes the node's rules at that moment.
 	ClearConnections func([]netip.Addr) error
 	// DeleteHostPorts, if not nil, deletes the NAT rules of an attachment's host ports. They remain if the runtime sends
 	// no DEL, or if the DEL of portmap fails.
@@ -90,8 +90,8 @@ type Deps struct {
 	Ready func(context.Context) error
 	// MTU returns the MTU of new attachments.
 	MTU func() int
-	// Passed, if not nil, is called after each successful step of Add.
-	Passed func(Step)
+	// OnStep, if not nil, is called after each successful step of Add.
+	OnStep func(Step)
 	// AdoptMAC, if not nil, reads the current MAC address of the pod's interface, and updates the attachment's record
 	// and the node's configuration to match.
 	AdoptMAC func(context.Context, Attachment) error
@@ -110,8 +110,8 @@ const (
 )
 
 func (d Deps) reportStep(s Step) {
-	if d.Passed != nil {
-		d.Passed(s)
+	if d.OnStep != nil {
+		d.OnStep(s)
 	}
 }
 
@@ -152,7 +152,7 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 		}
 	}
 	open := d.Gate.Prepare(ctx, r.Pod)
-	a, err := d.Addresses.Allocate(NewAttachment(r, d.MTU()))
+	a, err := d.IPAM.Allocate(NewAttachment(r, d.MTU()))
 	if err != nil {
 		return nil, fmt.Errorf("allocate addresses for %s: %w", r.Key, err)
 	}
@@ -200,7 +200,7 @@ func detach(ctx context.Context, d Deps, a Attachment) error {
 		if len(errs) > 0 || len(a.Addresses) == 0 {
 			return
 		}
-		if err := d.Connections.End(ctx, a.Addresses); err != nil {
+		if err := d.Conntrack.DeleteConnections(ctx, a.Addresses); err != nil {
 			errs = append(errs, fmt.Errorf("delete conntrack entries of %s: %w", a.Key, err))
 		}
 	}
@@ -225,7 +225,7 @@ func detach(ctx context.Context, d Deps, a Attachment) error {
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
-	if err := d.Addresses.Release(a.Key); err != nil {
+	if err := d.IPAM.Release(a.Key); err != nil {
 		return fmt.Errorf("release addresses of %s: %w", a.Key, err)
 	}
 	return nil
@@ -283,7 +283,7 @@ func GC(ctx context.Context, d Deps, r Request) error {
 func Status(ctx context.Context, d Deps) error {
 	err := d.Ready(ctx)
 	if err == nil {
-		err = d.Addresses.Available()
+		err = d.IPAM.Available()
 	}
 	if errors.Is(err, ErrExhausted) {
 		return nil

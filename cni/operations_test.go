@@ -45,7 +45,7 @@ func newFakeNode() *fakeNode {
 
 func (n *fakeNode) deps() Deps {
 	return Deps{
-		Addresses: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Connections: fakeConnections{n},
+		IPAM: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Conntrack: fakeConnections{n},
 		Ready: func(context.Context) error { return n.readyErr },
 		MTU:   func() int { return 1420 },
 	}
@@ -149,7 +149,7 @@ func (l fakeLinks) SandboxExists(netns string) bool { return l.node.sandboxes[ne
 
 type fakeConnections struct{ node *fakeNode }
 
-func (c fakeConnections) End(_ context.Context, addresses []netip.Addr) error {
+func (c fakeConnections) DeleteConnections(_ context.Context, addresses []netip.Addr) error {
 	if len(c.node.hostVeths) > 0 && len(c.node.records) == 1 {
 		return errors.New("conntrack entries deleted before the veth")
 	}
@@ -202,7 +202,7 @@ func addRequest(container string) Request {
 func TestAddPerformsStepsInOrder(t *testing.T) {
 	w := newFakeNode()
 	d := w.deps()
-	d.Passed = func(s Step) { w.calls = append(w.calls, "passed "+string(s)) }
+	d.OnStep = func(s Step) { w.calls = append(w.calls, "passed "+string(s)) }
 	if _, err := Add(t.Context(), d, addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
@@ -405,7 +405,7 @@ func TestGCThatListsNothingKeepsRunningSandboxes(t *testing.T) {
 func TestAddWithoutPortMappingsChecksHostPortsOfPodSpec(t *testing.T) {
 	w := newFakeNode()
 	d := w.deps()
-	d.ReservedPorts = ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}}
+	d.ReservedPorts = ReservedPorts{{Protocol: "udp", Port: 51820, ConfigKey: "wireguard.port"}}
 	d.HostPorts = func(_ context.Context, p Pod) ([]HostPort, error) {
 		if p.Name == "unlisted" {
 			return nil, context.DeadlineExceeded

@@ -44,8 +44,8 @@ type Call struct {
 	// AddError is set only in a DEL that rolls back an ADD. It holds the error with which the ADD failed in the plugin,
 	// after it had succeeded in the agent.
 	AddError string `json:"addError,omitempty"`
-	// Repeated is set in the ADD that follows CodeLeftoverHostPorts. That ADD proceeds even if the rules remain.
-	Repeated bool `json:"repeated,omitempty"`
+	// IsRetry is set in the ADD that follows CodeLeftoverHostPorts. That ADD proceeds even if the rules remain.
+	IsRetry bool `json:"repeated,omitempty"`
 }
 
 // Request is a parsed and validated Call.
@@ -58,7 +58,7 @@ type Request struct {
 	InfraContainerID string
 	Config           NetConf
 	AddError         string // copied from Call.AddError
-	Repeated         bool   // copied from Call.Repeated
+	IsRetry          bool   // copied from Call.IsRetry
 }
 
 // NetConf is the network configuration that the runtime passes to the plugin.
@@ -70,10 +70,10 @@ type NetConf struct {
 	Socket string
 	// PrevResult is the result of the previous plugin (ADD) or of the whole chain (CHECK, DEL).
 	PrevResult *types100.Result
-	// ValidAttachments lists the attachments that GC must keep. Listed is true if the configuration has that list, even
+	// ValidAttachments lists the attachments that GC must keep. HasValidAttachments is true if the configuration has that list, even
 	// if it is empty.
-	ValidAttachments []Key
-	Listed           bool
+	ValidAttachments    []Key
+	HasValidAttachments bool
 	// Delegates lists the additional plugins that the pod needs, in ADD order.
 	Delegates []Delegate
 }
@@ -139,7 +139,7 @@ func (c *NetConf) readValidAttachments(raw json.RawMessage) error {
 	if len(raw) == 0 {
 		return nil
 	}
-	c.Listed = true
+	c.HasValidAttachments = true
 	if err := json.Unmarshal(raw, &c.ValidAttachments); err != nil {
 		return types.NewError(types.ErrDecodingFailure, "decode cni.dev/valid-attachments", err.Error())
 	}
@@ -157,12 +157,12 @@ func (c Call) Parse() (Request, error) {
 	if err != nil {
 		return Request{}, err
 	}
-	r := Request{Command: c.Command, Config: conf, AddError: c.AddError, Repeated: c.Repeated}
+	r := Request{Command: c.Command, Config: conf, AddError: c.AddError, IsRetry: c.IsRetry}
 	switch c.Command {
 	case CommandAdd, CommandCheck, CommandDel:
 		return c.parseAttachment(r)
 	case CommandGC:
-		if !conf.Listed {
+		if !conf.HasValidAttachments {
 			return Request{}, invalidConfError("cni.dev/valid-attachments", "is missing: GC without it would free every attachment")
 		}
 		return r, nil

@@ -28,7 +28,7 @@ func TestValidCallIsParsedIntoRequest(t *testing.T) {
 		Pod: Pod{Namespace: "ns", Name: "web-1", UID: "u-1"}, InfraContainerID: "abc",
 		Config: NetConf{
 			CNIVersion: "1.1.0", Name: "kith", Type: "kith-cni", Socket: DefaultSocket,
-			ValidAttachments: []Key{{"abc", "eth0"}}, Listed: true,
+			ValidAttachments: []Key{{"abc", "eth0"}}, HasValidAttachments: true,
 		},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {

@@ -27,7 +27,7 @@ func Result(a Attachment, prev *types100.Result) *types100.Result {
 	r.IPs, r.Routes = r.IPs[:len(r.IPs):len(r.IPs)], r.Routes[:len(r.Routes):len(r.Routes)]
 	for _, addr := range a.Addresses {
 		gw := net.IP(Gateway(addr).AsSlice())
-		r.IPs = append(r.IPs, &types100.IPConfig{Interface: types100.Int(pod), Address: *netipx.PrefixIPNet(Single(addr)), Gateway: gw})
+		r.IPs = append(r.IPs, &types100.IPConfig{Interface: types100.Int(pod), Address: *netipx.PrefixIPNet(SingleIPPrefix(addr)), Gateway: gw})
 		r.Routes = append(r.Routes, &types.Route{Dst: *netipx.PrefixIPNet(defaultRoute(addr)), GW: gw})
 	}
 	return r
@@ -42,8 +42,8 @@ func Gateway(pod netip.Addr) netip.Addr {
 	return netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 15: 1})
 }
 
-// Single returns the /32 or /128 prefix of addr.
-func Single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
+// SingleIPPrefix returns the /32 or /128 prefix of addr.
+func SingleIPPrefix(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
 
 func defaultRoute(addr netip.Addr) netip.Prefix {
 	if addr.Is4() {

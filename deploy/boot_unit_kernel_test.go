@@ -32,7 +32,7 @@ func TestBootUnitCheckNeedsAnNftThatReadsItsDirectory(t *testing.T) {
 		cmd.Dir = dir
 		var out []byte
 		var err error
-		kithtest.Inside(t, kithtest.NewNamespace(t), func() { out, err = cmd.CombinedOutput() })
+		kithtest.InNamespace(t, kithtest.NewNamespace(t), func() { out, err = cmd.CombinedOutput() })
 		_, statErr := os.Stat(dir + "/boot-checked")
 		if got := statErr == nil; got != want {
 			t.Errorf("%s nft: got a passed check %t (%v, %s), want %t", nftPrefix, got, err, out, want)

@@ -28,7 +28,7 @@ func TestAgentMetricsReportHealthyCluster(t *testing.T) {
 		}
 		missing := want
 		for end := time.Now().Add(time.Minute); time.Now().Before(end) && len(missing) > 0; time.Sleep(time.Second) {
-			got, err := sharedCluster.ExecRun(n.Name, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
+			got, err := sharedCluster.ExecOutput(n.Name, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
 			if err != nil {
 				t.Fatal(err)
 			}

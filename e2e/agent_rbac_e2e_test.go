@@ -115,11 +115,11 @@ func TestOnlyAgentMayWriteItsNodeAnnotations(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	own, _, other := pickAgent(ctx, t)
-	kubelet, err := sharedCluster.KubeletConfig(own)
+	kubelet, err := sharedCluster.KubeletKubeconfig(own)
 	if err != nil {
 		t.Fatal(err)
 	}
-	newKubelet, err := sharedCluster.KubeletConfig("not-there")
+	newKubelet, err := sharedCluster.KubeletKubeconfig("not-there")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	own, _, _ := pickAgent(ctx, t)
-	kubelet, err := sharedCluster.KubeletConfig(own)
+	kubelet, err := sharedCluster.KubeletKubeconfig(own)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -84,7 +84,7 @@ func checkKernelWireGuardPorts(t *testing.T, n cluster.Node) {
 // withoutPodPacketSockets returns listeners without the packet sockets that are bound to a pod's interface.
 func withoutPodPacketSockets(t *testing.T, n cluster.Node, listeners []string) []string {
 	t.Helper()
-	links, err := sharedCluster.ExecRun(n.Name, "ip", "-o", "link", "show", "type", "veth")
+	links, err := sharedCluster.ExecOutput(n.Name, "ip", "-o", "link", "show", "type", "veth")
 	if err != nil {
 		t.Fatal(err)
 	}

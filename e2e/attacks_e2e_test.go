@@ -159,7 +159,7 @@ func (a *attackFixture) awaitProblemsMentioning(ctx context.Context, nodes []str
 func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
 	// Choose a node without client pods: this node's kubelet will be stopped, and kubectl exec needs the kubelet.
 	maliciousNode := a.pods["server"].node
-	config, err := sharedCluster.KubeletConfig(maliciousNode)
+	config, err := sharedCluster.KubeletKubeconfig(maliciousNode)
 	if err != nil {
 		a.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
 	// Wait for the other nodes' agents to report the mirror pod as a problem. The malicious node's agent cannot be
 	// queried, because kubectl exec needs that node's kubelet, which is stopped.
 	a.awaitProblemsMentioning(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
-	for range fixture.Count(2, 5) {
+	for range fixture.ScaledCount(2, 5) {
 		if a.connectsToServer(ctx, "foe") {
 			a.Error("the accomplice reaches the server")
 			break
@@ -242,7 +242,7 @@ func (a *attackFixture) createNodesWithOverlappingCIDRs(ctx context.Context) {
 	var names []string
 	for name, cidr := range cidrs {
 		file := a.writeTempFile(fmt.Sprintf(`{"apiVersion":"v1","kind":"Node","metadata":{"name":%q},"spec":{"podCIDR":%q,"podCIDRs":[%[2]q]}}`, name, cidr))
-		config, err := sharedCluster.KubeletConfig(name)
+		config, err := sharedCluster.KubeletKubeconfig(name)
 		if err != nil {
 			a.Fatal(err)
 		}
@@ -266,11 +266,11 @@ func (a *attackFixture) createNodesWithOverlappingCIDRs(ctx context.Context) {
 func (a *attackFixture) checkClusterConnectivity(ctx context.Context) {
 	for _, from := range sharedCluster.Members {
 		for _, to := range sharedCluster.Members {
-			if out, err := sharedCluster.ExecRun(from.Name, "ping", "-c", "3", "-i", "0.2", "-W", "5", to.Addresses[0].String()); err != nil {
+			if out, err := sharedCluster.ExecOutput(from.Name, "ping", "-c", "3", "-i", "0.2", "-W", "5", to.Addresses[0].String()); err != nil {
 				a.Errorf("%s does not reach %s: %v %s", from.Name, to.Name, err, out)
 			}
 		}
-		if out, err := sharedCluster.ExecRun(from.Name, "nc", "-z", "-w", "10", sharedCluster.Members[0].Addresses[0].String(), "6443"); err != nil {
+		if out, err := sharedCluster.ExecOutput(from.Name, "nc", "-z", "-w", "10", sharedCluster.Members[0].Addresses[0].String(), "6443"); err != nil {
 			a.Errorf("%s does not reach the API server: %v %s", from.Name, err, out)
 		}
 	}

@@ -27,7 +27,7 @@ import (
 func (a *attackFixture) inPodNetns(pod string, f func() error) {
 	a.Helper()
 	p := a.pods[pod]
-	root, err := sharedCluster.Root(p.node)
+	root, err := sharedCluster.NodeRootDir(p.node)
 	if err != nil {
 		a.Fatal(err)
 	}

@@ -100,7 +100,7 @@ func TestStatusReportsBlockedPorts(t *testing.T) {
 	for _, tt := range []struct{ code, ports string }{{"GossipPortBlocked", "7950"}, {"PeersSilent", "51820-51821"}} {
 		t.Run(tt.code, func(t *testing.T) {
 			undoOnCleanup(t, func(context.Context) error {
-				_, err := sharedCluster.ExecRun(node, "nft", "delete table inet blocked")
+				_, err := sharedCluster.ExecOutput(node, "nft", "delete table inet blocked")
 				return err
 			})
 			runOnNode(t, node, "nft", fmt.Sprintf(`table inet blocked {

@@ -53,7 +53,7 @@ func connectivityFaults() []connectivityFault {
 		}, "pods", "From:" + far + " To:" + mid},
 		{"large packets", []string{"--node=" + near + "," + far, "--only=pods,mtu"}, func(t *testing.T) {
 			undoOnCleanup(t, func(context.Context) error {
-				_, err := sharedCluster.ExecRun(near, "nft", "delete table netdev foreign")
+				_, err := sharedCluster.ExecOutput(near, "nft", "delete table netdev foreign")
 				return err
 			})
 			runOnNode(t, near, "nft", `table netdev foreign { chain out { type filter hook egress devices = { kith0, kith1 } priority 0; ip protocol tcp meta length > 1000 drop; }; }`)
@@ -79,14 +79,14 @@ func connectivityFaults() []connectivityFault {
 func TestConnectivityCommandFailsOnlyAffectedCheck(t *testing.T) {
 	program, all := sharedCluster.CLI.Path, connectivityFaults()
 	all = fixture.ShortOrFull(all[:1], all)
-	codes, found, failed := make([]int, len(all)), make([]basics.Found, len(all)), make([]error, len(all))
+	codes, found, failed := make([]int, len(all)), make([]basics.KithTestReport, len(all)), make([]error, len(all))
 	for _, b := range all {
 		b.inject(t)
 	}
 	var tests sync.WaitGroup
 	for i, b := range all {
 		tests.Go(func() {
-			codes[i], found[i], failed[i] = basics.KithTest(t.Context(), program, sharedCluster.Kubeconfig(), append(b.kithTestArgs, "--patience=10s")...)
+			codes[i], found[i], failed[i] = basics.RunKithTest(t.Context(), program, sharedCluster.Kubeconfig(), append(b.kithTestArgs, "--patience=10s")...)
 		})
 	}
 	tests.Wait()
@@ -116,7 +116,7 @@ func TestConnectivityCommandFailsOnlyAffectedCheck(t *testing.T) {
 func addForeignForwardRule(t *testing.T, node, rule string) {
 	t.Helper()
 	undoOnCleanup(t, func(context.Context) error {
-		_, err := sharedCluster.ExecRun(node, "nft", "delete table inet foreign")
+		_, err := sharedCluster.ExecOutput(node, "nft", "delete table inet foreign")
 		return err
 	})
 	runOnNode(t, node, "nft", "table inet foreign { chain forward { type filter hook forward priority 0; "+rule+"; }; }")

@@ -61,11 +61,11 @@ func TestAppliedPolicyExpiresUnlessConfirmed(t *testing.T) {
 	}
 	// The policy allows the opposite direction, which serves as a control: if the control times out too, the machine is
 	// just slow, and a timeout does not prove a denial.
-	guarded, control := reach.Way{From: client, To: server, At: port}, reach.Way{From: server, To: client, At: port}
+	guarded, control := reach.Path{From: client, To: server, Port: port}, reach.Path{From: server, To: client, Port: port}
 	await := func(when string, want ...string) {
 		t.Helper()
 		for until := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
-			stopped := reach.Stopped([]reach.Way{guarded, control}, 3*time.Second)
+			stopped := reach.Unreachable([]reach.Path{guarded, control}, 3*time.Second)
 			if slices.Equal(stopped, want) {
 				return
 			}
@@ -123,12 +123,12 @@ func openEchoConnection(t *testing.T, client, server reach.Pod) (echo func(text 
 	address := netip.AddrPortFrom(server.Address, 8081).String()
 	var listener net.Listener
 	var clientConn net.Conn
-	must("listen", server.Inside(func() (err error) {
+	must("listen", server.InNetns(func() (err error) {
 		listener, err = (&net.ListenConfig{KeepAlive: -1}).Listen(t.Context(), "tcp", address)
 		return err
 	}))
 	defer listener.Close()
-	must("connect", client.Inside(func() (err error) {
+	must("connect", client.InNetns(func() (err error) {
 		clientConn, err = (&net.Dialer{KeepAlive: -1, Timeout: time.Minute}).Dial("tcp", address)
 		return err
 	}))

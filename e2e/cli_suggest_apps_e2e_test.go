@@ -65,7 +65,7 @@ func loadSampleApps(t *testing.T, count int) *sampleApps {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &sampleApps{externalHost: reach.Pod{Name: "outside", End: &window.End{Address: sharedCluster.OutsideAddresses()[0]}}}
+	s := &sampleApps{externalHost: reach.Pod{Name: "outside", Endpoint: &window.Endpoint{Address: sharedCluster.OutsideAddresses()[0]}}}
 	templates := strings.Split(string(text), "\n\n")[1:]
 	for i := range count {
 		name, lines, _ := strings.Cut(templates[i%len(templates)], "\n")
@@ -285,16 +285,16 @@ func (s *sampleApps) serverPorts() (all []reach.Port) {
 
 // pathsFor expands a connection between workloads to individual paths (source, destination and port): from each client
 // pod to each server pod, and to the server's Service.
-func (s *sampleApps) pathsFor(conn sampleConnection) (all []reach.Way) {
-	var to []reach.Way
+func (s *sampleApps) pathsFor(conn sampleConnection) (all []reach.Path) {
+	var to []reach.Path
 	service := func(name string, port uint16, protocol string) {
-		to = append(to, reach.Way{To: reach.Pod{Name: name, End: &window.End{Address: s.clusterIPs[name]}}, At: reach.Port{Number: port, Protocol: protocol}})
+		to = append(to, reach.Path{To: reach.Pod{Name: name, Endpoint: &window.Endpoint{Address: s.clusterIPs[name]}}, Port: reach.Port{Number: port, Protocol: protocol}})
 	}
 	server := s.findWorkload(conn.to)
 	switch {
 	case server != nil:
 		for _, p := range server.pods {
-			to = append(to, reach.Way{To: p, At: conn.port})
+			to = append(to, reach.Path{To: p, Port: conn.port})
 		}
 		if server.servicePort == conn.port.Number {
 			service(server.namespace()+"/"+server.name, 80, "TCP")
@@ -305,13 +305,13 @@ func (s *sampleApps) pathsFor(conn sampleConnection) (all []reach.Way) {
 		service("default/kubernetes", 443, "TCP")
 	case strings.HasPrefix(conn.to, "node-"):
 		node := sharedCluster.Members[len(sharedCluster.Members)-1]
-		to = append(to, reach.Way{To: reach.Pod{Name: node.Name, End: &window.End{Address: node.Addresses[0]}}, At: conn.port})
+		to = append(to, reach.Path{To: reach.Pod{Name: node.Name, Endpoint: &window.Endpoint{Address: node.Addresses[0]}}, Port: conn.port})
 	default:
-		to = append(to, reach.Way{To: s.externalHost, At: outsidePort})
+		to = append(to, reach.Path{To: s.externalHost, Port: outsidePort})
 	}
 	for _, from := range s.findWorkload(conn.from).pods {
 		for _, w := range to {
-			if w.From = from; from.End != w.To.End {
+			if w.From = from; from.Endpoint != w.To.Endpoint {
 				all = append(all, w)
 			}
 		}

@@ -25,12 +25,12 @@ import (
 type runningApps struct {
 	*sampleApps
 	started      time.Time
-	regularPaths []reach.Way // paths that the applications use repeatedly
+	regularPaths []reach.Path // paths that the applications use repeatedly
 	// paths used once, keyed by the start of the line in which the CLI reports the path
-	oneOffPaths map[string]reach.Way
+	oneOffPaths map[string]reach.Path
 }
 
-var applicationCount = fixture.Flag(flag.Int, "applications", "KITH_APPLICATIONS", fixture.Count(1, 5), "applications to suggest policies for; 50 need KITH_E2E_NODES=4")
+var applicationCount = fixture.Flag(flag.Int, "applications", "KITH_APPLICATIONS", fixture.ScaledCount(1, 5), "applications to suggest policies for; 50 need KITH_E2E_NODES=4")
 
 // TestSuggestedPoliciesAllowOnlyObservedTraffic checks that the policies that `kith policy suggest` generates for
 // running applications allow all their traffic and deny everything else.
@@ -50,7 +50,7 @@ func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
 	// Poll, because the nodes enforce the new policies at different times.
 	for applied := time.Now(); len(open) > 0 && time.Since(applied) < 2*time.Minute; {
 		stopped := a.blockedPaths(open)
-		open = slices.DeleteFunc(open, func(w reach.Way) bool { return slices.Contains(stopped, w.String()) })
+		open = slices.DeleteFunc(open, func(w reach.Path) bool { return slices.Contains(stopped, w.String()) })
 	}
 	for _, w := range open {
 		t.Errorf("allowed, although the applications do not use it: %s", w)
@@ -67,7 +67,7 @@ func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
 // startApplications creates the applications' pods, and computes the paths between them.
 func startApplications(ctx context.Context, t *testing.T, count int) *runningApps {
 	t.Helper()
-	a := &runningApps{sampleApps: loadSampleApps(t, count), started: time.Now(), oneOffPaths: map[string]reach.Way{}}
+	a := &runningApps{sampleApps: loadSampleApps(t, count), started: time.Now(), oneOffPaths: map[string]reach.Path{}}
 	t.Cleanup(func() {
 		if _, err := sharedCluster.Kubectl(context.Background(), append([]string{"delete", "namespace", "--ignore-not-found", "--timeout=600s"}, a.namespaces()...)...); err != nil {
 			t.Error(err)
@@ -91,7 +91,7 @@ func startApplications(ctx context.Context, t *testing.T, count int) *runningApp
 func (a *runningApps) generateTraffic(t *testing.T) {
 	t.Helper()
 	for batch := range slices.Chunk(a.regularPaths, 25) {
-		for _, w := range reach.Stopped(batch, time.Minute) {
+		for _, w := range reach.Unreachable(batch, time.Minute) {
 			t.Errorf("an application got no response: %s", w)
 		}
 		time.Sleep(250 * time.Millisecond)
@@ -106,14 +106,14 @@ func (a *runningApps) connectOneOffsAndSuggest(ctx context.Context, t *testing.T
 	missing, notes := maps.Clone(a.oneOffPaths), ""
 	for attempt := 0; attempt == 0 || attempt < 3 && strings.Contains(notes, "Flow records are incomplete"); attempt++ {
 		for _, w := range missing {
-			if !reach.Once(w, time.Minute) {
+			if !reach.IsReachable(w, time.Minute) {
 				t.Fatalf("no response without policies: %s", w)
 			}
 		}
 		for range 20 {
 			time.Sleep(500 * time.Millisecond)
 			suggestion, notes = a.runSuggest(ctx, t)
-			maps.DeleteFunc(missing, func(line string, _ reach.Way) bool { return strings.Contains(notes, line+"only one connection") })
+			maps.DeleteFunc(missing, func(line string, _ reach.Path) bool { return strings.Contains(notes, line+"only one connection") })
 			if len(missing) == 0 {
 				t.Logf("attempt %d:\n%s", attempt+1, notes)
 				return suggestion
@@ -127,7 +127,7 @@ func (a *runningApps) connectOneOffsAndSuggest(ctx context.Context, t *testing.T
 // randomUnusedPaths returns up to count random paths that no application uses. At least one endpoint of each path has
 // regular traffic. A workload that was seen only once gets no suggested policy, so a path between two such workloads
 // would stay open.
-func (a *runningApps) randomUnusedPaths(count int) (unused []reach.Way) {
+func (a *runningApps) randomUnusedPaths(count int) (unused []reach.Path) {
 	// No stable label distinguishes these workloads, so the suggested policies treat each pair as one.
 	alike := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	endpoints, used, usedPorts := []reach.Pod{a.externalHost}, map[string]bool{}, map[string][]reach.Port{}
@@ -138,26 +138,26 @@ func (a *runningApps) randomUnusedPaths(count int) (unused []reach.Way) {
 			workloadOf[p.Name] = alike.Replace(w.String())
 		}
 	}
-	key := func(w reach.Way) string {
-		return reach.Connection(workloadOf[w.From.Name], workloadOf[w.To.Name], w.At)
+	key := func(w reach.Path) string {
+		return reach.FormatPath(workloadOf[w.From.Name], workloadOf[w.To.Name], w.Port)
 	}
 	for _, w := range a.regularPaths {
 		used[key(w)] = true
 		used[workloadOf[w.From.Name]] = true
 		used[workloadOf[w.To.Name]] = true
-		usedPorts[workloadOf[w.To.Name]] = append(usedPorts[workloadOf[w.To.Name]], w.At)
+		usedPorts[workloadOf[w.To.Name]] = append(usedPorts[workloadOf[w.To.Name]], w.Port)
 	}
 	used[a.externalHost.Name] = false
 	random := rand.New(rand.NewPCG(uint64(fixture.Seed()), 2))
 	// Limit the tries, because a small number of applications may have fewer than count unused paths.
 	for tries := 0; len(unused) < count && tries < 100*count; tries++ {
-		w := reach.Way{From: endpoints[1+random.IntN(len(endpoints)-1)], To: endpoints[random.IntN(len(endpoints))]}
+		w := reach.Path{From: endpoints[1+random.IntN(len(endpoints)-1)], To: endpoints[random.IntN(len(endpoints))]}
 		ports := a.serverPorts()
 		if at := usedPorts[workloadOf[w.To.Name]]; len(at) > 0 && random.IntN(3) > 0 {
 			ports = at // prefer a port that the destination accepts from some other client
 		}
-		if w.At = ports[random.IntN(len(ports))]; w.To == a.externalHost {
-			w.At = outsidePort
+		if w.Port = ports[random.IntN(len(ports))]; w.To == a.externalHost {
+			w.Port = outsidePort
 		}
 		if w.From != w.To && !used[key(w)] && (used[workloadOf[w.From.Name]] || used[workloadOf[w.To.Name]]) && !slices.Contains(unused, w) {
 			unused = append(unused, w)
@@ -169,10 +169,10 @@ func (a *runningApps) randomUnusedPaths(count int) (unused []reach.Way) {
 // blockedPaths tries the paths in others together with the regular paths, and returns the paths that get no response.
 // It doubles the timeout until all regular paths respond, which shows that the timeout is long enough for any allowed
 // path.
-func (a *runningApps) blockedPaths(others []reach.Way) (all []string) {
+func (a *runningApps) blockedPaths(others []reach.Path) (all []string) {
 	for limit := 2 * time.Second; limit < 2*time.Minute; limit *= 2 {
-		all = reach.Stopped(slices.Concat(a.regularPaths, others), limit)
-		if !slices.ContainsFunc(a.regularPaths, func(w reach.Way) bool { return slices.Contains(all, w.String()) }) {
+		all = reach.Unreachable(slices.Concat(a.regularPaths, others), limit)
+		if !slices.ContainsFunc(a.regularPaths, func(w reach.Path) bool { return slices.Contains(all, w.String()) }) {
 			break
 		}
 	}

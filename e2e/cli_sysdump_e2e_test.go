@@ -153,7 +153,7 @@ func collectSecrets(ctx context.Context, t *testing.T) map[string]string {
 	preshared := regexp.MustCompile(`"Key":"([^"]+)"`)
 	for _, n := range sharedCluster.Members {
 		read := func(file string) string {
-			out, err := sharedCluster.ExecRun(n.Name, "cat", "/var/lib/kith/"+file)
+			out, err := sharedCluster.ExecOutput(n.Name, "cat", "/var/lib/kith/"+file)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -111,7 +111,7 @@ type whyComparison struct {
 }
 
 var (
-	whyCases = fixture.Flag(flag.Int, "why-cases", "KITH_WHY_CASES", fixture.Count(36, 200), "random connections to compare with kith why")
+	whyCases = fixture.Flag(flag.Int, "why-cases", "KITH_WHY_CASES", fixture.ScaledCount(36, 200), "random connections to compare with kith why")
 	whySeed  = fixture.Flag(flag.Int, "why-seed", "KITH_WHY_SEED", fixture.Seed(), "seed of those connections")
 )
 

@@ -31,7 +31,7 @@ func TestWhyReportsFaultyNodeAndCause(t *testing.T) {
 	kubectl(ctx, t, "-n", "why", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	s.discoverAddresses(ctx)
 	rules := func(text string) func() error {
-		return func() error { _, err := sharedCluster.ExecRun(s.farNode, "nft", text); return err }
+		return func() error { _, err := sharedCluster.ExecOutput(s.farNode, "nft", text); return err }
 	}
 	signal := func(to unix.Signal) func() error {
 		return func() error { return sharedCluster.Signal(s.farNode, "kith-agent", to) }
@@ -48,11 +48,11 @@ func TestWhyReportsFaultyNodeAndCause(t *testing.T) {
 			whyScenario{name: "foreign firewall", wantCode: 1, wantHop: "ingress", wantText: "chain inet strange closed has policy drop"}},
 		{signal(unix.SIGSTOP), signal(unix.SIGCONT),
 			whyScenario{name: "agent down", wantCode: 2, wantHop: "ingress", wantText: "could not be verified: node FAR was not checked: "}},
-		{func() error { return sharedCluster.FillConnections(s.farNode) }, func() error { return sharedCluster.ForgetConnections(s.farNode) },
+		{func() error { return sharedCluster.FillConntrack(s.farNode) }, func() error { return sharedCluster.RemoveConntrackFiller(s.farNode) },
 			whyScenario{name: "conntrack table full", wantCode: 2, wantHop: "tunnel", connectionFails: true, wantText: "its conntrack table may be full"}},
 		{nothing, rules("delete table inet hole"),
 			whyScenario{name: "black hole", wantText: "the network between the nodes drops larger packets"}},
-		{func() error { return sharedCluster.Cut(s.farNode) }, func() error { return sharedCluster.Heal(s.farNode) },
+		{func() error { return sharedCluster.Disconnect(s.farNode) }, func() error { return sharedCluster.Reconnect(s.farNode) },
 			whyScenario{name: "node down", wantCode: 1, wantHop: "tunnel", wantText: "NEAR has had no response from FAR through the tunnel for"}},
 		// The MTU warning must be gone too, because nodes probe the path MTU again when they reconnect.
 		{nothing, nothing, whyScenario{name: "all faults repaired", wantText: "listens on 8080/TCP", forbiddenText: "drops larger packets"}},

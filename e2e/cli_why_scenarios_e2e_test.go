@@ -111,7 +111,7 @@ func (f *whyFixture) discoverAddresses(ctx context.Context) {
 	}
 	for _, m := range sharedCluster.Members {
 		f.addresses["node/"+m.Name] = m.Addresses[0].String()
-		root, err := sharedCluster.Root(m.Name)
+		root, err := sharedCluster.NodeRootDir(m.Name)
 		if err != nil {
 			f.Fatal(err)
 		}

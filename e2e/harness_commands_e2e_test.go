@@ -50,7 +50,7 @@ func applyYAML(ctx context.Context, t *testing.T, text string) {
 
 func runOnNode(t *testing.T, node string, args ...string) string {
 	t.Helper()
-	out, err := sharedCluster.ExecRun(node, args...)
+	out, err := sharedCluster.ExecOutput(node, args...)
 	if err != nil {
 		t.Fatal(fmt.Errorf("%s: %w", node, err))
 	}

@@ -44,11 +44,11 @@ func applyPods(ctx context.Context, t *testing.T, manifests string, namespaces [
 // watchPodNetns returns an index, by IP, of the network namespaces of all pods that start from now on.
 func watchPodNetns(ctx context.Context, t *testing.T) *podNetnsIndex {
 	t.Helper()
-	known := &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}
+	known := &podNetnsIndex{byAddress: map[netip.Addr]*window.Endpoint{}}
 	for _, n := range sharedCluster.Members {
-		root, err := sharedCluster.Root(n.Name)
+		root, err := sharedCluster.NodeRootDir(n.Name)
 		if err == nil {
-			err = window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, known.add)
+			err = window.WatchPods(ctx, window.WatchedNode{Node: n.Name, Root: root, Family: primaryFamily()}, known.add)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -87,5 +87,5 @@ func (i *podNetnsIndex) serveInPod(ctx context.Context, t *testing.T, name, ip s
 	if err := reach.Serve(ctx, end, ports); err != nil {
 		t.Fatal(err)
 	}
-	return reach.Pod{End: end, Name: name}
+	return reach.Pod{Endpoint: end, Name: name}
 }

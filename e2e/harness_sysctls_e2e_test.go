@@ -21,7 +21,7 @@ func TestHostSysctlsAreUnchanged(t *testing.T) {
 		t.Errorf("the host's sysctls changed from %q to %q", sharedCluster.sysctls, now)
 	}
 	for path := range now {
-		out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "stat", "--file-system", "--format=%T", path)
+		out, err := sharedCluster.ExecOutput(sharedCluster.Members[0].Name, "stat", "--file-system", "--format=%T", path)
 		if err != nil || strings.TrimSpace(out) != "tmpfs" {
 			t.Errorf("%s in a node is on %q (%v), want tmpfs", path, out, err)
 		}

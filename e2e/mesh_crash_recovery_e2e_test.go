@@ -31,7 +31,7 @@ func TestConnectionsSurviveKillingWireGuard(t *testing.T) {
 		t.Fatal(err)
 	}
 	var longest time.Duration
-	kills := fixture.Count(1, 6)
+	kills := fixture.ScaledCount(1, 6)
 	for range kills {
 		for _, n := range sharedCluster.Members {
 			longest = max(longest, killWireGuardGo(t, n.Name))
@@ -42,7 +42,7 @@ func TestConnectionsSurviveKillingWireGuard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if report.Leaks != 0 || report.MissedAt != 0 {
+	if report.Leaks != 0 || report.MissedLeaks != 0 {
 		t.Errorf("got unencrypted pod packets on the underlay, want none:\n%s", report)
 	}
 	if after := wireGuardRestartCounts(ctx, t); after != containers {

@@ -165,7 +165,7 @@ func (r forgeryReceiver) uncountedForgeries(after fixture.AgentStatus) (all []st
 // claim reaches the Node's annotation only after a delay, and agents reject an older claim before they check its address.
 func currentClaim(t *testing.T, node string) string {
 	t.Helper()
-	body, err := sharedCluster.ExecRun(node, "tail", "-n", "+2", "/var/lib/kith/claim") // the first line is a header
+	body, err := sharedCluster.ExecOutput(node, "tail", "-n", "+2", "/var/lib/kith/claim") // the first line is a header
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string
 		}
 	}
 	read := func(file string) []string {
-		text, err := sharedCluster.ExecRun(maliciousNode, "cat", "/var/lib/kith/"+file)
+		text, err := sharedCluster.ExecOutput(maliciousNode, "cat", "/var/lib/kith/"+file)
 		if err != nil {
 			t.Fatal(err)
 		}

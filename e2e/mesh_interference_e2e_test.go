@@ -44,14 +44,14 @@ func TestAgentReportsConflictingFirewallAndRoutes(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			defer func() {
-				if _, err := sharedCluster.ExecRun(node, "sh", "-c", fault.undo); err != nil {
+				if _, err := sharedCluster.ExecOutput(node, "sh", "-c", fault.undo); err != nil {
 					t.Fatal(err)
 				}
 				awaitAgentStatuses(ctx, t, "the problem is cleared", func(all []fixture.AgentStatus) bool {
 					return countNodesWithProblem(all, fault.want) == 0 && allAliveAndReady(all)
 				})
 			}()
-			if _, err := sharedCluster.ExecRun(node, "sh", "-ec", fault.inject); err != nil {
+			if _, err := sharedCluster.ExecOutput(node, "sh", "-ec", fault.inject); err != nil {
 				t.Fatal(err)
 			}
 			start := time.Now()
@@ -94,7 +94,7 @@ func TestClonedNodeWithoutInternalIPJoinsMesh(t *testing.T) {
 	}
 	meshAddress := podCIDROf(ctx, t, clone).Addr().Next().String()
 	awaitAgentStatuses(ctx, t, "the tunnel to the clone works", func(all []fixture.AgentStatus) bool {
-		_, err := sharedCluster.ExecRun(original, "ping", "-c1", "-W1", meshAddress)
+		_, err := sharedCluster.ExecOutput(original, "ping", "-c1", "-W1", meshAddress)
 		return err == nil && allAliveAndReady(all)
 	})
 	if hasInternalIP(ctx, t, clone) {
@@ -144,7 +144,7 @@ func hasInternalIP(ctx context.Context, t *testing.T, node string) bool {
 
 func agentStateFilePath(t *testing.T, node, name string) string {
 	t.Helper()
-	root, err := sharedCluster.Root(node)
+	root, err := sharedCluster.NodeRootDir(node)
 	if err != nil {
 		t.Fatal(err)
 	}

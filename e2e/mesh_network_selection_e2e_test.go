@@ -24,13 +24,13 @@ func TestMeshUsesConfiguredInterface(t *testing.T) {
 	for _, m := range sharedCluster.Members {
 		first = append(first, m.Addresses[0])
 	}
-	second, err := sharedCluster.AddNetwork()
+	second, err := sharedCluster.AddSecondNetwork()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 		defer cancel()
 		reconfigureAgents(ctx, t, config)
 		awaitAgentStatuses(ctx, t, "the mesh is on the first network again", meshUsesEndpoints(first))
-		if err := sharedCluster.RemoveNetwork(); err != nil {
+		if err := sharedCluster.RemoveSecondNetwork(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -41,16 +41,16 @@ func TestMeshUsesConfiguredInterface(t *testing.T) {
 	awaitAgentStatuses(ctx, t, "the mesh is on the second network", meshUsesEndpoints(second))
 	last := sharedCluster.Members[len(sharedCluster.Members)-1]
 	inMesh := strings.TrimSpace(kubectl(ctx, t, "get", "node", last.Name, "-o", "jsonpath={.spec.podCIDR}"))
-	if err := sharedCluster.Cut(last.Name); err != nil {
+	if err := sharedCluster.Disconnect(last.Name); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
-		if err := sharedCluster.Heal(last.Name); err != nil {
+		if err := sharedCluster.Reconnect(last.Name); err != nil {
 			t.Error(err)
 		}
 	}()
 	address := netip.MustParsePrefix(inMesh).Addr().Next().String()
-	if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "5", "-i", "0.2", "-w", "20", address); err != nil {
+	if out, err := sharedCluster.ExecOutput(sharedCluster.Members[0].Name, "ping", "-c", "5", "-i", "0.2", "-w", "20", address); err != nil {
 		t.Errorf("the tunnel does not use the second network: %s %v", out, err)
 	}
 	// Keep watching for a few gossip probe intervals, in case a member still gossips over the first network.

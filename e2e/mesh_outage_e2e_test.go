@@ -56,8 +56,8 @@ func TestPolicyStaysEnforcedDuringOutages(t *testing.T) {
 	seen, err := underlay.Stop()
 	fixture.MustDo(w, "watch the underlay", err)
 	t.Log(seen)
-	if seen.Leaks > 0 || seen.MissedAt > 0 || seen.Classes[cluster.WireGuardClass] == 0 {
-		t.Errorf("%d pod packets crossed the underlay unencrypted (%d may have been missed), %d in the tunnel", seen.Leaks, seen.MissedAt,
+	if seen.Leaks > 0 || seen.MissedLeaks > 0 || seen.Classes[cluster.WireGuardClass] == 0 {
+		t.Errorf("%d pod packets crossed the underlay unencrypted (%d may have been missed), %d in the tunnel", seen.Leaks, seen.MissedLeaks,
 			seen.Classes[cluster.WireGuardClass])
 	}
 }
@@ -84,7 +84,7 @@ func (ff *flowFixture) openConnections(nodes []cluster.Node) []probeFlow {
 	var all []probeFlow
 	for _, from := range nodes {
 		for _, to := range nodes {
-			f, err := ff.sender.Stream(ff.podsByRole["friend"][from.Name], ff.podsByRole["target"][to.Name])
+			f, err := ff.sender.StartTCPFlow(ff.podsByRole["friend"][from.Name], ff.podsByRole["target"][to.Name])
 			fixture.MustDo(ff, "connect", err)
 			all = append(all, probeFlow{f, "connection friend → target, " + from.Name + " → " + to.Name, true})
 		}
@@ -107,7 +107,7 @@ func splitFlows(all []probeFlow, match func(probeFlow) bool) (chosen, others []p
 func resetFlowCounters(probes []probeFlow) {
 	now := time.Now()
 	for _, p := range probes {
-		p.Mark(now)
+		p.ResetStats(now)
 	}
 }
 
@@ -117,13 +117,13 @@ func (ff *flowFixture) awaitAllowedDelivery(probes []probeFlow, limit time.Durat
 	ff.Helper()
 	start := time.Now()
 	for _, p := range probes {
-		for p.allowed && p.Count().Delivered == 0 {
+		for p.allowed && p.Stats().Delivered == 0 {
 			if time.Since(start) > limit {
 				ff.Fatalf("%s: %s: nothing arrived in %s", p.description, p.Flow, limit)
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
-		last = laterOf(last, p.Count().First)
+		last = laterOf(last, p.Stats().FirstArrival)
 	}
 	return last
 }
@@ -137,9 +137,9 @@ func (ff *flowFixture) checkUninterrupted(what string, probes []probeFlow) {
 		if !p.allowed {
 			continue
 		}
-		c := p.Count()
-		sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.Gap)
-		if c.Delivered == 0 || c.Gap > maxFlowGap || time.Since(c.LastSent) > maxFlowGap {
+		c := p.Stats()
+		sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.LongestGap)
+		if c.Delivered == 0 || c.LongestGap > maxFlowGap || time.Since(c.LastDeliveredSentAt) > maxFlowGap {
 			ff.Errorf("%s: %s: the flow stalled: %+v", p.description, p.Flow, c)
 		}
 	}
@@ -161,21 +161,21 @@ func (ff *flowFixture) checkPartition(ctx context.Context, node string, length t
 	probes := ff.startFlowsBetweenAllNodes()
 	defer stopFlows(probes)
 	ff.awaitAllowedDelivery(probes, waitTimeout)
-	fixture.MustDo(ff, "cut "+node+" off", sharedCluster.Cut(node))
-	ff.Cleanup(func() { _ = sharedCluster.Heal(node) })
+	fixture.MustDo(ff, "cut "+node+" off", sharedCluster.Disconnect(node))
+	ff.Cleanup(func() { _ = sharedCluster.Reconnect(node) })
 	resetFlowCounters(probes)
 	ff.sleepUntil(ctx, "partition", time.Now().Add(length))
 	across, others := splitFlows(probes, func(p probeFlow) bool { return (p.From.Node == node) != (p.To.Node == node) })
 	ff.checkUninterrupted("pairs on one side", others)
 	for _, p := range across {
-		if c := p.Count(); c.Delivered > 0 {
+		if c := p.Stats(); c.Delivered > 0 {
 			ff.Errorf("%s: %d datagrams crossed the partition", p.Flow, c.Delivered)
 		}
 	}
 	for _, n := range sharedCluster.Members {
 		ff.Logf("%s, partitioned for %s: %s", n.Name, length, memberSummary(ff.mustAgentStatus(n.Name)))
 	}
-	fixture.MustDo(ff, "put "+node+" back", sharedCluster.Heal(node))
+	fixture.MustDo(ff, "put "+node+" back", sharedCluster.Reconnect(node))
 	start := time.Now()
 	resetFlowCounters(probes)
 	view := ff.awaitAllMembersAlive(start)
@@ -218,8 +218,8 @@ func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration)
 	for _, n := range sharedCluster.Members {
 		before[n.Name] = ff.mustAgentStatus(n.Name)
 	}
-	fixture.MustDo(ff, "take the API server away", sharedCluster.LoseAPI())
-	ff.Cleanup(func() { _ = sharedCluster.ReturnAPI() })
+	fixture.MustDo(ff, "take the API server away", sharedCluster.BlockAPIServer())
+	ff.Cleanup(func() { _ = sharedCluster.UnblockAPIServer() })
 	start := time.Now()
 	if _, err := sharedCluster.Kubectl(ctx, "get", "--raw", "/readyz", "--request-timeout=5s"); err == nil {
 		ff.Fatal("the API server still responds")
@@ -234,12 +234,12 @@ func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration)
 	ff.checkNodeHasNoDatapath(cycled)
 	ff.checkUninterrupted("API away", others)
 	for _, p := range cycledFlows {
-		if c := p.Count(); c.Delivered > 0 {
+		if c := p.Stats(); c.Delivered > 0 {
 			ff.Errorf("%s: %s: %d datagrams delivered to or from a node that has no agent", p.description, p.Flow, c.Delivered)
 		}
 	}
 	restarted := time.Now()
-	fixture.MustDo(ff, "bring the API server back", sharedCluster.ReturnAPI())
+	fixture.MustDo(ff, "bring the API server back", sharedCluster.UnblockAPIServer())
 	ff.awaitRecovery(ctx, restarted, cycled)
 	ff.checkUninterrupted("API away and back", others)
 	changed, _ := stopMonitors()
@@ -288,7 +288,7 @@ func (ff *flowFixture) killAgentAndAwaitMesh(node string) {
 // cyclePower restarts a node, and waits until its kubelet is running.
 func (ff *flowFixture) cyclePower(ctx context.Context, node string) {
 	ff.Helper()
-	fixture.MustDo(ff, "cycle power of "+node, sharedCluster.Restart(node))
+	fixture.MustDo(ff, "cycle power of "+node, sharedCluster.PowerCycle(node))
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		if pids, err := sharedCluster.Processes(node, "kubelet"); err == nil && len(pids) > 0 {
 			break
@@ -297,9 +297,9 @@ func (ff *flowFixture) cyclePower(ctx context.Context, node string) {
 			ff.Fatalf("%s did not restart", node)
 		}
 	}
-	root, err := sharedCluster.Root(node)
+	root, err := sharedCluster.NodeRootDir(node)
 	fixture.MustDo(ff, "find node", err)
-	fixture.MustDo(ff, "watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, ff.netnsIndex.add))
+	fixture.MustDo(ff, "watch pods", window.WatchPods(ctx, window.WatchedNode{Node: node, Root: root, Family: primaryFamily()}, ff.netnsIndex.add))
 }
 
 // checkNodeHasNoDatapath checks that a node that rebooted during an API server outage has no pods, no Kith interfaces
@@ -313,7 +313,7 @@ func (ff *flowFixture) checkNodeHasNoDatapath(node string) {
 			ff.Errorf("%s: %d %s processes are running without the API server", node, len(pids), program)
 		}
 	}
-	links, err := sharedCluster.ExecRun(node, "ip", "-o", "link")
+	links, err := sharedCluster.ExecOutput(node, "ip", "-o", "link")
 	fixture.MustDo(ff, "read links", err)
 	if strings.Contains(links, "kith") {
 		ff.Errorf("%s has links of Kith without an agent:\n%s", node, links)
@@ -355,13 +355,13 @@ func (ff *flowFixture) awaitRecovery(ctx context.Context, start time.Time, resta
 }
 
 // awaitNewSandbox waits until a pod has a new network namespace, and returns it.
-func (ff *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *window.End) *window.End {
+func (ff *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *window.Endpoint) *window.Endpoint {
 	ff.Helper()
 	for start := time.Now(); time.Since(start) < nodeRestartTimeout; time.Sleep(200 * time.Millisecond) {
 		now, err := ff.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
 		fixture.MustDo(ff, "read pod", err)
 		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
-			if e := ff.netnsIndex.lookup(a); e != nil && e.Node == old.Node && e.Found.After(old.Born) {
+			if e := ff.netnsIndex.lookup(a); e != nil && e.Node == old.Node && e.NetnsCreatedAt.After(old.IPAssignedAt) {
 				return e
 			}
 		}

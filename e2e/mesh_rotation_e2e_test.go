@@ -56,7 +56,7 @@ spec:
 // rotationFixture runs UDP streams between pods on all nodes during key rotations.
 type rotationFixture struct {
 	*testing.T
-	pods         map[string]*window.End // pods by node name
+	pods         map[string]*window.Endpoint // pods by node name
 	agentClients map[string]*http.Client
 	streams      []*window.Stream
 	phases       []testPhase
@@ -74,7 +74,7 @@ const (
 	phaseAgentStopped = "with a stopped agent"
 )
 
-var rotationCount = fixture.Flag(flag.Int, "rotations", "KITH_E2E_ROTATIONS", fixture.Count(1, 4), "key rotations under traffic")
+var rotationCount = fixture.Flag(flag.Int, "rotations", "KITH_E2E_ROTATIONS", fixture.ScaledCount(1, 4), "key rotations under traffic")
 
 // TestKeyRotationLosesNoPackets rotates all keys repeatedly, once with a stopped agent, under steady traffic between
 // pods on all nodes. No pod packet may cross the underlay unencrypted, and no datagram may be lost.
@@ -108,8 +108,8 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 	seen, err := capture.Stop()
 	fixture.MustDo(r, "watch the underlay", err)
 	t.Logf("the underlay meanwhile:\n%s", seen)
-	if seen.Leaks != 0 || seen.MissedAt != 0 {
-		t.Errorf("%d packets with a pod address on the underlay, %d not seen", seen.Leaks, seen.MissedAt)
+	if seen.Leaks != 0 || seen.MissedLeaks != 0 {
+		t.Errorf("%d packets with a pod address on the underlay, %d not seen", seen.Leaks, seen.MissedLeaks)
 	}
 	r.checkLoss()
 }
@@ -140,7 +140,7 @@ func (r *rotationFixture) checkLoss() {
 	}
 	from, to := r.phases[0].from, r.phases[len(r.phases)-1].to
 	for _, s := range r.streams {
-		for _, run := range s.Loss(from, to).Runs {
+		for _, run := range s.Loss(from, to).Bursts {
 			if elapsed := run.Last.Sub(run.First); elapsed > maxStreamInterruption {
 				r.Errorf("%s: every datagram was lost for %s, starting at %s", s, elapsed, run.First.Format("15:04:05.000"))
 			}
@@ -159,7 +159,7 @@ func (r *rotationFixture) lossDuring(name string) window.Loss {
 			l := s.Loss(p.from, p.to)
 			all.Sent = all.Sent + l.Sent
 			all.Lost = all.Lost + l.Lost
-			all.Runs = append(all.Runs, l.Runs...)
+			all.Bursts = append(all.Bursts, l.Bursts...)
 		}
 	}
 	return all
@@ -203,7 +203,7 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 
 func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 	t.Helper()
-	r := &rotationFixture{T: t, pods: map[string]*window.End{}, agentClients: map[string]*http.Client{}}
+	r := &rotationFixture{T: t, pods: map[string]*window.Endpoint{}, agentClients: map[string]*http.Client{}}
 	applyYAML(ctx, t, rotationManifest)
 	t.Cleanup(func() { discardNamespaces(t, "rotation") })
 	kubectl(ctx, t, "-n", "rotation", "rollout", "status", "daemonset/end", "--timeout=600s")
@@ -213,11 +213,11 @@ func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 	for i := 0; i+1 < len(fields); i += 2 {
 		nodes[netip.MustParseAddr(fields[i+1])] = fields[i]
 	}
-	found := make(chan *window.End, 100)
+	found := make(chan *window.Endpoint, 100)
 	for _, n := range sharedCluster.Members {
-		root, err := sharedCluster.Root(n.Name)
+		root, err := sharedCluster.NodeRootDir(n.Name)
 		fixture.MustDo(r, "find node", err)
-		fixture.MustDo(r, "find pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, func(e *window.End) { found <- e }))
+		fixture.MustDo(r, "find pods", window.WatchPods(ctx, window.WatchedNode{Node: n.Name, Root: root, Family: primaryFamily()}, func(e *window.Endpoint) { found <- e }))
 		r.agentClients[n.Name] = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
 		}}, Timeout: 20 * time.Second}

@@ -25,7 +25,7 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 		before[r.Node] = r
 	}
 	checkForgedKeyIsOverwritten(ctx, t, victim, before[victim].Claim.SigningKey)
-	if _, err := sharedCluster.ExecRun(victim, "rm", "/var/lib/kith/signing.key", "/var/lib/kith/claim"); err != nil {
+	if _, err := sharedCluster.ExecOutput(victim, "rm", "/var/lib/kith/signing.key", "/var/lib/kith/claim"); err != nil {
 		t.Fatal(err)
 	}
 	kubectl(ctx, t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim)

@@ -14,5 +14,5 @@ func TestBasicPodNetworkingWorks(t *testing.T) {
 }
 
 func TestDefaultDenyClosesOwnNode(t *testing.T) {
-	basics.OwnNode(t, &sharedCluster.Cluster, sharedCluster.NodeName(1))
+	basics.CheckOwnNodeDenied(t, &sharedCluster.Cluster, sharedCluster.NodeName(1))
 }

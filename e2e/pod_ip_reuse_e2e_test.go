@@ -42,7 +42,7 @@ func TestIPIsNotReusedWhileAnAgentIsStoppedOrUnsynced(t *testing.T) {
 	isReused := func() bool { return strings.Contains(runOnNode(t, owner, "sh", "-ec", allocateManyIPs), `"`+ip+`"`) }
 
 	runOnNode(t, silent, "nft", blockAPIServerRules)
-	reconnect := func() { _, _ = sharedCluster.ExecRun(silent, "nft", "delete table inet no_api") }
+	reconnect := func() { _, _ = sharedCluster.ExecOutput(silent, "nft", "delete table inet no_api") }
 	defer reconnect()
 	pids, err := sharedCluster.Processes(silent, "kith-agent")
 	if err != nil || len(pids) == 0 {

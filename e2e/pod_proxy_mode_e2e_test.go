@@ -42,7 +42,7 @@ func TestServicesWorkAfterSwitchingKubeProxyMode(t *testing.T) {
 	t.Run("Services", func(t *testing.T) {
 		fixture.SkipUnlessFull(t, "repeats TestBasicPodNetworkingWorks in the other mode")
 		t.Parallel()
-		basics.Services(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
+		basics.RunServiceChecks(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
 	})
 	t.Run("Policies", func(t *testing.T) {
 		t.Parallel()

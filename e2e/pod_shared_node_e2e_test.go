@@ -67,7 +67,7 @@ func (f nodeFixture) awaitProblem(t *testing.T, text string) {
 func (f nodeFixture) awaitPortReachable(t *testing.T, addr netip.Addr, port string) {
 	t.Helper()
 	f.awaitTrue(t, "the peer connects to "+net.JoinHostPort(addr.String(), port), func() bool {
-		_, err := sharedCluster.ExecRun(f.clientNode, "timeout", "1", "bash", "-c", ": </dev/tcp/"+addr.String()+"/"+port)
+		_, err := sharedCluster.ExecOutput(f.clientNode, "timeout", "1", "bash", "-c", ": </dev/tcp/"+addr.String()+"/"+port)
 		return err == nil
 	})
 }
@@ -129,7 +129,7 @@ func (f nodeFixture) checkPreviousPlugin(t *testing.T) {
 	old := f.startPod(t, "old", "")
 	defer kubectl(t.Context(), t, "-n", f.namespace, "delete", "pod", "old", "--timeout=180s")
 	runOnNode(t, f.node, "rm", file, kithConflist)
-	f.awaitTrue(t, "Kith's file is restored", func() bool { _, err := sharedCluster.ExecRun(f.node, "test", "-s", kithConflist); return err == nil })
+	f.awaitTrue(t, "Kith's file is restored", func() bool { _, err := sharedCluster.ExecOutput(f.node, "test", "-s", kithConflist); return err == nil })
 	f.awaitProblem(t, "/old: has the IP "+old.String())
 	f.awaitPortReachable(t, f.startPod(t, "fresh", ""), "8080")
 	if events := kubectl(t.Context(), t, "-n", f.namespace, "get", "events", "--field-selector=involvedObject.name=fresh"); strings.Contains(events, old.String()) {

@@ -55,7 +55,7 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 			}
 		}
 		t.Logf("%s: repaired after %s", command, time.Since(start).Round(time.Millisecond))
-		if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "1", "-W", "20", address); err != nil {
+		if out, err := sharedCluster.ExecOutput(sharedCluster.Members[0].Name, "ping", "-c", "1", "-W", "20", address); err != nil {
 			t.Errorf("after %s another node does not reach the pod: %s %v", command, out, err)
 		}
 	}
@@ -63,7 +63,7 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 	if _, err := onNode("iptables", "-P", "FORWARD", "DROP"); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "1", "-w", "20", address); err != nil {
+	if out, err := sharedCluster.ExecOutput(sharedCluster.Members[0].Name, "ping", "-c", "1", "-w", "20", address); err != nil {
 		t.Errorf("with the iptables FORWARD policy DROP, another node does not reach the pod: %s %v", out, err)
 	}
 	if _, err := onNode("iptables", "-P", "FORWARD", "ACCEPT"); err != nil {
@@ -76,10 +76,10 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	for going := true; going; {
+	for running := true; running; {
 		select {
 		case <-deleted:
-			going = false
+			running = false
 		default:
 			_, _ = onNode("ip", "route", "del", address) // the route may be gone already
 		}

@@ -34,7 +34,7 @@ type auditRunner struct {
 	kithPath     string // path of the kith CLI
 	denials      *auditDenials
 	ports        []reach.Port
-	paths        []reach.Way
+	paths        []reach.Path
 	podManifests string // manifests of the namespaces and pods
 }
 
@@ -85,8 +85,8 @@ func TestAuditModePredictsEnforcement(t *testing.T) {
 			"[{name: web, containerPort: 80}, {name: dns, containerPort: 53, protocol: UDP}]")
 	}
 	applyPods(ctx, t, netpol.podManifests+cnp.podManifests, namespaces)
-	netpol.paths = reach.Ways(known.serveInNamespaces(ctx, t, namespaces[:3], netpol.ports), netpol.ports)
-	cnp.paths = reach.Ways(known.serveInNamespaces(ctx, t, namespaces[3:], cnp.ports), cnp.ports)
+	netpol.paths = reach.AllPaths(known.serveInNamespaces(ctx, t, namespaces[:3], netpol.ports), netpol.ports)
+	cnp.paths = reach.AllPaths(known.serveInNamespaces(ctx, t, namespaces[3:], cnp.ports), cnp.ports)
 	start := time.Now()
 	t.Run("cases", func(t *testing.T) {
 		t.Run("NetworkPolicy", func(t *testing.T) { netpol.withT(t).runCases(ctx, "np", netpolCases()) })
@@ -104,7 +104,7 @@ func (a auditRunner) withT(t *testing.T) *auditRunner {
 // records.
 func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditCase) {
 	a.Parallel()
-	if !fixture.Full() { // a short run has only every fifth case
+	if !fixture.IsFullScale() { // a short run has only every fifth case
 		var some []auditCase
 		for five := range slices.Chunk(cases, 5) {
 			some = append(some, five[0])
@@ -142,7 +142,7 @@ func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []str
 	a.setAnnotations(ctx, paths, `{"kith.network/mode":"audit"}`)
 	// Retry, because a connection made before the agents have the policy is not recorded as would-deny.
 	for until := time.Now().Add(time.Minute); ; {
-		if stopped := reach.Stopped(a.paths, time.Minute); len(stopped) > 0 {
+		if stopped := reach.Unreachable(a.paths, time.Minute); len(stopped) > 0 {
 			a.Errorf("%s: in audit mode, the policies stop %v", c.name, stopped)
 			break
 		}
@@ -176,7 +176,7 @@ func (a *auditRunner) checkEnforcedDenials(c auditCase, want []string) {
 	var stopped []string
 	limit := 300 * time.Millisecond
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); limit = min(2*limit, 5*time.Second) {
-		if stopped = reach.Stopped(a.paths, limit); slices.Equal(stopped, want) {
+		if stopped = reach.Unreachable(a.paths, limit); slices.Equal(stopped, want) {
 			return
 		}
 	}
@@ -217,7 +217,7 @@ func (a *auditRunner) expectedDenials(ctx context.Context, policies string) []st
 	denied := []string{}
 	for _, c := range cells {
 		if c.From != c.To && c.Verdict == "deny" {
-			denied = append(denied, reach.Connection(c.From, c.To, reach.Port{Number: c.Port, Protocol: c.Protocol}))
+			denied = append(denied, reach.FormatPath(c.From, c.To, reach.Port{Number: c.Port, Protocol: c.Protocol}))
 		}
 	}
 	slices.Sort(denied)
@@ -283,7 +283,7 @@ func (d *auditDenials) addRecord(line []byte) {
 			if d.byCase[id] == nil {
 				d.byCase[id] = map[string]bool{}
 			}
-			d.byCase[id][reach.Connection(name(r.Source), name(r.Destination), reach.Port{Number: r.Destination.Port, Protocol: r.Protocol})] = true
+			d.byCase[id][reach.FormatPath(name(r.Source), name(r.Destination), reach.Port{Number: r.Destination.Port, Protocol: r.Protocol})] = true
 		}
 	}
 }

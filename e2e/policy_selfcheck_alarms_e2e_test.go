@@ -48,7 +48,7 @@ func TestConnectivityCommandRaisesNoVerdictMismatch(t *testing.T) {
 	for i := range runs {
 		group.Go(func() error {
 			start := time.Now()
-			code, found, err := basics.KithTest(ctx, program, sharedCluster.Kubeconfig(), "--patience=60s")
+			code, found, err := basics.RunKithTest(ctx, program, sharedCluster.Kubeconfig(), "--patience=60s")
 			if code != 0 || err != nil {
 				t.Errorf("run %d: exit code %d, %v: %+v", i+1, code, err, found)
 			}

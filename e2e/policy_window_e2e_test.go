@@ -27,9 +27,9 @@ import (
 )
 
 var (
-	podStartCount    = max(60, fixture.Count(60, 240)) // fewer pods would not reuse enough IPs
-	agentKillCount   = fixture.Count(3, 50)
-	labelChangeCount = 2 * fixture.Count(2, 25) // even, because every second change restores the label
+	podStartCount    = max(60, fixture.ScaledCount(60, 240)) // fewer pods would not reuse enough IPs
+	agentKillCount   = fixture.ScaledCount(3, 50)
+	labelChangeCount = 2 * fixture.ScaledCount(2, 25) // even, because every second change restores the label
 	minIPReuses      = fixture.ShortOrFull(1, 50)
 
 	podDeleteBatchSize         = fixture.ShortOrFull(20, 24)
@@ -70,28 +70,28 @@ func TestDeniedTrafficHasNoOpenWindowDuringClusterChanges(t *testing.T) {
 	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIServerStopped(ctx) })
 	t.Run("Upgrade", func(t *testing.T) { w.withT(t).checkRollingRestart(ctx) })
 	t.Run("NamespaceEnds", func(t *testing.T) { w.withT(t).checkNamespaceDeletion(ctx) })
-	t.Logf("interval between the datagrams of a flow: %s", w.sender.Pace())
+	t.Logf("interval between the datagrams of a flow: %s", w.sender.IntervalPercentiles())
 }
 
 // flowFixture holds long-lived pods of each role on each node, and runs probe flows between them.
 type flowFixture struct {
 	*testing.T
 	client     kubernetes.Interface
-	sender     *window.Lab
+	sender     *window.Sender
 	netnsIndex *podNetnsIndex
-	podsByRole map[string]map[string]*window.End // long-lived pods by role and node
-	podNames   map[*window.End]string
+	podsByRole map[string]map[string]*window.Endpoint // long-lived pods by role and node
+	podNames   map[*window.Endpoint]string
 	usedIPs    map[netip.Addr]bool
 }
 
 // podNetnsIndex maps each pod IP to the newest network namespace that has it.
 type podNetnsIndex struct {
 	mu        sync.Mutex
-	byAddress map[netip.Addr]*window.End
-	watchers  []chan *window.End
+	byAddress map[netip.Addr]*window.Endpoint
+	watchers  []chan *window.Endpoint
 }
 
-func (i *podNetnsIndex) add(end *window.End) {
+func (i *podNetnsIndex) add(end *window.Endpoint) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.byAddress[end.Address] = end
@@ -100,18 +100,18 @@ func (i *podNetnsIndex) add(end *window.End) {
 	}
 }
 
-func (i *podNetnsIndex) lookup(a netip.Addr) *window.End {
+func (i *podNetnsIndex) lookup(a netip.Addr) *window.Endpoint {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.byAddress[a]
 }
 
 // watch returns a channel of the pods discovered from now on. It replaces any earlier watcher.
-func (i *podNetnsIndex) watch() <-chan *window.End {
+func (i *podNetnsIndex) watch() <-chan *window.Endpoint {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	c := make(chan *window.End, 1000)
-	i.watchers = []chan *window.End{c}
+	c := make(chan *window.Endpoint, 1000)
+	i.watchers = []chan *window.Endpoint{c}
 	return c
 }
 
@@ -125,16 +125,16 @@ func (ff *flowFixture) withT(t *testing.T) *flowFixture {
 // newFlowFixture creates the long-lived pods. period is the interval between the datagrams of a flow.
 func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *flowFixture {
 	t.Helper()
-	w := &flowFixture{T: t, sender: window.Start(ctx, period), netnsIndex: &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}, usedIPs: map[netip.Addr]bool{}, podNames: map[*window.End]string{}}
+	w := &flowFixture{T: t, sender: window.StartSender(ctx, period), netnsIndex: &podNetnsIndex{byAddress: map[netip.Addr]*window.Endpoint{}}, usedIPs: map[netip.Addr]bool{}, podNames: map[*window.Endpoint]string{}}
 	config, err := clientcmd.BuildConfigFromFlags("", sharedCluster.Kubeconfig())
 	fixture.MustDo(w, "read kubeconfig", err)
 	config.QPS, config.Burst = 500, 500
 	w.client, err = kubernetes.NewForConfig(config)
 	fixture.MustDo(w, "make client", err)
 	for _, n := range sharedCluster.Members {
-		root, err := sharedCluster.Root(n.Name)
+		root, err := sharedCluster.NodeRootDir(n.Name)
 		fixture.MustDo(w, "find node", err)
-		fixture.MustDo(w, "watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
+		fixture.MustDo(w, "watch pods", window.WatchPods(ctx, window.WatchedNode{Node: n.Name, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
 	}
 	t.Cleanup(func() { discardNamespaces(t, windowNamespace, "window-flip", "window-end") })
 	applyYAML(ctx, t, windowManifests)
@@ -199,17 +199,17 @@ spec:
 `
 
 // createLongLivedPods creates a pod of each role on each node.
-func (ff *flowFixture) createLongLivedPods(ctx context.Context) map[string]map[string]*window.End {
+func (ff *flowFixture) createLongLivedPods(ctx context.Context) map[string]map[string]*window.Endpoint {
 	ff.Helper()
-	peers := map[string]map[string]*window.End{}
+	peers := map[string]map[string]*window.Endpoint{}
 	var created []*corev1.Pod
 	for _, role := range []string{"friend", "foe", "guarded", "server", "zoned", "target"} {
-		peers[role] = map[string]*window.End{}
+		peers[role] = map[string]*window.Endpoint{}
 		for _, n := range sharedCluster.Members {
 			created = append(created, ff.createPod(ctx, windowNamespace, role, n.Name))
 		}
 	}
-	peers["flip"] = map[string]*window.End{}
+	peers["flip"] = map[string]*window.Endpoint{}
 	for _, n := range sharedCluster.Members {
 		created = append(created, ff.createPod(ctx, "window-flip", "flip", n.Name))
 	}
@@ -243,7 +243,7 @@ func (ff *flowFixture) createPod(ctx context.Context, namespace, role, node stri
 }
 
 // awaitPodNetns waits until the API server has a pod's IP, and returns the pod's network namespace.
-func (ff *flowFixture) awaitPodNetns(ctx context.Context, p *corev1.Pod) *window.End {
+func (ff *flowFixture) awaitPodNetns(ctx context.Context, p *corev1.Pod) *window.Endpoint {
 	ff.Helper()
 	for {
 		now, err := ff.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
@@ -264,21 +264,21 @@ type probeFlow struct {
 	allowed     bool
 }
 
-func (ff *flowFixture) startFlow(from, to *window.End, kind string, allowed bool) probeFlow {
+func (ff *flowFixture) startFlow(from, to *window.Endpoint, kind string, allowed bool) probeFlow {
 	ff.Helper()
-	f, err := ff.sender.Flow(from, to)
+	f, err := ff.sender.StartUDPFlow(from, to)
 	fixture.MustDo(ff, "start flow", err)
 	return probeFlow{f, kind, allowed}
 }
 
 // startTargetFlows starts the allowed and denied flows between a target pod and the long-lived pods of one node.
-func (ff *flowFixture) startTargetFlows(target *window.End, node string) []probeFlow {
+func (ff *flowFixture) startTargetFlows(target *window.Endpoint, node string) []probeFlow {
 	ff.Helper()
 	where := "remote"
 	if target.Node == node {
 		where = "local"
 	}
-	peer := func(role string) *window.End { return ff.podsByRole[role][node] }
+	peer := func(role string) *window.Endpoint { return ff.podsByRole[role][node] }
 	return []probeFlow{
 		ff.startFlow(peer("friend"), target, "friend → target, "+where, true),
 		ff.startFlow(target, peer("friend"), "target → friend, "+where, true),
@@ -294,12 +294,12 @@ func (ff *flowFixture) startTargetFlows(target *window.End, node string) []probe
 func (ff *flowFixture) checkNoneDelivered(probes []probeFlow) (tried int) {
 	ff.Helper()
 	for _, p := range probes {
-		c := p.Count()
+		c := p.Stats()
 		switch {
 		case p.allowed:
 		case c.Delivered > 0:
 			ff.Errorf("%s: %d of %d denied datagrams delivered, %s: the first %s after its pod had an address", p.description,
-				c.Delivered, c.Sent, p.Flow, c.First.Sub(laterOf(p.From.Born, p.To.Born)).Round(time.Millisecond))
+				c.Delivered, c.Sent, p.Flow, c.FirstArrival.Sub(laterOf(p.From.IPAssignedAt, p.To.IPAssignedAt)).Round(time.Millisecond))
 		default:
 			tried += c.Sent
 		}
@@ -323,14 +323,14 @@ func stopFlows(probes []probeFlow) {
 // startedPod is a newly started pod and its flows.
 type startedPod struct {
 	pod           string
-	netns         *window.End
+	netns         *window.Endpoint
 	probeFlows    []probeFlow
 	addReturnedAt time.Time // when CNI ADD returned to the container runtime
 }
 
 func (s startedPod) allAllowedDelivered() bool {
 	for _, p := range s.probeFlows {
-		if p.allowed && p.Count().Delivered == 0 {
+		if p.allowed && p.Stats().Delivered == 0 {
 			return false
 		}
 	}
@@ -404,7 +404,7 @@ func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod 
 		time.Sleep(flowTimeAfterFirstDelivery)
 		stopFlows(s.probeFlows)
 		var err error
-		s.addReturnedAt, err = e.Returned(ctx)
+		s.addReturnedAt, err = e.AwaitCNIAdd(ctx)
 		fixture.MustDo(ff, "learn when ADD returned", err)
 		return s
 	case <-time.After(2 * waitTimeout):
@@ -427,24 +427,24 @@ func (ff *flowFixture) logFirstDeliveryLatency(pods []startedPod) {
 		}
 		chain = append(chain, s.addReturnedAt.Sub(at))
 		for _, p := range s.probeFlows {
-			c := p.Count()
+			c := p.Stats()
 			switch {
 			case !p.allowed:
 			case c.Delivered == 0:
 				ff.Errorf("%s: %s: no allowed datagram arrived", p.description, p.Flow)
 			default:
-				early = append(early, max(0, c.First.Sub(at)))
+				early = append(early, max(0, c.FirstArrival.Sub(at)))
 				for _, kind := range []string{p.description, "all"} {
-					first[kind] = append(first[kind], max(0, c.First.Sub(s.addReturnedAt)))
-					lost[kind] = append(lost[kind], max(0, c.Lost.Sub(s.addReturnedAt)))
+					first[kind] = append(first[kind], max(0, c.FirstArrival.Sub(s.addReturnedAt)))
+					lost[kind] = append(lost[kind], max(0, c.LastEarlyLoss.Sub(s.addReturnedAt)))
 				}
 			}
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(first)) {
-		ff.Logf("first allowed datagram after ADD returned, %s: %s; the last lost before: %s", kind, window.SpreadOf(first[kind]), window.SpreadOf(lost[kind]))
+		ff.Logf("first allowed datagram after ADD returned, %s: %s; the last lost before: %s", kind, window.PercentilesOf(first[kind]), window.PercentilesOf(lost[kind]))
 	}
-	ff.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.SpreadOf(early), window.SpreadOf(chain))
+	ff.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.PercentilesOf(early), window.PercentilesOf(chain))
 }
 
 // cniAddDoneTimes returns when the agents finished their part of CNI ADD, by pod name.
@@ -452,9 +452,9 @@ func (ff *flowFixture) cniAddDoneTimes() map[string]time.Time {
 	ff.Helper()
 	all := map[string]time.Time{}
 	for _, n := range sharedCluster.Members {
-		root, err := sharedCluster.Root(n.Name)
+		root, err := sharedCluster.NodeRootDir(n.Name)
 		fixture.MustDo(ff, "find node", err)
-		times, err := window.Answered(root, windowNamespace)
+		times, err := window.AttachTimes(root, windowNamespace)
 		fixture.MustDo(ff, "read when agents answered", err)
 		maps.Copy(all, times)
 	}
@@ -481,20 +481,20 @@ func (ff *flowFixture) checkFlowsDuring(event func()) {
 	defer stopFlows(probes)
 	time.Sleep(time.Second)
 	for _, p := range probes {
-		p.Mark(time.Now())
+		p.ResetStats(time.Now())
 	}
 	event()
 	tried := ff.checkNoneDelivered(probes)
 	sent, lost, gap := 0, 0, time.Duration(0)
 	for _, p := range probes {
-		if c := p.Count(); p.allowed {
-			sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.Gap)
+		if c := p.Stats(); p.allowed {
+			sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.LongestGap)
 		}
-		p.Mark(time.Now())
+		p.ResetStats(time.Now())
 	}
 	ff.Logf("%d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", tried, lost, sent, gap.Round(time.Millisecond))
 	for _, p := range probes {
-		for start := time.Now(); p.allowed && p.Count().Delivered == 0; time.Sleep(10 * time.Millisecond) {
+		for start := time.Now(); p.allowed && p.Stats().Delivered == 0; time.Sleep(10 * time.Millisecond) {
 			if time.Since(start) > waitTimeout {
 				ff.Errorf("%s: %s: an allowed flow has stopped", p.description, p.Flow)
 				break
@@ -572,14 +572,14 @@ func (ff *flowFixture) checkLabelChanges(ctx context.Context) {
 		ff.flipLabel(ctx, i, allow)
 		answered := time.Now()
 		for _, p := range flips {
-			p.Mark(answered)
+			p.ResetStats(answered)
 		}
 		for _, p := range flips {
 			ff.awaitFlowState(p, allow)
-			c := p.Count()
+			c := p.Stats()
 			if allow {
-				opening = append(opening, c.First.Sub(answered))
-			} else if elapsed := max(0, c.LastSent.Sub(answered)); c.Delivered == 0 {
+				opening = append(opening, c.FirstArrival.Sub(answered))
+			} else if elapsed := max(0, c.LastDeliveredSentAt.Sub(answered)); c.Delivered == 0 {
 				closing = append(closing, 0)
 			} else if closing = append(closing, elapsed); elapsed > maxPropagationDelay {
 				ff.Errorf("%s: denied datagrams were delivered until %s after the change", p.Flow, elapsed)
@@ -588,23 +588,23 @@ func (ff *flowFixture) checkLabelChanges(ctx context.Context) {
 		ff.checkNoneDelivered(never)
 		stopFlows(append(flips, never...))
 	}
-	ff.Logf("%d label changes: newly denied flows stopped after %s", labelChangeCount, window.SpreadOf(closing))
-	ff.Logf("%d label changes: newly allowed flows passed after %s", labelChangeCount, window.SpreadOf(opening))
+	ff.Logf("%d label changes: newly denied flows stopped after %s", labelChangeCount, window.PercentilesOf(closing))
+	ff.Logf("%d label changes: newly allowed flows passed after %s", labelChangeCount, window.PercentilesOf(opening))
 }
 
 // startLabelFlows starts two kinds of flows: flips, whose verdict the i-th label change reverses, and never, which stay
 // denied. Each kind has one receiver on the sender's node and one on another node.
 func (ff *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
 	ff.Helper()
-	here, there := sharedCluster.Members[i/2%len(sharedCluster.Members)].Name, sharedCluster.Members[(i/2+1)%len(sharedCluster.Members)].Name
+	node, otherNode := sharedCluster.Members[i/2%len(sharedCluster.Members)].Name, sharedCluster.Members[(i/2+1)%len(sharedCluster.Members)].Name
 	sender, receiver := ff.podsByRole["friend"], "guarded"
 	if i%4 >= 2 {
 		sender, receiver = ff.podsByRole["flip"], "zoned"
 	}
 	flowsTo := func(role string) []probeFlow {
 		return []probeFlow{
-			ff.startFlow(sender[here], ff.podsByRole[role][here], role, false),
-			ff.startFlow(sender[here], ff.podsByRole[role][there], role, false),
+			ff.startFlow(sender[node], ff.podsByRole[role][node], role, false),
+			ff.startFlow(sender[node], ff.podsByRole[role][otherNode], role, false),
 		}
 	}
 	return flowsTo(receiver), flowsTo("server")
@@ -639,11 +639,11 @@ func (ff *flowFixture) awaitFlowState(p probeFlow, passes bool) {
 	const quiet = 300 * time.Millisecond
 	start := time.Now()
 	for time.Since(start) < waitTimeout {
-		c := p.Count()
+		c := p.Stats()
 		if passes && c.Delivered > 0 {
 			return
 		}
-		if since := laterOf(start, c.LastSent); !passes && time.Since(since) > quiet {
+		if since := laterOf(start, c.LastDeliveredSentAt); !passes && time.Since(since) > quiet {
 			return
 		}
 		time.Sleep(5 * time.Millisecond)

@@ -31,14 +31,14 @@ func (ff *flowFixture) checkEstablishedConnections(ctx context.Context) {
 			}
 			answered := time.Now()
 			for _, c := range conns {
-				c.Mark(answered)
+				c.ResetStats(answered)
 			}
 			for _, c := range conns {
 				ff.awaitFlowState(c, role == "friend")
-				seen := c.Count()
+				seen := c.Stats()
 				if role == "friend" {
-					opening = append(opening, seen.First.Sub(answered))
-				} else if elapsed := max(0, seen.LastSent.Sub(answered)); seen.Delivered > 0 && elapsed > maxPropagationDelay {
+					opening = append(opening, seen.FirstArrival.Sub(answered))
+				} else if elapsed := max(0, seen.LastDeliveredSentAt.Sub(answered)); seen.Delivered > 0 && elapsed > maxPropagationDelay {
 					ff.Errorf("%s: %s: data sent up to %s after the change was delivered", c.description, c.Flow, elapsed)
 				} else if seen.Delivered > 0 {
 					closing = append(closing, elapsed)
@@ -48,7 +48,7 @@ func (ff *flowFixture) checkEstablishedConnections(ctx context.Context) {
 			}
 		}
 	}
-	ff.Logf("%d open connections: blocked after %s, resumed after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
+	ff.Logf("%d open connections: blocked after %s, resumed after %s", len(conns), window.PercentilesOf(closing), window.PercentilesOf(opening))
 }
 
 // awaitFastPath waits until at least want TCP connections on a node use the fast path, that is, have the conntrack mark
@@ -57,9 +57,9 @@ func (ff *flowFixture) awaitFastPath(node string, want int) {
 	ff.Helper()
 	stampRule := regexp.MustCompile(`ct mark (0x[0-9a-f]+)`)
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
-		rules, err := sharedCluster.ExecRun(node, "nft", "list", "chain", "inet", "kith", "fast_path")
+		rules, err := sharedCluster.ExecOutput(node, "nft", "list", "chain", "inet", "kith", "fast_path")
 		fixture.MustDo(ff, "list the fast path", err)
-		all, err := sharedCluster.ExecRun(node, "conntrack", "-L", "-p", "tcp")
+		all, err := sharedCluster.ExecOutput(node, "conntrack", "-L", "-p", "tcp")
 		fixture.MustDo(ff, "list connections", err)
 		if m := stampRule.FindStringSubmatch(rules); m != nil {
 			stamp, err := strconv.ParseUint(m[1], 0, 32)

@@ -16,7 +16,7 @@ type Assignment struct {
 type Assignments interface {
 	AssignmentsOn(nodes []string) map[string][]Assignment
 	DisputedNodes(limit int) []string
-	Correct(Assignment) (owner Pin, wrong bool)
+	CheckAssignment(Assignment) (owner PodRef, wrong bool)
 }
 
 func hashUID(uid string) uint64 {
@@ -37,13 +37,13 @@ func (t *Table) AssignmentsOn(nodes []string) map[string][]Assignment {
 		if !wanted {
 			continue
 		}
-		w, uid := t.hintByAddress[a], r.uid
-		if w.overrides(r) {
-			uid = w.pod.UID
+		stored, uid := t.announcementByIP[a], r.uid
+		if stored.overrides(r) {
+			uid = stored.pod.UID
 		}
 		assignment := Assignment{Address: a, UIDHash: hashUID(uid)}
-		if w.node == r.node {
-			assignment.Sequence = w.sequence
+		if stored.node == r.node {
+			assignment.Sequence = stored.sequence
 		}
 		out[r.node.Value()] = append(all, assignment)
 	}
@@ -53,26 +53,26 @@ func (t *Table) AssignmentsOn(nodes []string) map[string][]Assignment {
 // DisputedNodes returns up to limit arbitrary nodes that have a hint that contradicts a pod's status.
 func (t *Table) DisputedNodes(limit int) (nodes []string) {
 	seen := map[string]bool{}
-	for a, w := range t.hintByAddress {
+	for a, stored := range t.announcementByIP {
 		if len(nodes) == limit {
 			break
 		}
-		if w.overrides(t.ownerByAddress[a]) && !seen[w.node.Value()] {
-			seen[w.node.Value()] = true
-			nodes = append(nodes, w.node.Value())
+		if stored.overrides(t.ownerByAddress[a]) && !seen[stored.node.Value()] {
+			seen[stored.node.Value()] = true
+			nodes = append(nodes, stored.node.Value())
 		}
 	}
 	return nodes
 }
 
-// Correct reports whether another node's Assignment of one of this node's IPs is known to be wrong. If so, owner is the
+// CheckAssignment reports whether another node's Assignment of one of this node's IPs is known to be wrong. If so, owner is the
 // pod that has the IP, or zero if the IP is free. The table must have all pods and allocations.
-func (t *Table) Correct(a Assignment) (owner Pin, wrong bool) {
+func (t *Table) CheckAssignment(a Assignment) (owner PodRef, wrong bool) {
 	owner, allocated := t.localAllocations[a.Address]
 	if !allocated {
 		// During a migration, the previous CNI plugin's pods run without an allocation.
 		free := t.ownerByAddress[a.Address] == nil
-		return Pin{}, free && a.UIDHash != hashUID("")
+		return PodRef{}, free && a.UIDHash != hashUID("")
 	}
 	if r := t.pods[owner.Pod]; r != nil && owner.UID == "" { // some runtimes do not pass the UID to CNI plugins
 		owner.UID = r.uid

@@ -15,12 +15,12 @@ func TestNodeDoesNotContradictPodThatMayBeRunning(t *testing.T) {
 	p := podOnNodeN1("x", 1, 1)
 	for name, prepare := range map[string]func(*Table){
 		"pod of another CNI plugin":  func(t *Table) { t.ReplacePods([]Pod{p}) },
-		"no UID from the runtime":    func(t *Table) { t.ReplacePods([]Pod{p}); t.Pin(testIP(1), Pin{Pod: p.Key()}) },
-		"no UID, and an unknown pod": func(t *Table) { t.ReplacePods(nil); t.Pin(testIP(1), Pin{Pod: p.Key()}) },
+		"no UID from the runtime":    func(t *Table) { t.ReplacePods([]Pod{p}); t.SetLocalAllocation(testIP(1), PodRef{Pod: p.Key()}) },
+		"no UID, and an unknown pod": func(t *Table) { t.ReplacePods(nil); t.SetLocalAllocation(testIP(1), PodRef{Pod: p.Key()}) },
 	} {
 		table := NewTable()
 		prepare(table)
-		if owner, wrong := table.Correct(Assignment{Address: testIP(1), UIDHash: hashUID(p.UID)}); wrong {
+		if owner, wrong := table.CheckAssignment(Assignment{Address: testIP(1), UIDHash: hashUID(p.UID)}); wrong {
 			t.Errorf("%s: got the correction %v, want none", name, owner)
 		}
 	}
@@ -34,20 +34,20 @@ func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		home, stale, seen := NewTable(), NewTable(), map[netip.Addr]*Identity{}
 		stale.PutNamespace(Namespace{Name: "a"})
-		events := []func(){func() { stale.ExpireHints(hintExpiry, time.Time{}) }}
+		events := []func(){func() { stale.ExpireAnnouncements(hintExpiry, time.Time{}) }}
 		var pods []Pod
 		for sequence := range uint64(steps) {
 			ip, name := r.IntN(ips), fmt.Sprint("pod", r.IntN(5))
 			pods = slices.DeleteFunc(pods, func(p Pod) bool { return p.Addresses[0] == testIP(ip) })
-			home.Unpin(testIP(ip))
-			h := newHint("n1", "", sequence, ip)
+			home.DeleteLocalAllocation(testIP(ip))
+			h := newAnnouncement("n1", "", sequence, ip)
 			if !slices.ContainsFunc(pods, func(p Pod) bool { return p.Name == name }) {
-				h = newHint("n1", name, sequence, ip)
+				h = newAnnouncement("n1", name, sequence, ip)
 				pods = append(pods, podOnNodeN1(name, 1, ip))
-				home.Pin(testIP(ip), h.Pin)
+				home.SetLocalAllocation(testIP(ip), h.PodRef)
 			}
 			list := slices.Clone(pods)
-			events = append(events, func() { stale.Hint(h) }, func() { stale.ReplacePods(list) })
+			events = append(events, func() { stale.PutAnnouncement(h) }, func() { stale.ReplacePods(list) })
 		}
 		home.ReplacePods(pods)
 		for range 2 * steps {
@@ -55,21 +55,21 @@ func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 			expectChangesMatchTable(t, stale, seen)
 		}
 		for _, a := range stale.AssignmentsOn([]string{"n1"})["n1"] {
-			if owner, wrong := home.Correct(a); wrong {
-				stale.Hint(Hint{Pin: owner, Node: "n1", Addresses: []netip.Addr{a.Address}, Sequence: steps, Until: hintExpiry})
+			if owner, wrong := home.CheckAssignment(a); wrong {
+				stale.PutAnnouncement(Announcement{PodRef: owner, Node: "n1", Addresses: []netip.Addr{a.Address}, Sequence: steps, Expires: hintExpiry})
 			}
 		}
-		stale.ExpireHints(hintExpiry, time.Time{})
+		stale.ExpireAnnouncements(hintExpiry, time.Time{})
 		expectChangesMatchTable(t, stale, seen)
 		for i := range ips {
 			want := home.localAllocations[testIP(i)]
-			got, found := stale.At(testIP(i))
+			got, found := stale.PodWithIP(testIP(i))
 			mustMatch := found || slices.Contains(stale.StatusIPs(want), testIP(i))
 			if mustMatch && got.UID != want.UID {
 				t.Fatalf("seed %d: %s has the owner %q, want %q", seed, testIP(i), got.UID, want.UID)
 			}
 		}
-		stale.ExpireHints(hintExpiry, hintExpiry)
+		stale.ExpireAnnouncements(hintExpiry, hintExpiry)
 		expectNoLeaks(t, stale)
 	}
 }

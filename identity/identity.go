@@ -8,7 +8,7 @@
 //
 // Invariants:
 //   - The result does not depend on the order of events, unless a Hint and a status name the same IP.
-//   - An identity has the same number on all nodes that know the same set of identities (see Numbers).
+//   - An identity has the same number on all nodes that know the same set of identities (see NumberAllocator).
 //   - An IP belongs to one pod at a time.
 //   - A pod whose namespace is unknown has no identity.
 //
@@ -77,27 +77,27 @@ type Pod struct {
 	// Node is the name of the pod's node. IPs that this node announces (see Hint) are used in addition to
 	// Addresses. Node is empty if the pod cannot have a pod IP.
 	Node string
-	// Pending holds newer labels that are not confirmed yet, if any. A ruleset allows only what both label sets allow.
-	Pending *Labels
+	// PendingLabels holds newer labels that are not confirmed yet, if any. A ruleset allows only what both label sets allow.
+	PendingLabels *Labels
 }
 
 // Key returns the pod's namespace and name.
 func (p Pod) Key() PodKey { return PodKey{p.Namespace, p.Name} }
 
-// Newer reports whether p was created after q. If two pods list the same IP, the newer pod owns it: the IP was
+// IsNewerThan reports whether p was created after q. If two pods list the same IP, the newer pod owns it: the IP was
 // reallocated, and the event for the older pod's deletion has not arrived yet.
-func (p Pod) Newer(q Pod) bool {
+func (p Pod) IsNewerThan(q Pod) bool {
 	return podOrderKey{p.Created.UnixNano(), p.UID, p.Key()}.newerThan(podOrderKey{q.Created.UnixNano(), q.UID, q.Key()})
 }
 
 // Namespace holds the fields of a Kubernetes Namespace that Kith needs.
 type Namespace struct {
-	Name   string
-	Labels map[string]string
-	Mode   string // value of the ModeKey annotation; not part of any identity
-	Ends   bool   // the namespace is terminating; not part of any identity
-	// Pending is like Pod.Pending. It holds the LabelSet of the newer Namespace.
-	Pending *Labels
+	Name        string
+	Labels      map[string]string
+	Mode        string // value of the ModeKey annotation; not part of any identity
+	Terminating bool   // the namespace is terminating; not part of any identity
+	// PendingLabels is like Pod.PendingLabels. It holds the LabelSet of the newer Namespace.
+	PendingLabels *Labels
 }
 
 // ModeKey is the annotation that selects audit or enforce mode for a policy. On a Namespace, it applies to all

@@ -9,14 +9,14 @@ import (
 // Lookup returns the identity of the pod that owns an IP, or nil.
 func (t *Table) Lookup(a netip.Addr) *Identity {
 	if p, ok := t.localAllocations[a]; ok {
-		return t.Match(p.Pod, p.UID)
+		return t.LookupPod(p.Pod, p.UID)
 	}
 	return t.owner(a).identity()
 }
 
-// Claimed reports whether a pod other than except has the IP a, according to the pod's status or its node's
-// announcement (Hint). Local allocations recorded with Table.Pin are ignored.
-func (t *Table) Claimed(a netip.Addr, except PodKey) bool {
+// IsUsedByOtherPod reports whether a pod other than except has the IP a, according to the pod's status or its node's
+// announcement (Hint). Local allocations recorded with Table.SetLocalAllocation are ignored.
+func (t *Table) IsUsedByOtherPod(a netip.Addr, except PodKey) bool {
 	other := func(r *podRecord) bool { return r.key() != except }
 	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.olderPodsByAddress[a], other)
 }
@@ -24,8 +24,8 @@ func (t *Table) Claimed(a netip.Addr, except PodKey) bool {
 // Pod returns a pod's identity, or nil while the pod or its namespace is unknown.
 func (t *Table) Pod(k PodKey) *Identity { return t.pods[k].identity() }
 
-// Match returns the pod's identity if it has the given UID, and nil otherwise. An empty UID matches any.
-func (t *Table) Match(k PodKey, uid string) *Identity {
+// LookupPod returns the pod's identity if it has the given UID, and nil otherwise. An empty UID matches any.
+func (t *Table) LookupPod(k PodKey, uid string) *Identity {
 	r := t.pods[k]
 	if r == nil || uid != "" && r.uid != "" && uid != r.uid {
 		return nil
@@ -152,7 +152,7 @@ func (t *Table) removeFromEntry(r *podRecord) {
 
 // publishIdentity gives an identity its number, and records it as new in t.changes.
 func (t *Table) publishIdentity(e *identityEntry) {
-	t.changes.Appeared[e.id] = struct{}{}
+	t.changes.Added[e.id] = struct{}{}
 	t.markRenumbered(t.numbers.Add(e.id.key))
 }
 
@@ -160,10 +160,10 @@ func (t *Table) publishIdentity(e *identityEntry) {
 func (t *Table) retractIdentity(e *identityEntry) {
 	moved := t.numbers.Remove(e.id.key)
 	delete(t.changes.Renumbered, e.id)
-	if _, ok := t.changes.Appeared[e.id]; ok {
-		delete(t.changes.Appeared, e.id)
+	if _, ok := t.changes.Added[e.id]; ok {
+		delete(t.changes.Added, e.id)
 	} else {
-		t.changes.Gone[e.id] = struct{}{}
+		t.changes.Removed[e.id] = struct{}{}
 	}
 	t.markRenumbered(moved)
 }
@@ -171,7 +171,7 @@ func (t *Table) retractIdentity(e *identityEntry) {
 func (t *Table) markRenumbered(keys []Key) {
 	for _, k := range keys {
 		e := t.entries[k]
-		if _, fresh := t.changes.Appeared[e.id]; !fresh {
+		if _, fresh := t.changes.Added[e.id]; !fresh {
 			t.changes.Renumbered[e.id] = struct{}{}
 		}
 	}

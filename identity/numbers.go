@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// Unknown is the number that is reserved for pods whose identity is unknown. It is never assigned to a key.
-const Unknown uint32 = 0xffffffff
+// UnknownNumber is the number that is reserved for pods whose identity is unknown. It is never assigned to a key.
+const UnknownNumber uint32 = 0xffffffff
 
-// Numbers assigns each key a unique 32-bit number, which is a hash of the key and is never 0 or Unknown. On a
+// NumberAllocator assigns each key a unique 32-bit number, which is a hash of the key and is never 0 or Unknown. On a
 // collision, the smaller key keeps the number and the other moves to its next hash. The numbers therefore depend only
 // on the set of keys, not on the order of insertion.
-type Numbers struct {
+type NumberAllocator struct {
 	ownerByNumber map[uint32]keyAttempt
 	// keys that lost a collision for the number, and may take it once it is free
 	displacedByNumber map[uint32][]keyAttempt
@@ -26,17 +26,17 @@ type keyAttempt struct {
 	attempt int
 }
 
-// NewNumbers returns an empty Numbers.
-func NewNumbers() *Numbers {
-	return &Numbers{ownerByNumber: map[uint32]keyAttempt{}, displacedByNumber: map[uint32][]keyAttempt{}, numberByKey: map[Key]uint32{}}
+// NewNumberAllocator returns an empty NumberAllocator.
+func NewNumberAllocator() *NumberAllocator {
+	return &NumberAllocator{ownerByNumber: map[uint32]keyAttempt{}, displacedByNumber: map[uint32][]keyAttempt{}, numberByKey: map[Key]uint32{}}
 }
 
 // Of returns the key's number, or 0 if it has none.
-func (n *Numbers) Of(k Key) uint32 { return n.numberByKey[k] }
+func (n *NumberAllocator) Of(k Key) uint32 { return n.numberByKey[k] }
 
 // Add assigns a number to k. It returns k and the keys that it displaced, in no particular order, or nil if k already
 // has a number.
-func (n *Numbers) Add(k Key) []Key {
+func (n *NumberAllocator) Add(k Key) []Key {
 	if _, ok := n.numberByKey[k]; ok {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (n *Numbers) Add(k Key) []Key {
 }
 
 // Remove frees k's number. It returns the keys that get another number as a result.
-func (n *Numbers) Remove(k Key) []Key {
+func (n *NumberAllocator) Remove(k Key) []Key {
 	num, ok := n.numberByKey[k]
 	if !ok {
 		return nil
@@ -89,13 +89,13 @@ func (n *Numbers) Remove(k Key) []Key {
 	}
 }
 
-func (n *Numbers) assign(num uint32, c keyAttempt) {
+func (n *NumberAllocator) assign(num uint32, c keyAttempt) {
 	n.ownerByNumber[num] = c
 	n.numberByKey[c.key] = num
 }
 
 // smallestDisplaced returns the smallest key that was displaced from num.
-func (n *Numbers) smallestDisplaced(num uint32) (keyAttempt, bool) {
+func (n *NumberAllocator) smallestDisplaced(num uint32) (keyAttempt, bool) {
 	w := n.displacedByNumber[num]
 	if len(w) == 0 {
 		return keyAttempt{}, false
@@ -105,13 +105,13 @@ func (n *Numbers) smallestDisplaced(num uint32) (keyAttempt, bool) {
 
 // removeFromDisplacedLists removes a key from displacedByNumber for every candidate number that the key tried before
 // c.attempt.
-func (n *Numbers) removeFromDisplacedLists(c keyAttempt) {
+func (n *NumberAllocator) removeFromDisplacedLists(c keyAttempt) {
 	for a := range c.attempt {
 		n.removeDisplaced(candidateNumber(c.key, a), c.key)
 	}
 }
 
-func (n *Numbers) removeDisplaced(num uint32, k Key) {
+func (n *NumberAllocator) removeDisplaced(num uint32, k Key) {
 	w := slices.DeleteFunc(n.displacedByNumber[num], func(c keyAttempt) bool { return c.key == k })
 	if len(w) == 0 {
 		delete(n.displacedByNumber, num)
@@ -120,7 +120,7 @@ func (n *Numbers) removeDisplaced(num uint32, k Key) {
 	n.displacedByNumber[num] = w
 }
 
-func isAssignable(num uint32) bool { return num != 0 && num != Unknown }
+func isAssignable(num uint32) bool { return num != 0 && num != UnknownNumber }
 
 // candidateNumber returns the key's number for the given attempt. The first eight attempts use the 32-bit words of the
 // key, which is already a hash. Later ones hash the key with the attempt.

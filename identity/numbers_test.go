@@ -29,11 +29,11 @@ func TestIdentityNumbersAreIndependentOfInsertionOrder(t *testing.T) {
 		for range 12 {
 			keys[collidingKey(r)] = struct{}{}
 		}
-		want := NewNumbers()
+		want := NewNumberAllocator()
 		for k := range keys {
 			want.Add(k)
 		}
-		got := NewNumbers()
+		got := NewNumberAllocator()
 		for range 60 {
 			k := collidingKey(r)
 			keep, toggled := r.IntN(2) == 0, k
@@ -64,7 +64,7 @@ func TestIdentityNumbersAreIndependentOfInsertionOrder(t *testing.T) {
 	}
 }
 
-func expectUniqueNumbers(t *testing.T, n *Numbers) {
+func expectUniqueNumbers(t *testing.T, n *NumberAllocator) {
 	t.Helper()
 	seen := map[uint32]Key{}
 	for k, num := range n.numberByKey {
@@ -80,7 +80,7 @@ func expectUniqueNumbers(t *testing.T, n *Numbers) {
 
 func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
 	r := rand.New(rand.NewPCG(testscale.Seed(t, 7), 0))
-	n := NewNumbers()
+	n := NewNumberAllocator()
 	reported := map[Key]uint32{}
 	for range 400 {
 		k := collidingKey(r)
@@ -102,7 +102,7 @@ func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
 
 func TestSmallerKeyWinsNumberCollision(t *testing.T) {
 	low, high := Key{0, 0, 0, 9, 0, 0, 0, 5}, Key{0, 0, 0, 9, 0, 0, 0, 6}
-	n := NewNumbers()
+	n := NewNumberAllocator()
 	n.Add(high)
 	if got := n.Of(high); got != 9 {
 		t.Errorf("alone, the larger key has %d, want 9", got)

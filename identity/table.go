@@ -15,15 +15,15 @@ type Table struct {
 	entries            map[Key]*identityEntry
 	ownerByAddress     map[netip.Addr]*podRecord
 	olderPodsByAddress map[netip.Addr][]*podRecord // pods that list the IP, but lost it to a newer pod
-	// IPs that this node allocated; see Table.Pin
-	localAllocations map[netip.Addr]Pin
-	localIPsByPod    map[PodKey][]netip.Addr
-	hintByAddress    map[netip.Addr]addressHint
-	hintedByPod      map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
-	hintCountByNode  map[unique.Handle[string]]int // number of entries in hintByAddress per node
-	formerIPs        map[PodKey][]netip.Addr       // the last IPs of each pod whose status lists none, and may list some again
-	numbers          *Numbers
-	changes          Changes
+	// IPs that this node allocated; see Table.SetLocalAllocation
+	localAllocations     map[netip.Addr]PodRef
+	localIPsByPod        map[PodKey][]netip.Addr
+	announcementByIP     map[netip.Addr]ipAnnouncement
+	announcedIPsByPod    map[PodRef][]netip.Addr       // IPs whose latest hint (announcement by a node) names the pod
+	announcementsPerNode map[unique.Handle[string]]int // number of entries in announcementByIP per node
+	formerIPs            map[PodKey][]netip.Addr       // the last IPs of each pod whose status lists none, and may list some again
+	numbers              *NumberAllocator
+	changes              Changes
 }
 
 // podRecord is the stored form of a pod. It is kept small, because a cluster has thousands: the namespace and labels
@@ -41,7 +41,7 @@ type podRecord struct {
 
 func (r *podRecord) key() PodKey { return PodKey{r.entry.namespace.name, r.name} }
 
-func (r *podRecord) pin() Pin { return Pin{r.key(), r.uid} }
+func (r *podRecord) ref() PodRef { return PodRef{r.key(), r.uid} }
 
 func (r *podRecord) statusIPs() []netip.Addr { return r.addresses[:r.statusCount] }
 
@@ -78,8 +78,8 @@ type namespaceState struct {
 	entries map[*identityEntry]struct{}
 }
 
-// Pin identifies the pod to which a node has allocated an IP.
-type Pin struct {
+// PodRef identifies the pod to which a node has allocated an IP.
+type PodRef struct {
 	Pod PodKey
 	UID string // empty matches any UID
 }
@@ -87,9 +87,9 @@ type Pin struct {
 // Changes lists what has changed since the last TakeChanges. It omits identities that both appeared and disappeared in
 // that time.
 type Changes struct {
-	Appeared   map[*Identity]struct{}
-	Gone       map[*Identity]struct{}
-	Renumbered map[*Identity]struct{}  // excludes identities in Appeared and Gone
+	Added      map[*Identity]struct{}
+	Removed    map[*Identity]struct{}
+	Renumbered map[*Identity]struct{}  // excludes identities in Added and Removed
 	Pods       map[PodKey]struct{}     // pods that were added, deleted or changed
 	Addresses  map[netip.Addr]struct{} // IPs whose identity may have changed
 	Relabeled  bool                    // a pod with an IP, or its namespace, got other labels
@@ -104,15 +104,15 @@ func NewTable() *Table {
 	return &Table{
 		pods: map[PodKey]*podRecord{}, namespaces: map[string]*namespaceState{}, entries: map[Key]*identityEntry{},
 		ownerByAddress: map[netip.Addr]*podRecord{}, olderPodsByAddress: map[netip.Addr][]*podRecord{},
-		localAllocations: map[netip.Addr]Pin{}, localIPsByPod: map[PodKey][]netip.Addr{},
-		hintByAddress: map[netip.Addr]addressHint{}, hintedByPod: map[Pin][]netip.Addr{}, hintCountByNode: map[unique.Handle[string]]int{},
-		formerIPs: map[PodKey][]netip.Addr{}, numbers: NewNumbers(), changes: newChanges(),
+		localAllocations: map[netip.Addr]PodRef{}, localIPsByPod: map[PodKey][]netip.Addr{},
+		announcementByIP: map[netip.Addr]ipAnnouncement{}, announcedIPsByPod: map[PodRef][]netip.Addr{}, announcementsPerNode: map[unique.Handle[string]]int{},
+		formerIPs: map[PodKey][]netip.Addr{}, numbers: NewNumberAllocator(), changes: newChanges(),
 	}
 }
 
 func newChanges() Changes {
 	return Changes{
-		Appeared: map[*Identity]struct{}{}, Gone: map[*Identity]struct{}{}, Renumbered: map[*Identity]struct{}{},
+		Added: map[*Identity]struct{}{}, Removed: map[*Identity]struct{}{}, Renumbered: map[*Identity]struct{}{},
 		Pods: map[PodKey]struct{}{}, Addresses: map[netip.Addr]struct{}{},
 	}
 }
@@ -127,13 +127,13 @@ func (t *Table) TakeChanges() Changes {
 // PutPod adds or updates a pod.
 func (t *Table) PutPod(p Pod) {
 	labels := MakeLabels(p.Labels)
-	e := t.ensureEntry(t.ensureNamespace(p.Namespace), labels, newestLabels(labels, p.Pending), canonicalPorts(p.Ports))
+	e := t.ensureEntry(t.ensureNamespace(p.Namespace), labels, newestLabels(labels, p.PendingLabels), canonicalPorts(p.Ports))
 	old := t.pods[p.Key()]
 	r := t.newPodRecord(p)
 	if old != nil && old.entry == e && old.equal(r) {
 		return
 	}
-	before := t.StatusIPs(Pin{p.Key(), p.UID})
+	before := t.StatusIPs(PodRef{p.Key(), p.UID})
 	t.addToEntry(r, e)
 	if old != nil {
 		if old.uid != r.uid {
@@ -147,7 +147,7 @@ func (t *Table) PutPod(p Pod) {
 	}
 	t.pods[r.key()] = r
 	t.assignAddresses(r)
-	t.settleHints(r, before)
+	t.settleAnnouncements(r, before)
 	t.markPodChanged(r.key())
 }
 
@@ -156,7 +156,7 @@ func (t *Table) newPodRecord(p Pod) *podRecord {
 	node := unique.Make(p.Node)
 	return &podRecord{
 		name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: node,
-		addresses: t.withHintedAddresses(p.Addresses, Pin{p.Key(), p.UID}, node), statusCount: int32(len(p.Addresses)),
+		addresses: t.withAnnouncedIPs(p.Addresses, PodRef{p.Key(), p.UID}, node), statusCount: int32(len(p.Addresses)),
 	}
 }
 
@@ -194,7 +194,7 @@ func (t *Table) ReplacePods(pods []Pod) {
 func (t *Table) PutNamespace(n Namespace) {
 	s := t.ensureNamespace(n.Name)
 	labels := n.LabelSet()
-	newest := newestLabels(labels, n.Pending)
+	newest := newestLabels(labels, n.PendingLabels)
 	if s.known && slices.Equal(s.labels, labels) && slices.Equal(s.newest, newest) {
 		return
 	}
@@ -254,20 +254,20 @@ func (t *Table) relabelNamespace(s *namespaceState, labels, newest Labels) {
 	}
 }
 
-// Pin records that this node allocated an IP to a pod. The record takes precedence over pod statuses and over other
+// SetLocalAllocation records that this node allocated an IP to a pod. The record takes precedence over pod statuses and over other
 // nodes' announcements. The IP has no identity while the table lacks that pod, or has it with a different UID.
-func (t *Table) Pin(a netip.Addr, p Pin) {
+func (t *Table) SetLocalAllocation(a netip.Addr, p PodRef) {
 	if t.localAllocations[a] == p {
 		return
 	}
-	t.Unpin(a)
+	t.DeleteLocalAllocation(a)
 	t.localAllocations[a] = p
 	t.localIPsByPod[p.Pod] = append(t.localIPsByPod[p.Pod], a)
 	t.changes.Addresses[a] = struct{}{}
 }
 
-// Unpin deletes the record that Pin made for an IP, if there is one.
-func (t *Table) Unpin(a netip.Addr) {
+// DeleteLocalAllocation deletes the record that Pin made for an IP, if there is one.
+func (t *Table) DeleteLocalAllocation(a netip.Addr) {
 	p, ok := t.localAllocations[a]
 	if !ok {
 		return

@@ -72,7 +72,7 @@ func TestIdentityTableIsIndependentOfEventOrder(t *testing.T) {
 				got.DeleteNamespace(p.Namespace)
 				delete(namespaces, p.Namespace)
 			case 3:
-				got.Pin(testIP(r.IntN(4)), Pin{p.Key(), p.UID})
+				got.SetLocalAllocation(testIP(r.IntN(4)), PodRef{p.Key(), p.UID})
 			default:
 				got.PutPod(p)
 				pods[p.Key()] = p
@@ -86,7 +86,7 @@ func TestIdentityTableIsIndependentOfEventOrder(t *testing.T) {
 		want.ReplacePods(slices.Collect(maps.Values(pods)))
 		want.ReplaceNamespaces(slices.Collect(maps.Values(namespaces)))
 		for a, p := range got.localAllocations {
-			want.Pin(a, p)
+			want.SetLocalAllocation(a, p)
 		}
 		if d := cmp.Diff(snapshotTable(want), snapshotTable(got)); d != "" {
 			t.Fatalf("seed %d: (-at once +event by event)\n%s", seed, d)
@@ -108,12 +108,12 @@ func expectChangesMatchTable(t *testing.T, table *Table, seen map[netip.Addr]*Id
 			t.Fatalf("changes left %s with %v, the table says %v", testIP(i), got, want)
 		}
 	}
-	for id := range c.Gone {
-		if _, both := c.Appeared[id]; both {
+	for id := range c.Removed {
+		if _, both := c.Added[id]; both {
 			t.Fatalf("%s is in both Appeared and Gone", id)
 		}
 	}
-	for id := range c.Appeared {
+	for id := range c.Added {
 		if table.Number(id) == 0 {
 			t.Fatalf("%s appeared and has no number", id)
 		}
@@ -126,10 +126,10 @@ func expectNoLeaks(t *testing.T, table *Table) {
 	table.ReplacePods(nil)
 	table.ReplaceNamespaces(nil)
 	for a := range maps.Clone(table.localAllocations) {
-		table.Unpin(a)
+		table.DeleteLocalAllocation(a)
 	}
 	left := len(table.pods) + len(table.namespaces) + len(table.entries) + len(table.ownerByAddress) + len(table.olderPodsByAddress) +
-		len(table.localAllocations) + len(table.localIPsByPod) + len(table.hintByAddress) + len(table.hintedByPod) + len(table.hintCountByNode) + len(table.numbers.numberByKey)
+		len(table.localAllocations) + len(table.localIPsByPod) + len(table.announcementByIP) + len(table.announcedIPsByPod) + len(table.announcementsPerNode) + len(table.numbers.numberByKey)
 	if left > 0 {
 		t.Fatalf("%d entries are left in an emptied table: %+v", left, table)
 	}

@@ -37,11 +37,11 @@ func ParseAddresses(s string) ([]netip.Addr, error) {
 	return out, nil
 }
 
-// Found returns those of the node's known IPs (its advertised WireGuard endpoints and the IPs in its status) that are
+// FilterKnownIPs returns those of the node's known IPs (its advertised WireGuard endpoints and the IPs in its status) that are
 // also in interfaces, the list of IPs assigned to the node's network interfaces.
-func (n Node) Found(interfaces []netip.Addr) []netip.Addr {
+func (n Node) FilterKnownIPs(interfaces []netip.Addr) []netip.Addr {
 	var out []netip.Addr
-	for _, a := range slices.Concat(n.Reached, n.InternalIPs, n.ExternalIPs) {
+	for _, a := range slices.Concat(n.EndpointIPs, n.InternalIPs, n.ExternalIPs) {
 		if len(out) < maxAddresses && slices.Contains(interfaces, a) && !slices.Contains(out, a) {
 			out = append(out, a)
 		}
@@ -49,11 +49,11 @@ func (n Node) Found(interfaces []netip.Addr) []netip.Addr {
 	return out
 }
 
-// All returns every IP that the node's agent or the Node's status lists, without duplicates. The agent's IPs come
+// AllIPs returns every IP that the node's agent or the Node's status lists, without duplicates. The agent's IPs come
 // first, starting with the IP at which peers reach the node.
-func (n Node) All() []netip.Addr {
+func (n Node) AllIPs() []netip.Addr {
 	var out []netip.Addr
-	for _, a := range slices.Concat(n.Own, n.InternalIPs, n.ExternalIPs) {
+	for _, a := range slices.Concat(n.InterfaceIPs, n.InternalIPs, n.ExternalIPs) {
 		if !slices.Contains(out, a) {
 			out = append(out, a)
 		}
@@ -61,19 +61,19 @@ func (n Node) All() []netip.Addr {
 	return out
 }
 
-// Tell splits addrs into two lists. vouched has the IPs that the node's agent has confirmed, by advertising them as
+// SplitVerified splits addrs into two lists. vouched has the IPs that the node's agent has confirmed, by advertising them as
 // WireGuard endpoints (n.Reached) or finding them on an interface (n.Own). stated has the IPs that appear only in the
 // Node's status. If the agent has published nothing, as on a node without Kith, the first InternalIP of each family
 // counts as confirmed.
-func (n Node) Tell(addrs []netip.Addr) (vouched, stated []netip.Addr) {
-	noAgent := len(n.Reached) == 0 && len(n.Own) == 0
+func (n Node) SplitVerified(addrs []netip.Addr) (verified, unverified []netip.Addr) {
+	noAgent := len(n.EndpointIPs) == 0 && len(n.InterfaceIPs) == 0
 	for _, a := range addrs {
 		first := slices.IndexFunc(n.InternalIPs, func(have netip.Addr) bool { return have.Is4() == a.Is4() })
-		if slices.Contains(n.Reached, a) || slices.Contains(n.Own, a) || noAgent && first >= 0 && n.InternalIPs[first] == a {
-			vouched = append(vouched, a)
+		if slices.Contains(n.EndpointIPs, a) || slices.Contains(n.InterfaceIPs, a) || noAgent && first >= 0 && n.InternalIPs[first] == a {
+			verified = append(verified, a)
 		} else {
-			stated = append(stated, a)
+			unverified = append(unverified, a)
 		}
 	}
-	return vouched, stated
+	return verified, unverified
 }

@@ -41,7 +41,7 @@ func TestComputeBuildsDualStackMesh(t *testing.T) {
 			{CIDR: netip.MustParsePrefix("fd00:244:0:2::/64"), Src: own6, MTU: 1440},
 			{CIDR: netip.MustParsePrefix("fd00:244:0:3::/64"), Lane: 1, Src: own6, MTU: 1440},
 		},
-		Unreachable: kithtest.Prefixes("10.244.1.0/24", "fd00:244:0:1::/64"),
+		LocalPodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:244:0:1::/64"),
 	}
 	got, problems := Compute(testLocal(), testCluster(), claimsFor(testCluster()), map[string]Path{"c": {Lane: 1}})
 	if diff := diffMesh(want, got); diff != "" || len(problems) > 0 {
@@ -205,7 +205,10 @@ func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 			[]Problem{{OwnKeyDiffers, "a", "the published claim does not contain this node's current keys"}}, []string{"b", "c"}},
 		{"no pod CIDR", func(n []Node, _ []claim.Claim) []Node { n[0].PodCIDRs = nil; return n },
 			[]Problem{{NoPodCIDR, "a", "no pod CIDR yet"}}, []string{"b", "c"}},
-		{"refused pod CIDR", func(n []Node, _ []claim.Claim) []Node { n[0].Requested, n[0].PodCIDRs = n[0].PodCIDRs, nil; return n },
+		{"refused pod CIDR", func(n []Node, _ []claim.Claim) []Node {
+			n[0].RequestedPodCIDRs, n[0].PodCIDRs = n[0].PodCIDRs, nil
+			return n
+		},
 			nil, []string{"b", "c"}},
 		{"no claim yet", func(n []Node, c []claim.Claim) []Node { c[1] = claim.Claim{}; return n },
 			[]Problem{{ClaimMissing, "b", "no valid claim yet, so it is not part of the mesh"}}, []string{"c"}},

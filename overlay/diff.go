@@ -15,11 +15,11 @@ import (
 //     need the rules.
 func Diff(have, want Mesh) Plan {
 	d := planBuilder{have: have, want: want}
-	for _, cidr := range difference(want.Unreachable, have.Unreachable) {
+	for _, cidr := range difference(want.LocalPodCIDRs, have.LocalPodCIDRs) {
 		d.add(AddUnreachable{CIDR: cidr})
 	}
 	for i := range want.Lanes {
-		d.configureDevice(On{i})
+		d.configureDevice(LaneRef{i})
 	}
 	for _, route := range difference(want.Routes, have.Routes) {
 		d.add(SetRoute{Route: route})
@@ -31,8 +31,8 @@ func Diff(have, want Mesh) Plan {
 		d.add(AddRule{r})
 	}
 	for i := range want.Lanes {
-		d.setPeers(On{i})
-		d.removePeers(On{i})
+		d.setPeers(LaneRef{i})
+		d.removePeers(LaneRef{i})
 	}
 	d.removeRules()
 	for _, f := range difference(have.Fallbacks, want.Fallbacks) {
@@ -41,7 +41,7 @@ func Diff(have, want Mesh) Plan {
 	d.removeRoutes()
 	for i := range want.Lanes {
 		for _, addr := range difference(have.Lanes[i].Addresses, want.Lanes[i].Addresses) {
-			d.add(RemoveAddress{On: On{i}, Addr: addr})
+			d.add(RemoveAddress{LaneRef: LaneRef{i}, Addr: addr})
 		}
 	}
 	return Plan{Steps: d.steps}
@@ -54,7 +54,7 @@ type planBuilder struct {
 
 func (pb *planBuilder) add(s Step) { pb.steps = append(pb.steps, s) }
 
-func (pb *planBuilder) configureDevice(on On) {
+func (pb *planBuilder) configureDevice(on LaneRef) {
 	have, want := &pb.have.Lanes[on.Lane], pb.want.Lanes[on.Lane]
 	if have.Device != want.Device {
 		pb.add(CreateDevice{on})
@@ -63,36 +63,36 @@ func (pb *planBuilder) configureDevice(on On) {
 		// Recreate the peers. Otherwise the kernel would keep reporting their last handshakes, which were made with the
 		// old key.
 		for _, p := range have.Peers {
-			pb.add(RemovePeer{On: on, Key: p.Key})
+			pb.add(RemovePeer{LaneRef: on, Key: p.Key})
 		}
 		have.Peers = nil
-		pb.add(SetKey{On: on, Key: want.Key})
+		pb.add(SetKey{LaneRef: on, Key: want.Key})
 	}
 	if have.ListenPort != want.ListenPort {
-		pb.add(SetPort{On: on, Port: want.ListenPort})
+		pb.add(SetPort{LaneRef: on, Port: want.ListenPort})
 	}
 	if have.MTU != want.MTU {
-		pb.add(SetMTU{On: on, MTU: want.MTU})
+		pb.add(SetMTU{LaneRef: on, MTU: want.MTU})
 	}
 	if !have.Up {
 		pb.add(SetUp{on})
 	}
 	for _, addr := range difference(want.Addresses, have.Addresses) {
-		pb.add(AddAddress{On: on, Addr: addr})
+		pb.add(AddAddress{LaneRef: on, Addr: addr})
 	}
 }
 
-func (pb *planBuilder) setPeers(on On) {
+func (pb *planBuilder) setPeers(on LaneRef) {
 	have := peersByKey(pb.have.Lanes[on.Lane].Peers)
 	for _, want := range pb.want.Lanes[on.Lane].Peers {
-		if p, exists := have[want.Key]; exists && p.Preshared != want.Preshared {
+		if p, exists := have[want.Key]; exists && p.PresharedKey != want.PresharedKey {
 			// Recreate the peer. Otherwise the kernel would keep reporting its last handshake, which was made with the
 			// old preshared key.
-			pb.add(RemovePeer{On: on, Key: want.Key})
+			pb.add(RemovePeer{LaneRef: on, Key: want.Key})
 			delete(have, want.Key)
 		}
 		if step, differs := diffPeer(have, want); differs {
-			step.On = on
+			step.LaneRef = on
 			pb.add(step)
 		}
 	}
@@ -108,23 +108,23 @@ func diffPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
 		step.Keepalive = &want.Keepalive
 	}
 	if step.New {
-		step.Preshared = want.Preshared
+		step.PresharedKey = want.PresharedKey
 	}
-	step.Allow = difference(want.AllowedIPs, have.AllowedIPs)
-	return step, step.New || step.Endpoint.IsValid() || step.Keepalive != nil || len(step.Allow) > 0
+	step.AddAllowedIPs = difference(want.AllowedIPs, have.AllowedIPs)
+	return step, step.New || step.Endpoint.IsValid() || step.Keepalive != nil || len(step.AddAllowedIPs) > 0
 }
 
 // removePeers removes stale allowed IPs and peers. It must run after setPeers, so that a moved CIDR already has its new
 // peer.
-func (pb *planBuilder) removePeers(on On) {
+func (pb *planBuilder) removePeers(on LaneRef) {
 	have, want := pb.have.Lanes[on.Lane].Peers, peersByKey(pb.want.Lanes[on.Lane].Peers)
 	if stale := staleAllowedIPs(have, want); len(stale) > 0 {
 		slices.SortFunc(stale, comparePrefix)
-		pb.add(DropAllowed{On: on, CIDRs: stale})
+		pb.add(RemoveAllowedIPs{LaneRef: on, CIDRs: stale})
 	}
 	for _, p := range have {
 		if _, stays := want[p.Key]; !stays {
-			pb.add(RemovePeer{On: on, Key: p.Key})
+			pb.add(RemovePeer{LaneRef: on, Key: p.Key})
 		}
 	}
 }
@@ -162,11 +162,11 @@ func (pb *planBuilder) removeRoutes() {
 		replaced[Route{CIDR: r.CIDR, Table: r.Table}] = true
 	}
 	for _, r := range difference(pb.have.Routes, pb.want.Routes) {
-		if !replaced[Route{CIDR: r.CIDR, Table: r.Table}] && (r.Table != 0 || !slices.Contains(pb.want.Unreachable, r.CIDR)) {
-			pb.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR, Table: r.Table})
+		if !replaced[Route{CIDR: r.CIDR, Table: r.Table}] && (r.Table != 0 || !slices.Contains(pb.want.LocalPodCIDRs, r.CIDR)) {
+			pb.add(RemoveRoute{LaneRef: LaneRef{r.Lane}, CIDR: r.CIDR, Table: r.Table})
 		}
 	}
-	for _, cidr := range difference(pb.have.Unreachable, slices.Concat(mainTableCIDRs(pb.want.Routes), pb.want.Unreachable)) {
+	for _, cidr := range difference(pb.have.LocalPodCIDRs, slices.Concat(mainTableCIDRs(pb.want.Routes), pb.want.LocalPodCIDRs)) {
 		pb.add(RemoveUnreachable{CIDR: cidr})
 	}
 }

@@ -31,7 +31,7 @@ func ParseEgressAddresses(value string) []netip.Addr {
 // peer. It skips an IP family in which this node has no pods.
 func (b *meshBuilder) addEgressRoutes(n *Node) (allowed []netip.Prefix) {
 	for _, cidr := range b.routing.Egress[n.Name] {
-		if slices.ContainsFunc(b.mesh.Unreachable, func(own netip.Prefix) bool { return own.Addr().Is4() == cidr.Addr().Is4() }) {
+		if slices.ContainsFunc(b.mesh.LocalPodCIDRs, func(own netip.Prefix) bool { return own.Addr().Is4() == cidr.Addr().Is4() }) {
 			b.addRoute(n, Route{CIDR: cidr, Table: EgressTable})
 			allowed = append(allowed, cidr)
 		}

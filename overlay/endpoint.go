@@ -14,14 +14,14 @@ const maxPort = 1<<16 - claim.Lanes
 // usableUnderlayIPs returns the node's IPs that WireGuard may send to. It drops unusable IPs silently, because Grant
 // already reports them as problems.
 func (b *meshBuilder) usableUnderlayIPs(n *Node) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(n.Underlay()), func(addr netip.Addr) bool { return b.endpointIPProblem(addr) != "" })
+	return slices.DeleteFunc(slices.Clone(n.UnderlayIPs()), func(addr netip.Addr) bool { return b.endpointIPProblem(addr) != "" })
 }
 
 // endpointIPProblem returns why WireGuard must not send to addr, or "" if it may. An IP in a pod CIDR is routed into
 // the tunnel, so encrypted packets to it would loop.
 func (b *meshBuilder) endpointIPProblem(addr netip.Addr) string {
-	if holder, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR {
-		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
+	if owner, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR {
+		return fmt.Sprintf("it is in pod CIDR %s of node %s", owner.cidr, owner.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {
 		return "it is not a routable unicast address"
@@ -52,12 +52,12 @@ func (b *meshBuilder) validClaimedEndpoints(n *Node, claimed []netip.AddrPort) [
 	var out []netip.AddrPort
 	for _, ep := range claimed {
 		ep = netip.AddrPortFrom(ep.Addr().Unmap(), ep.Port())
-		why := b.endpointIPProblem(ep.Addr())
+		reason := b.endpointIPProblem(ep.Addr())
 		if ep.Port() == 0 || ep.Port() > maxPort {
-			why = "the port is zero or too high for both lanes"
+			reason = "the port is zero or too high for both lanes"
 		}
-		if why != "" {
-			b.problems.add(EndpointRefused, n.Name, "endpoint %s refused: %s", ep, why)
+		if reason != "" {
+			b.problems.add(EndpointRefused, n.Name, "endpoint %s refused: %s", ep, reason)
 			continue
 		}
 		out = append(out, ep)
@@ -80,7 +80,7 @@ func (b *meshBuilder) preferUnderlayFamily(endpoints []netip.AddrPort) netip.Add
 // between sites), it has no endpoint for a node in another site until that node sends a packet, because the advertised
 // IP is private to the other site.
 func (b *meshBuilder) laneEndpoint(node string, claimed netip.AddrPort, lane int) netip.AddrPort {
-	if selected := b.paths[node].Endpoints[lane]; selected.IsValid() || b.sites.Separates(node) && b.isHub(b.local.Name) {
+	if selected := b.paths[node].Endpoints[lane]; selected.IsValid() || b.sites.IsRemote(node) && b.isHub(b.local.Name) {
 		return selected
 	}
 	return withLanePort(claimed, lane)

@@ -11,21 +11,21 @@ import (
 
 // Bounds are the cluster's address ranges, which restrict the pod CIDRs that [Grant] accepts.
 type Bounds struct {
-	Self     string         // the local node's name; no pod CIDR may cover its IPs
-	Within   []netip.Prefix // the cluster's pod ranges, one of which must contain each pod CIDR; empty if unknown
-	Services []netip.Prefix // the known Service CIDRs
-	Reserved []Reserved     // addresses that this node must keep reaching outside the tunnel
+	Self         string          // the local node's name; no pod CIDR may cover its IPs
+	PodRanges    []netip.Prefix  // the cluster's pod ranges, one of which must contain each pod CIDR; empty if unknown
+	ServiceCIDRs []netip.Prefix  // the known Service CIDRs
+	Reserved     []ReservedRange // addresses that this node must keep reaching outside the tunnel
 	// LoadBalancers are the addresses of the API server's names. No pod CIDR may cover one, but a pod range may.
 	LoadBalancers []netip.Addr
 }
 
-// Reserved is an address range that no pod CIDR may overlap.
-type Reserved struct {
-	Range netip.Prefix
-	What  string // a description for error messages, such as "the gateway"
+// ReservedRange is an address range that no pod CIDR may overlap.
+type ReservedRange struct {
+	Range       netip.Prefix
+	Description string // a description for error messages, such as "the gateway"
 }
 
-// APIServer is the description (Reserved.What) of a reserved range that contains an address of the API server.
+// APIServer is the description (ReservedRange.Description) of a reserved range that contains an address of the API server.
 const APIServer = "the API server"
 
 // DNSServer is the description of a reserved range that contains a DNS server of the local node.
@@ -35,13 +35,13 @@ const DNSServer = "this node's DNS server"
 const Gateway = "this node's gateway"
 
 // Reserve returns a Reserved range that contains only addr.
-func Reserve(addr netip.Addr, what string) Reserved {
-	return Reserved{Range: netip.PrefixFrom(addr, addr.BitLen()), What: what}
+func Reserve(addr netip.Addr, description string) ReservedRange {
+	return ReservedRange{Range: netip.PrefixFrom(addr, addr.BitLen()), Description: description}
 }
 
 // Grants is the result of validating the Nodes' pod CIDRs and addresses.
 type Grants struct {
-	Nodes    []Node // oldest first, with the validated fields PodCIDRs, Addresses and Stated filled in
+	Nodes    []Node // oldest first, with the validated fields PodCIDRs, Addresses and UnverifiedIPs filled in
 	Problems []Problem
 }
 
@@ -80,7 +80,7 @@ func Grant(b Bounds, nodes, before []Node) Grants {
 		}
 	})
 	for i := range g.nodes {
-		g.nodes[i].Addresses, g.nodes[i].Stated = g.nodes[i].Tell(g.acceptedAddresses(i))
+		g.nodes[i].Addresses, g.nodes[i].UnverifiedIPs = g.nodes[i].SplitVerified(g.acceptedAddresses(i))
 	}
 	return Grants{Nodes: g.nodes, Problems: slices.Compact(g.problems.sorted())}
 }
@@ -127,7 +127,7 @@ type nodeCIDR struct {
 func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Prefix, grantedBefore bool)) {
 	for i := range g.nodes {
 		n := &g.nodes[i]
-		for _, cidr := range n.Requested {
+		for _, cidr := range n.RequestedPodCIDRs {
 			cidr = cidr.Masked()
 			visit(i, cidr, g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}])
 		}
@@ -140,7 +140,7 @@ func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
 	// of Grant, so an IP inside a granted CIDR must have appeared later, and revoking the CIDR would disconnect running
 	// pods. The API server's IPs become known only after the first call, so they must still be able to revoke a CIDR.
 	g.boundsForPriorGrants = b
-	g.boundsForPriorGrants.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
+	g.boundsForPriorGrants.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r ReservedRange) bool { return r.Description != APIServer })
 	slices.SortFunc(g.nodes, compareOldestFirst)
 	for _, n := range before {
 		for _, cidr := range n.PodCIDRs {
@@ -149,7 +149,7 @@ func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
 	}
 	for i := range g.nodes {
 		g.nodes[i].PodCIDRs = nil
-		for _, addr := range g.nodes[i].Underlay() {
+		for _, addr := range g.nodes[i].UnderlayIPs() {
 			g.nodeIPs = append(g.nodeIPs, nodeAddress{addr, i, g.nodes[i].sourceOf(addr)})
 		}
 	}
@@ -161,19 +161,19 @@ func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
 // overlaps a granted CIDR, or covers an IP of the local node or of any node in g.nodes[oldest:i+1].
 func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	n := &g.nodes[i]
-	refuse := func(kind ProblemKind, why, fix string) {
-		g.problems.add(kind, n.Name, "pod CIDR %s refused: %s; %s", cidr, why, fix)
+	refuse := func(kind ProblemKind, reason, remedy string) {
+		g.problems.add(kind, n.Name, "pod CIDR %s refused: %s; %s", cidr, reason, remedy)
 	}
 	bounds := g.bounds
 	if g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}] {
 		bounds = g.boundsForPriorGrants
 	}
-	if why, fix := bounds.cidrViolation(cidr); why != "" {
-		refuse(CIDRRefused, why, fix)
+	if reason, remedy := bounds.cidrViolation(cidr); reason != "" {
+		refuse(CIDRRefused, reason, remedy)
 		return
 	}
-	if holder, taken := g.granted.findOverlap(cidr); taken {
-		refuse(CIDRTaken, fmt.Sprintf("node %s already has %s", holder.node, holder.cidr), remedyRecreateNode)
+	if owner, taken := g.granted.findOverlap(cidr); taken {
+		refuse(CIDRTaken, fmt.Sprintf("node %s already has %s", owner.node, owner.cidr), remedyRecreateNode)
 		return
 	}
 	for _, known := range g.nodeIPsIn(cidr) {
@@ -189,7 +189,7 @@ func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	n.PodCIDRs = append(n.PodCIDRs, cidr)
 	for _, r := range g.bounds.Reserved {
 		if cidr.Overlaps(r.Range) {
-			g.problems.add(CIDRCoversReserved, n.Name, "pod CIDR %s covers %s, %s", cidr, r.Range.Addr(), r.What)
+			g.problems.add(CIDRCoversReserved, n.Name, "pod CIDR %s covers %s, %s", cidr, r.Range.Addr(), r.Description)
 		}
 	}
 }
@@ -198,7 +198,7 @@ func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 // node's WireGuard devices, and not a real underlay IP. Some kubelets and cloud providers list the IPs of all
 // interfaces after the primary IP.
 func (n Node) listsMeshAddress(cidr netip.Prefix, addr netip.Addr) bool {
-	return slices.Contains(MeshAddresses([]netip.Prefix{cidr}), addr) && !slices.Contains(n.Reached, addr) && addr != n.Underlay()[0]
+	return slices.Contains(MeshAddresses([]netip.Prefix{cidr}), addr) && !slices.Contains(n.EndpointIPs, addr) && addr != n.UnderlayIPs()[0]
 }
 
 // nodeIPsIn returns the known node IPs that cidr contains.
@@ -213,22 +213,22 @@ func (g *grantBuilder) nodeIPsIn(cidr netip.Prefix) []nodeAddress {
 	return g.nodeIPs[first:last]
 }
 
-// Fits reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes. An IP in a node's own
+// AllowsPodCIDR reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes. An IP in a node's own
 // pod CIDRs does not count, because some kubelets also list the mesh IP.
-func (b Bounds) Fits(cidr netip.Prefix, nodes []Node) bool {
-	why, _ := b.cidrViolation(cidr)
+func (b Bounds) AllowsPodCIDR(cidr netip.Prefix, nodes []Node) bool {
+	reason, _ := b.cidrViolation(cidr)
 	coversNode := func(n Node) bool {
-		return slices.ContainsFunc(n.Underlay(), func(ip netip.Addr) bool { return cidr.Contains(ip) && !supernet.AnyContains(n.PodCIDRs, ip) })
+		return slices.ContainsFunc(n.UnderlayIPs(), func(ip netip.Addr) bool { return cidr.Contains(ip) && !supernet.AnyContains(n.PodCIDRs, ip) })
 	}
-	return why == "" && !slices.ContainsFunc(nodes, coversNode)
+	return reason == "" && !slices.ContainsFunc(nodes, coversNode)
 }
 
 // cidrViolation returns the reason why the bounds forbid cidr as a pod CIDR, and the remedy. It returns two empty
 // strings if the bounds allow cidr.
-func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
+func (b Bounds) cidrViolation(cidr netip.Prefix) (reason, remedy string) {
 	for _, r := range specialUseRanges() {
 		if cidr.Overlaps(r.Range) {
-			return fmt.Sprintf("%s are %s", r.Range, r.What), remedyRecreateNode
+			return fmt.Sprintf("%s are %s", r.Range, r.Description), remedyRecreateNode
 		}
 	}
 	shortest := minPrefixLen4
@@ -239,15 +239,15 @@ func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
 		return fmt.Sprintf("it is larger than a /%d", shortest), remedyRecreateNode
 	}
 	inside := func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Contains(cidr.Addr()) }
-	if len(b.Within) > 0 && !slices.ContainsFunc(b.Within, inside) {
-		return fmt.Sprintf("it is outside the cluster's pod ranges %s", b.Within), remedyExtendPodRange
+	if len(b.PodRanges) > 0 && !slices.ContainsFunc(b.PodRanges, inside) {
+		return fmt.Sprintf("it is outside the cluster's pod ranges %s", b.PodRanges), remedyExtendPodRange
 	}
-	if i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 {
-		return fmt.Sprintf("%s is the Service CIDR", b.Services[i]), remedyChangePodRange
+	if i := slices.IndexFunc(b.ServiceCIDRs, cidr.Overlaps); i >= 0 {
+		return fmt.Sprintf("%s is the Service CIDR", b.ServiceCIDRs[i]), remedyChangePodRange
 	}
 	for _, r := range b.Reserved {
 		if cidr.Overlaps(r.Range) {
-			return fmt.Sprintf("it covers %s, %s", r.Range.Addr(), r.What), remedyChangePodRange
+			return fmt.Sprintf("it covers %s, %s", r.Range.Addr(), r.Description), remedyChangePodRange
 		}
 	}
 	if i := slices.IndexFunc(b.LoadBalancers, cidr.Contains); i >= 0 {
@@ -257,9 +257,9 @@ func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
 }
 
 // specialUseRanges returns the ranges that cannot be pod CIDRs in any cluster.
-func specialUseRanges() []Reserved {
+func specialUseRanges() []ReservedRange {
 	prefix := netip.MustParsePrefix
-	return []Reserved{
+	return []ReservedRange{
 		{prefix("0.0.0.0/8"), "this host's own (RFC 1122)"}, {prefix("127.0.0.0/8"), "loopback"},
 		{prefix("169.254.0.0/16"), "link-local"}, {prefix("224.0.0.0/3"), "multicast or reserved"},
 		{prefix("::/96"), "loopback or unspecified"}, {prefix("::ffff:0:0/96"), "IPv4 in IPv6"},
@@ -276,13 +276,13 @@ func specialUseRanges() []Reserved {
 func (g *grantBuilder) acceptedAddresses(i int) []netip.Addr {
 	n := &g.nodes[i]
 	var out []netip.Addr
-	refused := func(addr netip.Addr, why string) bool {
-		if why != "" {
-			g.problems.add(AddressRefused, n.Name, "node address %s refused: %s", addr, why)
+	refused := func(addr netip.Addr, reason string) bool {
+		if reason != "" {
+			g.problems.add(AddressRefused, n.Name, "node address %s refused: %s", addr, reason)
 		}
-		return why != ""
+		return reason != ""
 	}
-	for _, addr := range n.Reached { // unusable IPs are skipped silently, because Compute reports them
+	for _, addr := range n.EndpointIPs { // unusable IPs are skipped silently, because Compute reports them
 		if g.nodeIPProblem(addr) == "" && !refused(addr, g.ownershipConflict(i, addr)) {
 			out = append(out, addr)
 		}
@@ -326,11 +326,11 @@ func (g *grantBuilder) ownershipConflict(i int, addr netip.Addr) string {
 // sourceOf returns whether the node lists addr in its status or in its signed claim. addr must be one of the node's
 // underlay IPs.
 func (n Node) sourceOf(addr netip.Addr) addressSource {
-	claimed := slices.Contains(n.Reached, addr)
+	claimed := slices.Contains(n.EndpointIPs, addr)
 	switch {
 	case claimed && !slices.Contains(n.limitedInternalIPs(), addr):
 		return sourceClaimOnly
-	case !claimed && slices.ContainsFunc(n.Reached, func(have netip.Addr) bool { return have.Is4() == addr.Is4() }):
+	case !claimed && slices.ContainsFunc(n.EndpointIPs, func(have netip.Addr) bool { return have.Is4() == addr.Is4() }):
 		return sourceStatusContradicted
 	}
 	return sourceStatus
@@ -338,14 +338,14 @@ func (n Node) sourceOf(addr netip.Addr) addressSource {
 
 // nodeIPProblem returns why addr cannot be any node's IP, or "" if it can.
 func (g *grantBuilder) nodeIPProblem(addr netip.Addr) string {
-	if holder, inPodCIDR := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR {
-		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
+	if owner, inPodCIDR := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR {
+		return fmt.Sprintf("it is in pod CIDR %s of node %s", owner.cidr, owner.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {
 		return "it is not a routable unicast address"
 	}
-	if i := slices.IndexFunc(g.bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) }); i >= 0 {
-		return fmt.Sprintf("%s is the Service CIDR", g.bounds.Services[i])
+	if i := slices.IndexFunc(g.bounds.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) }); i >= 0 {
+		return fmt.Sprintf("%s is the Service CIDR", g.bounds.ServiceCIDRs[i])
 	}
 	return ""
 }

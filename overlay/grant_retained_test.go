@@ -45,7 +45,7 @@ func TestPodCIDRIsAcceptedWhenNodeStatusListsItsWireGuardIP(t *testing.T) {
 		if got := grantedTo(g, "a"); len(got) != 2 || slices.Contains(g.Nodes[0].Addresses, mesh[0]) {
 			t.Errorf("on %s: got CIDRs %v and node addresses %v, want two CIDRs and no mesh address", self, got, g.Nodes[0].Addresses)
 		}
-		nodes[0].InternalIPs, nodes[0].Reached = mesh, nil
+		nodes[0].InternalIPs, nodes[0].EndpointIPs = mesh, nil
 		if got := grantedTo(Grant(Bounds{Self: self}, nodes, nil), "a"); len(got) != 1 {
 			t.Errorf("on %s, with the primary address in the CIDR: got %v, want one CIDR", self, got)
 		}

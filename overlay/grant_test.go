@@ -20,21 +20,21 @@ func ungrantedCluster() []Node {
 	nodes := testCluster()
 	for i := range nodes {
 		nodes[i].UID = "u" + nodes[i].Name
-		nodes[i].Requested, nodes[i].PodCIDRs = nodes[i].PodCIDRs, nil
+		nodes[i].RequestedPodCIDRs, nodes[i].PodCIDRs = nodes[i].PodCIDRs, nil
 	}
 	return nodes
 }
 
 func testBounds() Bounds {
 	return Bounds{
-		Self: "a", Within: kithtest.Prefixes("10.244.0.0/16", "fd00:244::/48", "172.16.0.0/12"), Services: kithtest.Prefixes("10.96.0.0/12"),
-		Reserved: []Reserved{{netip.MustParsePrefix("172.20.0.1/32"), "this node's gateway"}},
+		Self: "a", PodRanges: kithtest.Prefixes("10.244.0.0/16", "fd00:244::/48", "172.16.0.0/12"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12"),
+		Reserved: []ReservedRange{{netip.MustParsePrefix("172.20.0.1/32"), "this node's gateway"}},
 	}
 }
 
 // newestNode returns node x, which is newer than the test cluster's nodes and requests cidrs.
 func newestNode(cidrs ...string) Node {
-	return Node{Name: "x", UID: "ux", Created: time.Unix(99, 0), Requested: kithtest.Prefixes(cidrs...)}
+	return Node{Name: "x", UID: "ux", Created: time.Unix(99, 0), RequestedPodCIDRs: kithtest.Prefixes(cidrs...)}
 }
 
 // grantedTo returns the pod CIDRs granted to the named node.
@@ -57,19 +57,19 @@ func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
 		cidrs, addresses []string
 		bounds           Bounds
 	}{
-		"kubeadm":                           {[]string{"10.244.0.0/24", "10.244.1.0/24"}, []string{"192.168.1.10", "192.168.1.11"}, Bounds{Within: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}},
-		"k3s":                               {[]string{"10.42.0.0/24", "10.42.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{Services: kithtest.Prefixes("10.43.0.0/16")}},
+		"kubeadm":                           {[]string{"10.244.0.0/24", "10.244.1.0/24"}, []string{"192.168.1.10", "192.168.1.11"}, Bounds{PodRanges: kithtest.Prefixes("10.244.0.0/16"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}},
+		"k3s":                               {[]string{"10.42.0.0/24", "10.42.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{ServiceCIDRs: kithtest.Prefixes("10.43.0.0/16")}},
 		"one large node":                    {[]string{"10.128.0.0/9"}, []string{"192.168.1.10"}, Bounds{}},
-		"Service CIDR inside the pod range": {[]string{"10.0.0.0/24", "10.0.1.0/24"}, []string{"172.31.0.4", "172.31.0.5"}, Bounds{Within: kithtest.Prefixes("10.0.0.0/8"), Services: kithtest.Prefixes("10.96.0.0/12")}},
+		"Service CIDR inside the pod range": {[]string{"10.0.0.0/24", "10.0.1.0/24"}, []string{"172.31.0.4", "172.31.0.5"}, Bounds{PodRanges: kithtest.Prefixes("10.0.0.0/8"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}},
 		"carrier-grade NAT range":           {[]string{"100.64.0.0/24", "100.64.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{}},
-		"IPv6":                              {[]string{"2001:db8:42::/64", "2001:db8:42:1::/64"}, []string{"2001:db8::4", "2001:db8::5"}, Bounds{Services: kithtest.Prefixes("2001:db8:43::/112")}},
+		"IPv6":                              {[]string{"2001:db8:42::/64", "2001:db8:42:1::/64"}, []string{"2001:db8::4", "2001:db8::5"}, Bounds{ServiceCIDRs: kithtest.Prefixes("2001:db8:43::/112")}},
 		"link-local nodes":                  {[]string{"10.244.0.0/24"}, []string{"169.254.7.7"}, Bounds{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var nodes []Node
 			for i, cidr := range tt.cidrs {
 				nodes = append(nodes, Node{
-					Name: fmt.Sprint("n", i), UID: fmt.Sprint(i), Requested: kithtest.Prefixes(cidr), InternalIPs: kithtest.Addrs(tt.addresses[i]),
+					Name: fmt.Sprint("n", i), UID: fmt.Sprint(i), RequestedPodCIDRs: kithtest.Prefixes(cidr), InternalIPs: kithtest.Addrs(tt.addresses[i]),
 					ExternalIPs: kithtest.Addrs("198.51.100.1"), // shared, because all nodes are behind one NAT
 				})
 			}
@@ -83,8 +83,8 @@ func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
 					if got := grantedTo(g, n.Name); !slices.Equal(got, tt.cidrs[i:i+1]) {
 						t.Errorf("node %s got unexpected pod CIDRs %v", n.Name, got)
 					}
-					if got := g.Nodes[i]; !slices.Equal(got.Addresses, n.InternalIPs) || !slices.Equal(got.Stated, n.ExternalIPs) {
-						t.Errorf("node %s got confirmed IPs %v and status-only IPs %v", n.Name, got.Addresses, got.Stated)
+					if got := g.Nodes[i]; !slices.Equal(got.Addresses, n.InternalIPs) || !slices.Equal(got.UnverifiedIPs, n.ExternalIPs) {
+						t.Errorf("node %s got confirmed IPs %v and status-only IPs %v", n.Name, got.Addresses, got.UnverifiedIPs)
 					}
 				}
 			}
@@ -95,7 +95,7 @@ func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
 // TestGrantRejectsInvalidPodCIDRs checks that an invalid or conflicting pod CIDR is rejected with a reason and a
 // remedy, and does not affect other nodes.
 func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
-	for cidr, why := range map[string]string{
+	for cidr, reason := range map[string]string{
 		"0.0.0.0/0":             "0.0.0.0/8 are this host's own (RFC 1122); " + remedyRecreateNode,
 		"::/0":                  "::/96 are loopback or unspecified; " + remedyRecreateNode,
 		"2000::/3":              "it is larger than a /32; " + remedyRecreateNode,
@@ -116,8 +116,8 @@ func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 		t.Run(cidr, func(t *testing.T) {
 			want := Grant(testBounds(), ungrantedCluster(), nil)
 			g := Grant(testBounds(), append(ungrantedCluster(), newestNode(cidr)), want.Nodes)
-			if len(g.Problems) != 1 || g.Problems[0].Node != "x" || g.Problems[0].Detail != "pod CIDR "+netip.MustParsePrefix(cidr).String()+" refused: "+why {
-				t.Errorf("problems %v, want %s", g.Problems, why)
+			if len(g.Problems) != 1 || g.Problems[0].Node != "x" || g.Problems[0].Detail != "pod CIDR "+netip.MustParsePrefix(cidr).String()+" refused: "+reason {
+				t.Errorf("problems %v, want %s", g.Problems, reason)
 			}
 			if diff := cmp.Diff(want.Nodes, slices.DeleteFunc(g.Nodes, func(n Node) bool { return n.Name == "x" }), cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
 				t.Errorf("the rejected CIDR changed other nodes (-want +got):\n%s", diff)
@@ -127,7 +127,7 @@ func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 			}
 		})
 	}
-	g := Grant(Bounds{Self: "a", Services: kithtest.Prefixes("10.96.0.0/12")}, append(ungrantedCluster(), newestNode("10.96.0.10/32", "10.7.0.0/24")), nil)
+	g := Grant(Bounds{Self: "a", ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}, append(ungrantedCluster(), newestNode("10.96.0.10/32", "10.7.0.0/24")), nil)
 	if got := grantedTo(g, "x"); !slices.Equal(got, []string{"10.7.0.0/24"}) {
 		t.Errorf("got pod CIDRs %v, want only the one outside the Service CIDR", got)
 	}
@@ -210,7 +210,7 @@ func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 	second := kithtest.Addrs("10.50.0.2")
 	nodes := func(change func(*Node)) []Node {
 		out := append(ungrantedCluster(), newestNode())
-		out[1].Reached = second
+		out[1].EndpointIPs = second
 		out[3].InternalIPs = kithtest.Addrs("172.18.0.9")
 		change(&out[3])
 		return out
@@ -220,10 +220,10 @@ func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 		change func(*Node)
 		want   string
 	}{
-		"a pod CIDR":    {func(x *Node) { x.Requested = kithtest.Prefixes("10.50.0.0/24") }, "pod CIDR 10.50.0.0/24 refused: it covers address 10.50.0.2 of node b; " + remedyChangePodRange},
-		"another claim": {func(x *Node) { x.Reached = second }, refused},
+		"a pod CIDR":    {func(x *Node) { x.RequestedPodCIDRs = kithtest.Prefixes("10.50.0.0/24") }, "pod CIDR 10.50.0.0/24 refused: it covers address 10.50.0.2 of node b; " + remedyChangePodRange},
+		"another claim": {func(x *Node) { x.EndpointIPs = second }, refused},
 		"a status that contradicts the node's claim": {func(x *Node) {
-			x.InternalIPs, x.Reached = append(x.InternalIPs, second...), kithtest.Addrs("172.18.0.9")
+			x.InternalIPs, x.EndpointIPs = append(x.InternalIPs, second...), kithtest.Addrs("172.18.0.9")
 		}, refused},
 		"an ExternalIP": {func(x *Node) { x.ExternalIPs = second }, refused},
 	} {
@@ -231,14 +231,14 @@ func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 		if len(g.Problems) != 1 || g.Problems[0].Node != "x" || g.Problems[0].Detail != test.want {
 			t.Errorf("%s: problems %v, want %s", name, g.Problems, test.want)
 		}
-		if b, x := g.Nodes[1], g.Nodes[3]; !slices.Equal(b.Addresses, kithtest.Addrs("10.50.0.2")) || slices.Contains(slices.Concat(x.Addresses, x.Stated), second[0]) || len(x.PodCIDRs) > 0 {
+		if b, x := g.Nodes[1], g.Nodes[3]; !slices.Equal(b.Addresses, kithtest.Addrs("10.50.0.2")) || slices.Contains(slices.Concat(x.Addresses, x.UnverifiedIPs), second[0]) || len(x.PodCIDRs) > 0 {
 			t.Errorf("%s: node b got addresses %v; node x got addresses %v and pod CIDRs %v", name, b.Addresses, x.Addresses, x.PodCIDRs)
 		}
 	}
 	// A node cannot take another node's InternalIP by advertising it, unless the other node itself advertises a
 	// different IP.
 	taking := nodes(func(*Node) {})
-	taking[0].Reached = kithtest.Addrs("172.18.0.9")
+	taking[0].EndpointIPs = kithtest.Addrs("172.18.0.9")
 	if g := Grant(Bounds{Self: "c"}, taking, nil); slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.9")[0]) || !slices.Equal(g.Nodes[3].Addresses, kithtest.Addrs("172.18.0.9")) {
 		t.Errorf("an older node's claim takes an InternalIP: %v", g.Nodes)
 	}
@@ -250,11 +250,11 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	nodes := ungrantedCluster()
 	nodes[2].InternalIPs = append(nodes[2].InternalIPs, kithtest.Addrs("10.244.2.5", "fd00:244:0:2::5", "172.18.0.2", "10.96.0.1", "127.0.0.1")...)
 	// Grant does not report unusable advertised IPs, because Compute does.
-	nodes[2].Reached = kithtest.Addrs("10.244.2.5", "172.18.0.2", "10.96.0.1")
+	nodes[2].EndpointIPs = kithtest.Addrs("10.244.2.5", "172.18.0.2", "10.96.0.1")
 	nodes[1].ExternalIPs = kithtest.Addrs("198.51.100.1", "172.18.0.3", "198.51.100.1")
 	g := Grant(testBounds(), nodes, Grant(testBounds(), ungrantedCluster(), nil).Nodes)
 	for i, want := range [][]netip.Addr{kithtest.Addrs("172.18.0.1"), kithtest.Addrs("172.18.0.2", "198.51.100.1"), kithtest.Addrs("172.18.0.3")} {
-		if got := slices.Concat(g.Nodes[i].Addresses, g.Nodes[i].Stated); !slices.Equal(got, want) {
+		if got := slices.Concat(g.Nodes[i].Addresses, g.Nodes[i].UnverifiedIPs); !slices.Equal(got, want) {
 			t.Errorf("node %s got addresses %v, want %v", g.Nodes[i].Name, got, want)
 		}
 	}
@@ -274,14 +274,14 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	if g := Grant(Bounds{Self: "c"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) {
 		t.Errorf("a node loses its own address: %v", g.Nodes[2].Addresses)
 	}
-	nodes[0].Reached = kithtest.Addrs("172.18.0.1")
+	nodes[0].EndpointIPs = kithtest.Addrs("172.18.0.1")
 	if g := Grant(Bounds{Self: "b"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) || slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.3")[0]) {
 		t.Errorf("a status that contradicts its node's claim took another node's IP: %v, %v", g.Nodes[0].Addresses, g.Nodes[2].Addresses)
 	}
 }
 
 // TestOnlyAgentConfirmedIPsAreTrusted checks that an IP in a Node's status goes into Node.Addresses only if the node's
-// agent advertises it or found it on an interface. Other IPs go into the less trusted Node.Stated, because any client
+// agent advertises it or found it on an interface. Other IPs go into the less trusted Node.UnverifiedIPs, because any client
 // that may write the status could forge them.
 func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 	status := kithtest.Addrs("203.0.113.9", "172.18.0.3", "172.19.0.3", "fc00::3")
@@ -293,10 +293,10 @@ func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 		"no agent: the first of each family":         {nil, nil, kithtest.Addrs("203.0.113.9", "fc00::3"), kithtest.Addrs("172.18.0.3", "172.19.0.3", "198.51.100.7")},
 		"ExternalIP that is on an interface":         {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("198.51.100.7"), kithtest.Addrs("172.18.0.3", "198.51.100.7"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3")},
 	} {
-		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), Reached: c.claimIPs, Own: c.interfaceIPs}
+		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), EndpointIPs: c.claimIPs, InterfaceIPs: c.interfaceIPs}
 		got := Grant(Bounds{Self: "a"}, []Node{n}, nil).Nodes[0]
-		if !slices.Equal(got.Addresses, c.wantConfirmed) || !slices.Equal(got.Stated, c.wantStatusOnly) {
-			t.Errorf("%s: got confirmed IPs %v and status-only IPs %v", name, got.Addresses, got.Stated)
+		if !slices.Equal(got.Addresses, c.wantConfirmed) || !slices.Equal(got.UnverifiedIPs, c.wantStatusOnly) {
+			t.Errorf("%s: got confirmed IPs %v and status-only IPs %v", name, got.Addresses, got.UnverifiedIPs)
 		}
 	}
 }
@@ -306,7 +306,7 @@ func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 func TestAddressesAnnotationRoundTrips(t *testing.T) {
 	n := Node{InternalIPs: kithtest.Addrs("172.18.0.3", "fc00::3", "172.18.0.3", "203.0.113.9"), ExternalIPs: kithtest.Addrs("198.51.100.7")}
 	want := kithtest.Addrs("172.18.0.3", "fc00::3", "198.51.100.7")
-	got, err := ParseAddresses(FormatAddresses(n.Found(kithtest.Addrs("198.51.100.7", "10.244.1.1", "fc00::3", "172.18.0.3"))))
+	got, err := ParseAddresses(FormatAddresses(n.FilterKnownIPs(kithtest.Addrs("198.51.100.7", "10.244.1.1", "fc00::3", "172.18.0.3"))))
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %v, %v, want %v", got, err, want)
 	}
@@ -329,7 +329,7 @@ func TestGrantedPodCIDRsNeverOverlap(t *testing.T) {
 		for i := range 6 {
 			n := Node{Name: fmt.Sprint("n", i), UID: fmt.Sprint(r.IntN(2)), Created: time.Unix(int64(r.IntN(3)), 0), InternalIPs: kithtest.Addrs(fmt.Sprintf("10.244.%d.%d", r.IntN(9), r.IntN(4)))}
 			for range r.IntN(4) {
-				n.Requested = append(n.Requested, netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/%d", r.IntN(8), 21+r.IntN(4))))
+				n.RequestedPodCIDRs = append(n.RequestedPodCIDRs, netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/%d", r.IntN(8), 21+r.IntN(4))))
 			}
 			nodes = append(nodes, n)
 		}

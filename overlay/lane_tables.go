@@ -28,7 +28,7 @@ func IsLaneTable(table int) bool {
 
 // addLaneTables adds the routes of the lanes' tables if family needs them, and returns the rules that select them.
 func (b *meshBuilder) addLaneTables(family Family) (rules []Rule) {
-	hasPods := slices.ContainsFunc(b.mesh.Unreachable, func(own netip.Prefix) bool { return FamilyOf(own.Addr()) == family })
+	hasPods := slices.ContainsFunc(b.mesh.LocalPodCIDRs, func(own netip.Prefix) bool { return FamilyOf(own.Addr()) == family })
 	if !hasPods || !slices.Contains(b.routing.StrictReversePath, family) {
 		return nil
 	}

@@ -60,13 +60,15 @@ func (r Routing) MayTunnelOwnTraffic(self string, nodes []Node) bool {
 	return r.EncryptNodes || hasMultipleSites(nodes) || slices.ContainsFunc(nodes, advertisesAll)
 }
 
-// Vouched returns the IPs that the node's agent has confirmed: first its advertised WireGuard endpoints, then the IPs
+// VerifiedIPs returns the IPs that the node's agent has confirmed: first its advertised WireGuard endpoints, then the IPs
 // that it found on its interfaces.
-func (n Node) Vouched() []netip.Addr { return distinctRoutable(n.Reached, n.Own) }
+func (n Node) VerifiedIPs() []netip.Addr { return distinctRoutable(n.EndpointIPs, n.InterfaceIPs) }
 
 // TunnelIPs returns the IPs that node encryption and routing between sites cover. They include the IPs that the node has
 // lost, so they must grant no access. Those come last, because the first IP of a family is the source of tunneled traffic.
-func (n Node) TunnelIPs() []netip.Addr { return distinctRoutable(n.Reached, n.Own, n.Lost) }
+func (n Node) TunnelIPs() []netip.Addr {
+	return distinctRoutable(n.EndpointIPs, n.InterfaceIPs, n.LostIPs)
+}
 
 func distinctRoutable(lists ...[]netip.Addr) []netip.Addr {
 	var out []netip.Addr
@@ -101,28 +103,28 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 	}
 	table := b.routingTableForNode(n)
 	for _, addr := range n.TunnelIPs() {
-		inServices := slices.ContainsFunc(b.routing.Bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) })
+		inServices := slices.ContainsFunc(b.routing.Bounds.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
 		if b.endpointIPProblem(addr) != "" || inServices {
 			continue // Grant reports this as a problem
 		}
 		if !b.routing.inNodeCIDRs(addr) {
-			if table != 0 || slices.Contains(n.Reached, addr) {
+			if table != 0 || slices.Contains(n.EndpointIPs, addr) {
 				b.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, b.routing.NodeCIDRs)
 			}
 			continue
 		}
-		claimants := b.nodesByIP[addr]
-		if len(claimants) > 1 {
-			b.problems.add(b.duplicateKind(addr, claimants[0], claimants[1]), claimants[1], "address %s also belongs to node %s", addr, claimants[0])
+		owners := b.nodesByIP[addr]
+		if len(owners) > 1 {
+			b.problems.add(b.duplicateKind(addr, owners[0], owners[1]), owners[1], "address %s also belongs to node %s", addr, owners[0])
 		}
-		if slices.Contains(claimants, b.local.Name) {
+		if slices.Contains(owners, b.local.Name) {
 			continue
 		}
-		if len(claimants) == 1 || b.peerHasAllowedIP(n, addr) {
+		if len(owners) == 1 || b.peerHasAllowedIP(n, addr) {
 			allowed = append(allowed, hostPrefix(addr))
 			b.mesh.NodeAddresses = append(b.mesh.NodeAddresses, addr)
 		} else if slices.ContainsFunc(b.nodes, func(other Node) bool {
-			return slices.Contains(claimants, other.Name) && b.peerHasAllowedIP(&other, addr)
+			return slices.Contains(owners, other.Name) && b.peerHasAllowedIP(&other, addr)
 		}) {
 			continue
 		}
@@ -140,7 +142,7 @@ func (b *meshBuilder) duplicateKind(addr netip.Addr, older, newer string) Proble
 	named := func(name string) Node {
 		return b.nodes[slices.IndexFunc(b.nodes, func(n Node) bool { return n.Name == name })]
 	}
-	isEndpointOfBoth := slices.Contains(named(older).Reached, addr) && slices.Contains(named(newer).Reached, addr)
+	isEndpointOfBoth := slices.Contains(named(older).EndpointIPs, addr) && slices.Contains(named(newer).EndpointIPs, addr)
 	losesTraffic := b.routing.EncryptNodes || b.routing.EncryptPodsToNodes && isEndpointOfBoth
 	if losesTraffic && named(older).Labels[SiteLabel] == named(newer).Labels[SiteLabel] {
 		return AddressReused
@@ -166,7 +168,7 @@ func (b *meshBuilder) routingTableForNode(n *Node) int {
 // stop tunneling in response to the same update.
 func advertisedTable(sites Sites, advertised string, n *Node) int {
 	switch {
-	case sites.Separates(n.Name):
+	case sites.IsRemote(n.Name):
 		return RemoteSiteTable
 	case advertised == FromAllNodes && n.NodeTraffic == FromAllNodes:
 		return LocalSiteTable
@@ -210,8 +212,8 @@ func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all,
 }
 
 func (b *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
-	if what := b.reservedUseOf(addr); what != "" {
-		b.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, what)
+	if description := b.reservedUseOf(addr); description != "" {
+		b.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, description)
 		return
 	}
 	i := slices.IndexFunc(b.localTunnelIPs, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && b.routing.inNodeCIDRs(own) })
@@ -243,8 +245,8 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 // contain only nodes.
 func (b *meshBuilder) reservedUseOf(addr netip.Addr) string {
 	for _, r := range b.routing.Bounds.Reserved {
-		if len(b.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
-			return r.What
+		if len(b.routing.NodeCIDRs) == 0 && r.Description != APIServer && r.Range.Contains(addr) {
+			return r.Description
 		}
 	}
 	return ""

@@ -17,7 +17,7 @@ import (
 func encryptingCluster() []Node {
 	nodes := testCluster()
 	for i := range nodes {
-		nodes[i].Own = nodes[i].InternalIPs
+		nodes[i].InterfaceIPs = nodes[i].InternalIPs
 		nodes[i].SigningKey = "key"
 		nodes[i].NodeTraffic = FromAllNodes
 	}
@@ -62,8 +62,8 @@ func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 	const address = "172.18.0.3" // node c's IP
 	on := Routing{EncryptNodes: true}
 	established, _ := computeWithRouting(on, encryptingCluster(), nil)
-	dns := Bounds{Reserved: []Reserved{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
-	steal := func(n []Node) { n[1].Own = append(n[1].Own, n[2].Own...) }
+	dns := Bounds{Reserved: []ReservedRange{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
+	steal := func(n []Node) { n[1].InterfaceIPs = append(n[1].InterfaceIPs, n[2].InterfaceIPs...) }
 	for _, tt := range []struct {
 		name    string
 		routing Routing
@@ -76,17 +76,17 @@ func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 		{"the peer does not advertise", on, func(n []Node) { n[2].NodeTraffic = "" }, "0 c", NodeTrafficPending},
 		{"turned off but still advertised", Routing{}, func([]Node) {}, "7952 c", ""},
 		{"off", Routing{}, func(n []Node) { n[0].NodeTraffic = "" }, "0 nobody", ""},
-		{"IP is only in the Node's status", on, func(n []Node) { n[2].Own = nil }, "0 nobody", ""},
-		{"the peer has lost the IP", on, func(n []Node) { n[2].Own, n[2].Lost = nil, n[2].Own }, "7952 c", ""},
-		{"this node has lost its source IP", on, func(n []Node) { n[0].Own, n[0].Lost = nil, n[0].Own }, "7952 c", ""},
+		{"IP is only in the Node's status", on, func(n []Node) { n[2].InterfaceIPs = nil }, "0 nobody", ""},
+		{"the peer has lost the IP", on, func(n []Node) { n[2].InterfaceIPs, n[2].LostIPs = nil, n[2].InterfaceIPs }, "7952 c", ""},
+		{"this node has lost its source IP", on, func(n []Node) { n[0].InterfaceIPs, n[0].LostIPs = nil, n[0].InterfaceIPs }, "7952 c", ""},
 		{"an older node lists the same IP", Routing{EncryptNodes: true, Current: established}, steal, "7952 c", AddressReused},
 		{"two nodes list the IP and no peer has it yet", on, steal, "7952 nobody", AddressReused},
-		{"another node lists the IP before its owner has an agent", on, func(n []Node) { steal(n); n[2].Own = nil }, "7952 nobody", AddressReused},
-		{"the local node has the same IP", on, func(n []Node) { n[0].Own = n[2].Own }, "0 nobody", AddressReused},
+		{"another node lists the IP before its owner has an agent", on, func(n []Node) { steal(n); n[2].InterfaceIPs = nil }, "7952 nobody", AddressReused},
+		{"the local node has the same IP", on, func(n []Node) { n[0].InterfaceIPs = n[2].InterfaceIPs }, "0 nobody", AddressReused},
 		{"IP is a DNS server", Routing{EncryptNodes: true, Bounds: dns}, func([]Node) {}, "0 c", NodeTrafficRefused},
 		{"IP is a DNS server inside the node CIDRs", Routing{EncryptNodes: true, Bounds: dns, NodeCIDRs: kithtest.Prefixes("172.18.0.0/24")}, func([]Node) {}, "7952 c", ""},
 		{"IP is outside the node CIDRs", Routing{EncryptNodes: true, NodeCIDRs: kithtest.Prefixes("172.18.0.0/31", "172.18.0.2/32")}, func([]Node) {}, "0 nobody", NodeTrafficRefused},
-		{"a Service address", Routing{EncryptNodes: true, Bounds: Bounds{Services: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
+		{"a Service address", Routing{EncryptNodes: true, Bounds: Bounds{ServiceCIDRs: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			nodes := encryptingCluster()
@@ -129,8 +129,8 @@ func TestMultiSitePlansMatchGolden(t *testing.T) {
 		"b": {Endpoints: [2]netip.AddrPort{sites.Hubs[0].Endpoint, withLanePort(sites.Hubs[0].Endpoint, 1)}},
 		"c": {Endpoints: [2]netip.AddrPort{relayed, withLanePort(relayed, 1)}},
 	})
-	if len(problems) > 0 || sites.Via(relayed) != "b" {
-		t.Errorf("problems: %v; the relay is %q", problems, sites.Via(relayed))
+	if len(problems) > 0 || sites.RelayHub(relayed) != "b" {
+		t.Errorf("problems: %v; the relay is %q", problems, sites.RelayHub(relayed))
 	}
 	kithtest.Golden(t, "testdata/sites.txt", Diff(plain, want).String()+"\n"+Diff(want, plain).String())
 	if got := want.PodCIDRs()["b"]; !slices.Equal(got, nodes[1].PodCIDRs) {
@@ -159,7 +159,7 @@ func TestHubEndpointsAreValidated(t *testing.T) {
 		"": "", "192.0.2.7": "192.0.2.7:51820", " 192.0.2.7:4000\n": "192.0.2.7:4000", "2001:db8::1": "[2001:db8::1]:51820",
 		"hub.example.com": "last", "192.0.2.300": "last", "127.0.0.1": "last", "192.0.2.7:65535": "last", "192.0.2.7:0": "last", "248.0.0.1": "last",
 	} {
-		if got := (Node{Endpoint: text, Hub: "last"}).NextHub(51820); got != want {
+		if got := (Node{Endpoint: text, Hub: "last"}).DesiredHub(51820); got != want {
 			t.Errorf("endpoint %q is advertised as %q, want %q", text, got, want)
 		}
 	}
@@ -245,7 +245,7 @@ func TestRoutingRulesPrecedeRulesOfOtherSoftware(t *testing.T) {
 
 func TestPodShortcutPrecedesAllRulesUnlessItWouldSkipOneThatMatters(t *testing.T) {
 	betweenPodCIDRs := encryptingCluster()
-	betweenPodCIDRs[1].Own = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
+	betweenPodCIDRs[1].InterfaceIPs = []netip.Addr{netip.MustParseAddr("10.244.0.7")}
 	for name, tt := range map[string]struct {
 		routing Routing
 		nodes   []Node

@@ -24,9 +24,9 @@ type PeerStatus struct {
 type Cache struct {
 	Nodes      []Node
 	GossipKeys [][]byte
-	// ServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while the
+	// APIServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while the
 	// API server is unreachable.
-	ServerPorts []uint16
+	APIServerPorts []uint16
 	// JoinedUID is the UID with which the local Node could last start pods, or "". A Node with another UID must first
 	// advertise FromPods, if it is configured to. JoinedUID is nil in an earlier layout, whose Node has pods already.
 	JoinedUID *string
@@ -46,7 +46,7 @@ type Publication struct {
 	SigningKey claim.SigningKey
 	Claim      []byte       // the node's signed advertisement of its WireGuard keys and endpoints
 	Addresses  []netip.Addr // the node IPs that are assigned to local interfaces
-	Lost       []netip.Addr // the value of LostAddressesAnnotation
+	LostIPs    []netip.Addr // the value of LostAddressesAnnotation
 
 	NodeTraffic  string
 	Hub          string
@@ -55,10 +55,10 @@ type Publication struct {
 
 // ClusterAddresses holds the address ranges read from the API server. A field is empty if its source is unavailable.
 type ClusterAddresses struct {
-	Pods        []netip.Prefix // kubeadm's podSubnet
-	Services    []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
-	Servers     []netip.Addr   // the endpoints of the Service default/kubernetes
-	ServerPorts []uint16
+	PodRanges      []netip.Prefix // kubeadm's podSubnet
+	ServiceCIDRs   []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
+	APIServers     []netip.Addr   // the endpoints of the Service default/kubernetes
+	APIServerPorts []uint16
 	// ControlPlaneHost is the IP or DNS name in kubeadm's controlPlaneEndpoint.
 	ControlPlaneHost string
 	// Incomplete is set if RBAC denied a request, so that a missing address may still be in use.

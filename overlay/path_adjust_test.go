@@ -34,7 +34,7 @@ func TestRouteMTUIsLoweredToPathMTU(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			before := mtus(want)
-			if diff := cmp.Diff(test.want, mtus(want.Within(test.pathMTUs, test.have))); diff != "" {
+			if diff := cmp.Diff(test.want, mtus(want.ClampRouteMTUs(test.pathMTUs, test.have))); diff != "" {
 				t.Errorf("MTUs (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(before, mtus(want)); diff != "" {
@@ -53,16 +53,16 @@ func TestInnerMTUIsUnderlayMTUMinusTunnelOverhead(t *testing.T) {
 		{1500, "192.0.2.1:51820", 1440}, {1500, "[2001:db8::1]:51820", 1420}, {1499, "192.0.2.1:51820", 1439},
 		{1280, "192.0.2.1:51820", 1216}, {1280, "[2001:db8::1]:51820", 1200}, {100, "192.0.2.1:51820", 576},
 	} {
-		if got := Fits(test.mtu, netip.MustParseAddrPort(test.endpoint)); got != test.want {
+		if got := InnerMTU(test.mtu, netip.MustParseAddrPort(test.endpoint)); got != test.want {
 			t.Errorf("%d to %s: %d, want %d", test.mtu, test.endpoint, got, test.want)
 		}
 	}
 }
 
-func TestRemakePlanRecreatesPeerOnBothDevices(t *testing.T) {
+func TestRecreatePeerPlanCoversBothDevices(t *testing.T) {
 	m := mustCompute(t, testCluster(), claimsFor(testCluster()))
-	checkGoldenPlan(t, "peer-remade", m.Remake("b").String())
-	if plan := m.Remake("x"); !plan.Empty() {
+	checkGoldenPlan(t, "peer-remade", m.RecreatePeerPlan("b").String())
+	if plan := m.RecreatePeerPlan("x"); !plan.Empty() {
 		t.Errorf("a node without a peer: %s", plan)
 	}
 }

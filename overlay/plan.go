@@ -31,46 +31,46 @@ type Step interface {
 	step()
 }
 
-// On is embedded in a Step to identify the lane (WireGuard device) that it applies to.
-type On struct{ Lane int }
+// LaneRef is embedded in a Step to identify the lane (WireGuard device) that it applies to.
+type LaneRef struct{ Lane int }
 
-// OnLane returns the index of the WireGuard device that the step applies to.
-func (o On) OnLane() int { return o.Lane }
+// LaneIndex returns the index of the WireGuard device that the step applies to.
+func (o LaneRef) LaneIndex() int { return o.Lane }
 
-func (o On) String() string { return fmt.Sprintf("lane %d ", o.Lane) }
+func (o LaneRef) String() string { return fmt.Sprintf("lane %d ", o.Lane) }
 
 // Steps that create or configure a WireGuard device.
 type (
-	CreateDevice struct{ On }
+	CreateDevice struct{ LaneRef }
 	SetKey       struct {
-		On
+		LaneRef
 		Key claim.Key // the public key of the private key to install
 	}
 	SetPort struct {
-		On
+		LaneRef
 		Port uint16
 	}
 	SetMTU struct {
-		On
+		LaneRef
 		MTU int
 	}
-	SetUp struct{ On }
+	SetUp struct{ LaneRef }
 )
 
 // Steps that change addresses, routes and routing rules. SetRoute replaces any route to the same CIDR in the same
 // table, even a route through the other WireGuard device.
 type (
 	AddAddress struct {
-		On
+		LaneRef
 		Addr netip.Addr
 	}
 	RemoveAddress struct {
-		On
+		LaneRef
 		Addr netip.Addr
 	}
 	SetRoute    struct{ Route Route }
 	RemoveRoute struct {
-		On
+		LaneRef
 		CIDR  netip.Prefix
 		Table int
 	}
@@ -82,29 +82,29 @@ type (
 	RemoveUnreachable struct{ CIDR netip.Prefix }
 )
 
-// SetPeer adds or updates a WireGuard peer. Preshared is set only for a new peer. Allow lists the allowed IPs to add:
+// SetPeer adds or updates a WireGuard peer. PresharedKey is set only for a new peer. AddAllowedIPs lists the allowed IPs to add:
 // the peer keeps its existing allowed IPs, and WireGuard removes the added ones from any other peer. A zero Endpoint or
 // nil Keepalive leaves the current value unchanged. Whenever Endpoint is set, Keepalive is set too.
 type SetPeer struct {
-	On
-	Name      string
-	Key       claim.Key
-	New       bool
-	Endpoint  netip.AddrPort
-	Keepalive *time.Duration
-	Preshared Preshared
-	Allow     []netip.Prefix
+	LaneRef
+	Name          string
+	Key           claim.Key
+	New           bool
+	Endpoint      netip.AddrPort
+	Keepalive     *time.Duration
+	PresharedKey  PresharedKey
+	AddAllowedIPs []netip.Prefix
 }
 
-// DropAllowed removes allowed IPs from whichever peer has them.
-type DropAllowed struct {
-	On
+// RemoveAllowedIPs removes allowed IPs from whichever peer has them.
+type RemoveAllowedIPs struct {
+	LaneRef
 	CIDRs []netip.Prefix
 }
 
 // RemovePeer removes a WireGuard peer and its allowed IPs.
 type RemovePeer struct {
-	On
+	LaneRef
 	Key claim.Key
 }
 
@@ -124,18 +124,20 @@ func (RemoveFallback) step()    {}
 func (AddRule) step()           {}
 func (RemoveRule) step()        {}
 func (SetPeer) step()           {}
-func (DropAllowed) step()       {}
+func (RemoveAllowedIPs) step()  {}
 func (RemovePeer) step()        {}
 
-func (d CreateDevice) String() string  { return d.On.String() + "device create" }
-func (s SetKey) String() string        { return s.On.String() + "device key " + s.Key.String() }
-func (s SetPort) String() string       { return fmt.Sprintf("%sdevice port %d", s.On, s.Port) }
-func (s SetMTU) String() string        { return fmt.Sprintf("%sdevice mtu %d", s.On, s.MTU) }
-func (s SetUp) String() string         { return s.On.String() + "device up" }
-func (a AddAddress) String() string    { return a.On.String() + "address add " + a.Addr.String() }
-func (a RemoveAddress) String() string { return a.On.String() + "address remove " + a.Addr.String() }
+func (d CreateDevice) String() string { return d.LaneRef.String() + "device create" }
+func (s SetKey) String() string       { return s.LaneRef.String() + "device key " + s.Key.String() }
+func (s SetPort) String() string      { return fmt.Sprintf("%sdevice port %d", s.LaneRef, s.Port) }
+func (s SetMTU) String() string       { return fmt.Sprintf("%sdevice mtu %d", s.LaneRef, s.MTU) }
+func (s SetUp) String() string        { return s.LaneRef.String() + "device up" }
+func (a AddAddress) String() string   { return a.LaneRef.String() + "address add " + a.Addr.String() }
+func (a RemoveAddress) String() string {
+	return a.LaneRef.String() + "address remove " + a.Addr.String()
+}
 func (r RemoveRoute) String() string {
-	return r.On.String() + "route remove " + r.CIDR.String() + tableSuffix(r.Table)
+	return r.LaneRef.String() + "route remove " + r.CIDR.String() + tableSuffix(r.Table)
 }
 func (u AddUnreachable) String() string {
 	return "unreachable add " + u.CIDR.String()
@@ -143,14 +145,14 @@ func (u AddUnreachable) String() string {
 func (u RemoveUnreachable) String() string {
 	return "unreachable remove " + u.CIDR.String()
 }
-func (p RemovePeer) String() string { return p.On.String() + "peer remove " + p.Key.String() }
+func (p RemovePeer) String() string { return p.LaneRef.String() + "peer remove " + p.Key.String() }
 
 func (s SetRoute) String() string {
 	src := "none"
 	if s.Route.Src.IsValid() {
 		src = s.Route.Src.String()
 	}
-	return fmt.Sprintf("%sroute set %s src %s mtu %d", On{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU) + tableSuffix(s.Route.Table)
+	return fmt.Sprintf("%sroute set %s src %s mtu %d", LaneRef{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU) + tableSuffix(s.Route.Table)
 }
 
 func (f AddFallback) String() string { return "fallback add " + f.CIDR.String() + tableSuffix(f.Table) }
@@ -173,25 +175,25 @@ func (s SetPeer) String() string {
 	if s.New {
 		verb = "add"
 	}
-	fmt.Fprintf(&b, "%speer %s %s %s", s.On, verb, s.Key, s.Name)
+	fmt.Fprintf(&b, "%speer %s %s %s", s.LaneRef, verb, s.Key, s.Name)
 	if s.Endpoint.IsValid() {
 		fmt.Fprintf(&b, " endpoint %s", s.Endpoint)
 	}
 	if s.Keepalive != nil {
 		fmt.Fprintf(&b, " keepalive %s", *s.Keepalive)
 	}
-	if !s.Preshared.IsZero() {
+	if !s.PresharedKey.IsZero() {
 		b.WriteString(" preshared key")
 	}
-	for _, cidr := range s.Allow {
+	for _, cidr := range s.AddAllowedIPs {
 		fmt.Fprintf(&b, " +%s", cidr)
 	}
 	return b.String()
 }
 
-func (a DropAllowed) String() string {
+func (a RemoveAllowedIPs) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%sallowed drop", a.On)
+	fmt.Fprintf(&b, "%sallowed drop", a.LaneRef)
 	for _, cidr := range a.CIDRs {
 		fmt.Fprintf(&b, " %s", cidr)
 	}

@@ -18,7 +18,7 @@ func TestDiffMatchesGoldenPlans(t *testing.T) {
 		have   func(m *Mesh)
 	}{
 		{name: "from-nothing", have: func(m *Mesh) { *m = Mesh{} }},
-		{name: "device-deleted", have: func(m *Mesh) { *m = Mesh{Unreachable: m.Unreachable} }},
+		{name: "device-deleted", have: func(m *Mesh) { *m = Mesh{LocalPodCIDRs: m.LocalPodCIDRs} }},
 		{name: "process-restarted", have: func(m *Mesh) {
 			for i := range m.Lanes {
 				l := &m.Lanes[i]
@@ -36,7 +36,7 @@ func TestDiffMatchesGoldenPlans(t *testing.T) {
 			second.Lane = 1
 			m.Routes = append(m.Routes, second)
 		}},
-		{name: "preshared-key-agreed", have: func(m *Mesh) { m.Lanes[1].Peers[0].Preshared = Preshared{1} }},
+		{name: "preshared-key-agreed", have: func(m *Mesh) { m.Lanes[1].Peers[0].PresharedKey = PresharedKey{1} }},
 		{name: "own-key-changed", have: func(m *Mesh) { m.Lanes[1].Key = letterKey('O') }},
 		{name: "node-added", change: func(n []Node) []Node {
 			return append(n, Node{Name: "d", Created: n[2].Created, PodCIDRs: kithtest.Prefixes("10.244.4.0/24"), InternalIPs: kithtest.Addrs("172.18.0.4")})

@@ -31,10 +31,10 @@ type PodTargets struct {
 	Sources []netip.Addr
 	// ByNode has the IPs of the other nodes, by node name.
 	ByNode map[string][]netip.Addr
-	// ByFurtherSource has the IPs in ByNode whose source is not the first of its family in Sources. A node's second IP is
+	// BySecondarySource has the IPs in ByNode whose source is not the first of its family in Sources. A node's second IP is
 	// reached from the second own IP, and so on, because a UDP server on the wildcard address would otherwise reply from
 	// an IP that the pod has not dialed.
-	ByFurtherSource map[netip.Addr][]netip.Addr
+	BySecondarySource map[netip.Addr][]netip.Addr
 	// Resolvers are the IPs in ByNode that are DNS servers of the node. Their DNS port is exempt, because any node could
 	// otherwise answer the cluster's DNS queries by reporting such an IP.
 	Resolvers []netip.Addr
@@ -53,7 +53,7 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 		return PodTargets{}
 	}
 	local := nodes[i]
-	t := PodTargets{ByNode: map[string][]netip.Addr{}, ByFurtherSource: map[netip.Addr][]netip.Addr{}, owners: make(map[netip.Addr]int, len(nodes))}
+	t := PodTargets{ByNode: map[string][]netip.Addr{}, BySecondarySource: map[netip.Addr][]netip.Addr{}, owners: make(map[netip.Addr]int, len(nodes))}
 	for _, n := range nodes {
 		for _, addr := range n.TunnelIPs() {
 			t.owners[addr]++
@@ -70,12 +70,12 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 			}
 			t.ByNode[n.Name] = append(t.ByNode[n.Name], addr)
 			if rank := slices.Index(sameFamily(targets, addr), addr); 0 < rank && rank < len(sources) {
-				t.ByFurtherSource[sources[rank]] = append(t.ByFurtherSource[sources[rank]], addr)
+				t.BySecondarySource[sources[rank]] = append(t.BySecondarySource[sources[rank]], addr)
 			}
-			if r.reserves(addr, DNSServer) {
+			if r.isReservedFor(addr, DNSServer) {
 				t.Resolvers = append(t.Resolvers, addr)
 			}
-			if n.Labels[SiteLabel] != local.Labels[SiteLabel] && r.reserves(addr, Gateway) {
+			if n.Labels[SiteLabel] != local.Labels[SiteLabel] && r.isReservedFor(addr, Gateway) {
 				t.Gateways = append(t.Gateways, addr)
 			}
 		}
@@ -83,9 +83,9 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 	return t
 }
 
-// reserves reports whether the local node uses addr for the purpose, and NodeCIDRs does not confirm that a node has it.
-func (r Routing) reserves(addr netip.Addr, what string) bool {
-	return len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, what))
+// isReservedFor reports whether the local node uses addr for the purpose, and NodeCIDRs does not confirm that a node has it.
+func (r Routing) isReservedFor(addr netip.Addr, description string) bool {
+	return len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, description))
 }
 
 func sameFamily(all []netip.Addr, like netip.Addr) []netip.Addr {
@@ -100,14 +100,14 @@ func (r Routing) podTargetsOf(n Node, owners map[netip.Addr]int) []netip.Addr {
 	_, vpnIPs := ParseNodeTraffic(n.NodeTraffic)
 	return slices.DeleteFunc(n.TunnelIPs(), func(addr netip.Addr) bool {
 		// A dead node keeps reporting a floating IP that has moved, so only the node network can find its owner.
-		isFloating := owners[addr] > 1 && !slices.Contains(n.Reached, addr) || supernet.AnyContains(r.VirtualIPs, addr)
-		isInCluster := supernet.AnyContains(n.PodCIDRs, addr) || supernet.AnyContains(r.Bounds.Services, addr)
-		return isFloating || isInCluster || !n.hasPodsLike(addr) || !r.inNodeCIDRs(addr) || slices.Contains(vpnIPs, addr)
+		isFloating := owners[addr] > 1 && !slices.Contains(n.EndpointIPs, addr) || supernet.AnyContains(r.VirtualIPs, addr)
+		isInCluster := supernet.AnyContains(n.PodCIDRs, addr) || supernet.AnyContains(r.Bounds.ServiceCIDRs, addr)
+		return isFloating || isInCluster || !n.hasPodCIDRInFamilyOf(addr) || !r.inNodeCIDRs(addr) || slices.Contains(vpnIPs, addr)
 	})
 }
 
-// hasPodsLike reports whether n has a pod CIDR in the IP family of addr.
-func (n Node) hasPodsLike(addr netip.Addr) bool {
+// hasPodCIDRInFamilyOf reports whether n has a pod CIDR in the IP family of addr.
+func (n Node) hasPodCIDRInFamilyOf(addr netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Addr().Is4() == addr.Is4() })
 }
 
@@ -122,8 +122,8 @@ func (t PodTargets) All() (all []netip.Addr) {
 
 // addPodTargetRoutes adds the routes for pods' connections to n's IPs. allowed are the node IPs that are allowed IPs of
 // n's peer already, and the result has the further ones. nftables drops the connections to an IP that gets no route.
-func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (further []netip.Prefix) {
-	if !b.mesh.AdvertisesPods {
+func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (extra []netip.Prefix) {
+	if !b.mesh.AcceptsPodTraffic {
 		return nil
 	}
 	if !AcceptsPods(n.NodeTraffic) {
@@ -143,7 +143,7 @@ func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (furth
 			if !isOnlyOwner {
 				continue
 			}
-			further, b.mesh.NodeAddresses = append(further, cidr), append(b.mesh.NodeAddresses, addr)
+			extra, b.mesh.NodeAddresses = append(extra, cidr), append(b.mesh.NodeAddresses, addr)
 		}
 		if !slices.Contains(b.podTargets.Gateways, addr) {
 			routed = append(routed, addr)
@@ -155,7 +155,7 @@ func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (furth
 	if addresses := n.TunnelIPs(); len(addresses) > 0 && !slices.ContainsFunc(addresses, isExposed) {
 		b.mesh.ProtectedFromPods = append(b.mesh.ProtectedFromPods, n.Name)
 	}
-	return further
+	return extra
 }
 
 // needsTunnelFromPods reports whether the connections of this node's pods to an IP of n count as unencrypted if they are
@@ -164,7 +164,7 @@ func (b *meshBuilder) needsTunnelFromPods(n *Node, addr netip.Addr) bool {
 	_, ownVPNIPs := ParseNodeTraffic(b.self.NodeTraffic)
 	_, vpnIPs := ParseNodeTraffic(n.NodeTraffic)
 	usesVPN := slices.Contains(vpnIPs, addr) && len(sameFamily(ownVPNIPs, addr)) > 0
-	isExcluded := !slices.Contains(n.Reached, addr) && (!b.routing.inNodeCIDRs(addr) || supernet.AnyContains(b.routing.VirtualIPs, addr))
-	crossesNetwork := b.self.hasPodsLike(addr) && !supernet.AnyContains(n.PodCIDRs, addr) && !slices.Contains(b.localTunnelIPs, addr)
+	isExcluded := !slices.Contains(n.EndpointIPs, addr) && (!b.routing.inNodeCIDRs(addr) || supernet.AnyContains(b.routing.VirtualIPs, addr))
+	crossesNetwork := b.self.hasPodCIDRInFamilyOf(addr) && !supernet.AnyContains(n.PodCIDRs, addr) && !slices.Contains(b.localTunnelIPs, addr)
 	return crossesNetwork && !usesVPN && !isExcluded
 }

@@ -14,7 +14,7 @@ func defaultCluster() (nodes []Node) {
 	for i, name := range []string{"a", "b", "c"} {
 		ips := kithtest.Addrs(fmt.Sprint("192.0.2.", i+1), fmt.Sprint("2001:db8::", i+1))
 		nodes = append(nodes, Node{
-			Name: name, NodeTraffic: FromPods, SigningKey: "key", Reached: ips[:1], Own: ips, InternalIPs: ips,
+			Name: name, NodeTraffic: FromPods, SigningKey: "key", EndpointIPs: ips[:1], InterfaceIPs: ips, InternalIPs: ips,
 			PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i), fmt.Sprintf("fd00:%d::/64", i)),
 		})
 	}
@@ -39,11 +39,13 @@ func TestPodTargetsAreIPsOfAdvertisingNodes(t *testing.T) {
 		"the own IPv4 is on a VPN":   {func(_ *Routing, n []Node) { n[0].NodeTraffic = "pods 192.0.2.1" }, "[2001:db8::2 2001:db8::3]"},
 		"no IPv6 pods":               {func(_ *Routing, n []Node) { n[0].PodCIDRs = n[0].PodCIDRs[:1] }, "[192.0.2.2 192.0.2.3]"},
 		"outside nodeTraffic.cidrs":  {func(r *Routing, _ []Node) { r.NodeCIDRs = kithtest.Prefixes("192.0.2.0/24") }, "[192.0.2.2 192.0.2.3]"},
-		"a listed mesh IP":           {func(_ *Routing, n []Node) { n[1].Own = append(n[1].Own, MeshAddress(n[1].PodCIDRs[0])) }, everyIP},
-		"a floating IP of two nodes": {func(_ *Routing, n []Node) {
-			n[1].Own, n[2].Own = append(n[1].Own, floating), append(n[2].Own, floating)
+		"a listed mesh IP": {func(_ *Routing, n []Node) {
+			n[1].InterfaceIPs = append(n[1].InterfaceIPs, MeshAddress(n[1].PodCIDRs[0]))
 		}, everyIP},
-		"another node lists the same": {func(_ *Routing, n []Node) { n[2].Own = append(n[2].Own, n[1].Reached...) }, everyIP},
+		"a floating IP of two nodes": {func(_ *Routing, n []Node) {
+			n[1].InterfaceIPs, n[2].InterfaceIPs = append(n[1].InterfaceIPs, floating), append(n[2].InterfaceIPs, floating)
+		}, everyIP},
+		"another node lists the same": {func(_ *Routing, n []Node) { n[2].InterfaceIPs = append(n[2].InterfaceIPs, n[1].EndpointIPs...) }, everyIP},
 	} {
 		routing, nodes := Routing{EncryptPodsToNodes: true}, defaultCluster()
 		c.change(&routing, nodes)
@@ -55,9 +57,9 @@ func TestPodTargetsAreIPsOfAdvertisingNodes(t *testing.T) {
 
 func TestDNSServerOnNodeIsResolverUnlessNodeCIDRsConfirmIt(t *testing.T) {
 	nodes := defaultCluster()
-	routing := Routing{EncryptPodsToNodes: true, Bounds: Bounds{Reserved: []Reserved{Reserve(nodes[1].Own[0], DNSServer)}}}
-	if got := routing.PodTargets("a", nodes); !slices.Equal(got.Resolvers, nodes[1].Reached) || !slices.Contains(got.All(), nodes[1].Own[0]) {
-		t.Errorf("got resolvers %v among %v, want %v in both", got.Resolvers, got.All(), nodes[1].Reached)
+	routing := Routing{EncryptPodsToNodes: true, Bounds: Bounds{Reserved: []ReservedRange{Reserve(nodes[1].InterfaceIPs[0], DNSServer)}}}
+	if got := routing.PodTargets("a", nodes); !slices.Equal(got.Resolvers, nodes[1].EndpointIPs) || !slices.Contains(got.All(), nodes[1].InterfaceIPs[0]) {
+		t.Errorf("got resolvers %v among %v, want %v in both", got.Resolvers, got.All(), nodes[1].EndpointIPs)
 	}
 	routing.NodeCIDRs = kithtest.Prefixes("192.0.2.0/24")
 	if got := routing.PodTargets("a", nodes).Resolvers; len(got) > 0 {
@@ -111,9 +113,9 @@ func TestPodTargetProblemsAreReported(t *testing.T) {
 		"a VPN":                           {func(n []Node) { n[0].NodeTraffic, n[1].NodeTraffic = "pods 192.0.2.1", "pods 192.0.2.2" }, nil, true},
 		"only the peer is on a VPN":       {func(n []Node) { n[1].NodeTraffic = "pods 192.0.2.2" }, nil, false},
 		"only this node is on a VPN":      {func(n []Node) { n[0].NodeTraffic = "pods 192.0.2.1" }, nil, false},
-		"an IP that the settings exclude": {func(n []Node) { n[1].Own = append(n[1].Own, netip.MustParseAddr("203.0.113.2")) }, nil, true},
-		"a reused endpoint":               {func(n []Node) { n[2].Reached, n[2].Own = n[1].Reached, n[1].Reached }, []ProblemKind{AddressReused}, false},
-		"a shared ExternalIP":             {func(n []Node) { n[2].ExternalIPs = n[1].Reached }, []ProblemKind{DuplicateAddress}, true},
+		"an IP that the settings exclude": {func(n []Node) { n[1].InterfaceIPs = append(n[1].InterfaceIPs, netip.MustParseAddr("203.0.113.2")) }, nil, true},
+		"a reused endpoint":               {func(n []Node) { n[2].EndpointIPs, n[2].InterfaceIPs = n[1].EndpointIPs, n[1].EndpointIPs }, []ProblemKind{AddressReused}, false},
+		"a shared ExternalIP":             {func(n []Node) { n[2].ExternalIPs = n[1].EndpointIPs }, []ProblemKind{DuplicateAddress}, true},
 	} {
 		nodes := defaultCluster()
 		c.change(nodes)

@@ -5,17 +5,17 @@ import (
 	"io"
 )
 
-// Preshared is a WireGuard preshared key, which two nodes mix into their handshakes on one device. The zero value means
+// PresharedKey is a WireGuard preshared key, which two nodes mix into their handshakes on one device. The zero value means
 // no key. It is redacted in logs and formatted output.
-type Preshared [32]byte
+type PresharedKey [32]byte
 
 const redactedPresharedKey = "(preshared key)"
 
 // IsZero reports whether p is the zero value, which means no key.
-func (p Preshared) IsZero() bool { return p == Preshared{} }
+func (p PresharedKey) IsZero() bool { return p == PresharedKey{} }
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.
-func (Preshared) Format(s fmt.State, _ rune) { io.WriteString(s, redactedPresharedKey) }
+func (PresharedKey) Format(s fmt.State, _ rune) { io.WriteString(s, redactedPresharedKey) }
 
 // MarshalText returns a placeholder, to keep the key out of JSON and structured logs.
-func (Preshared) MarshalText() ([]byte, error) { return []byte(redactedPresharedKey), nil }
+func (PresharedKey) MarshalText() ([]byte, error) { return []byte(redactedPresharedKey), nil }

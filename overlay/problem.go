@@ -41,9 +41,9 @@ const (
 	NoHub              ProblemKind = "no-hub"
 )
 
-// IsStepOfJoin reports whether a healthy new node can pass through this state. A node publishes its pod CIDR, its keys
+// IsNormalDuringJoin reports whether a healthy new node can pass through this state. A node publishes its pod CIDR, its keys
 // and its advertisement in separate updates.
-func (k ProblemKind) IsStepOfJoin() bool {
+func (k ProblemKind) IsNormalDuringJoin() bool {
 	return k == NoPodCIDR || k == ClaimMissing || k == NodeTrafficPending || k == PodsToNodePending
 }
 

@@ -24,10 +24,10 @@ func randomNodes(r *rand.Rand) ([]Node, []claim.Claim) {
 		}
 		n := Node{Name: name, Created: time.Unix(int64(r.IntN(3)), 0), InternalIPs: kithtest.Addrs(fmt.Sprintf("172.18.0.%d", r.IntN(9)+1))}
 		for range r.IntN(4) {
-			n.Requested = append(n.Requested, netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/%d", r.IntN(6), 22+r.IntN(3))).Masked())
+			n.RequestedPodCIDRs = append(n.RequestedPodCIDRs, netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/%d", r.IntN(6), 22+r.IntN(3))).Masked())
 		}
 		if r.IntN(3) > 0 {
-			n.Requested = append(n.Requested, netip.MustParsePrefix(fmt.Sprintf("fd00:0:0:%d::/64", r.IntN(6))))
+			n.RequestedPodCIDRs = append(n.RequestedPodCIDRs, netip.MustParsePrefix(fmt.Sprintf("fd00:0:0:%d::/64", r.IntN(6))))
 		}
 		nodes = append(nodes, n)
 		if r.IntN(6) > 0 {
@@ -44,7 +44,7 @@ func randomNodes(r *rand.Rand) ([]Node, []claim.Claim) {
 func randomPaths(r *rand.Rand) map[string]Path {
 	paths := map[string]Path{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		paths[name] = Path{Lane: r.IntN(claim.Lanes), Preshared: [claim.Lanes]Preshared{{byte(r.IntN(2))}, {byte(r.IntN(2))}}}
+		paths[name] = Path{Lane: r.IntN(claim.Lanes), PresharedKeys: [claim.Lanes]PresharedKey{{byte(r.IntN(2))}, {byte(r.IntN(2))}}}
 	}
 	return paths
 }
@@ -74,7 +74,7 @@ func TestAllowedIPsNeverOverlap(t *testing.T) {
 	for range 300 {
 		nodes, claims := randomNodes(r)
 		m, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
-		assigned := slices.Clone(m.Unreachable)
+		assigned := slices.Clone(m.LocalPodCIDRs)
 		for lane := range m.Lanes {
 			assigned := assigned
 			for _, p := range m.Lanes[lane].Peers {
@@ -99,7 +99,7 @@ func TestApplyingPlanProducesDesiredMesh(t *testing.T) {
 		nodes, claims = randomNodes(r)
 		want, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
 		if r.IntN(4) == 0 {
-			have = Mesh{Unreachable: have.Unreachable}
+			have = Mesh{LocalPodCIDRs: have.LocalPodCIDRs}
 		}
 		k := newKernelModel(have)
 		plan := Diff(have, want)
@@ -123,7 +123,7 @@ func presharedKeysOf(m Mesh) map[string]byte {
 	out := map[string]byte{}
 	for i, lane := range m.Lanes {
 		for _, p := range lane.Peers {
-			out[fmt.Sprint(i, p.Key)] = p.Preshared[0]
+			out[fmt.Sprint(i, p.Key)] = p.PresharedKey[0]
 		}
 	}
 	return out
@@ -152,7 +152,7 @@ func newKernelModel(m Mesh) *kernelModel {
 		}
 		k.mesh.Lanes[i].Addresses = slices.Clone(lane.Addresses)
 	}
-	k.mesh.Routes, k.mesh.Unreachable = slices.Clone(m.Routes), slices.Clone(m.Unreachable)
+	k.mesh.Routes, k.mesh.LocalPodCIDRs = slices.Clone(m.Routes), slices.Clone(m.LocalPodCIDRs)
 	return k
 }
 
@@ -167,8 +167,8 @@ func (k *kernelModel) applyStep(t *testing.T, step Step) {
 		}
 		p.Key = s.Key
 		if s.New {
-			p.Preshared = s.Preshared
-		} else if !s.Preshared.IsZero() {
+			p.PresharedKey = s.PresharedKey
+		} else if !s.PresharedKey.IsZero() {
 			t.Fatalf("%s: sets a preshared key on an existing peer, which keeps its old session", s)
 		}
 		if s.Endpoint.IsValid() {
@@ -178,17 +178,17 @@ func (k *kernelModel) applyStep(t *testing.T, step Step) {
 			p.Keepalive = *s.Keepalive
 		}
 		lane.peers[s.Key] = p
-		for _, cidr := range s.Allow {
+		for _, cidr := range s.AddAllowedIPs {
 			lane.allowedIPOwners[cidr] = s.Key
 		}
-	case DropAllowed:
+	case RemoveAllowedIPs:
 		for _, cidr := range s.CIDRs {
 			delete(k.lanes[s.Lane].allowedIPOwners, cidr)
 		}
 	case RemovePeer:
 		delete(k.lanes[s.Lane].peers, s.Key)
-		for cidr, holder := range k.lanes[s.Lane].allowedIPOwners {
-			if holder == s.Key {
+		for cidr, owner := range k.lanes[s.Lane].allowedIPOwners {
+			if owner == s.Key {
 				delete(k.lanes[s.Lane].allowedIPOwners, cidr)
 			}
 		}
@@ -223,7 +223,7 @@ func (k *kernelModel) applyLinkStep(t *testing.T, step Step) {
 		m.Routes = append(m.Routes, s.Route)
 	case AddUnreachable:
 		k.removeRoutesTo(s.CIDR)
-		m.Unreachable = append(m.Unreachable, s.CIDR)
+		m.LocalPodCIDRs = append(m.LocalPodCIDRs, s.CIDR)
 	case RemoveRoute:
 		m.Routes = slices.DeleteFunc(m.Routes, func(r Route) bool { return r.CIDR == s.CIDR && r.Lane == s.Lane })
 	case RemoveUnreachable:
@@ -235,7 +235,7 @@ func (k *kernelModel) applyLinkStep(t *testing.T, step Step) {
 
 func (k *kernelModel) removeRoutesTo(cidr netip.Prefix) {
 	k.mesh.Routes = slices.DeleteFunc(k.mesh.Routes, func(r Route) bool { return r.CIDR == cidr })
-	k.mesh.Unreachable = slices.DeleteFunc(k.mesh.Unreachable, func(p netip.Prefix) bool { return p == cidr })
+	k.mesh.LocalPodCIDRs = slices.DeleteFunc(k.mesh.LocalPodCIDRs, func(p netip.Prefix) bool { return p == cidr })
 }
 
 func (k *kernelModel) currentMesh() Mesh {
@@ -244,8 +244,8 @@ func (k *kernelModel) currentMesh() Mesh {
 		m.Lanes[i].Peers = nil
 		for _, p := range lane.peers {
 			p.AllowedIPs = nil
-			for cidr, holder := range lane.allowedIPOwners {
-				if holder == p.Key {
+			for cidr, owner := range lane.allowedIPOwners {
+				if owner == p.Key {
 					p.AllowedIPs = append(p.AllowedIPs, cidr)
 				}
 			}
@@ -276,8 +276,8 @@ func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) 
 			}
 		}
 	}
-	routedNow := slices.Concat(mainTableCIDRs(k.mesh.Routes), k.mesh.Unreachable)
-	routedCIDRs := func(m Mesh) []netip.Prefix { return slices.Concat(mainTableCIDRs(m.Routes), m.Unreachable) }
+	routedNow := slices.Concat(mainTableCIDRs(k.mesh.Routes), k.mesh.LocalPodCIDRs)
+	routedCIDRs := func(m Mesh) []netip.Prefix { return slices.Concat(mainTableCIDRs(m.Routes), m.LocalPodCIDRs) }
 	for _, cidr := range both(routedCIDRs(have), routedCIDRs(want)) {
 		if !slices.Contains(routedNow, cidr) {
 			t.Fatalf("%s has no route during the plan\n%s", cidr, plan)
@@ -290,7 +290,7 @@ func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) 
 func peerIsRecreated(have, want Lane, cidr netip.Prefix) bool {
 	for _, p := range have.Peers {
 		for _, q := range want.Peers {
-			if p.Key == q.Key && p.Preshared != q.Preshared && slices.Contains(p.AllowedIPs, cidr) {
+			if p.Key == q.Key && p.PresharedKey != q.PresharedKey && slices.Contains(p.AllowedIPs, cidr) {
 				return true
 			}
 		}

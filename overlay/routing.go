@@ -52,11 +52,11 @@ const (
 	LastRulePriority    = 74
 
 	ruleBlockSize = LastRulePriority - exemptPriority + 1
-	// FirstOvertakenPriority is the lowest priority number that another program's rule can have for Kith to still move
+	// MinPrecedablePriority is the lowest priority number that another program's rule can have for Kith to still move
 	// its own rules ahead of it. The limit keeps some priorities free in front of Kith's rules. Other software needs
 	// them to add a rule without an explicit priority, because the kernel gives such a rule the first rule's priority
 	// minus one.
-	FirstOvertakenPriority = 2 * ruleBlockSize
+	MinPrecedablePriority = 2 * ruleBlockSize
 )
 
 // IP protocol numbers.
@@ -99,7 +99,7 @@ type Routing struct {
 	// StrictReversePath lists the IP families in which another firewall has a strict reverse path check.
 	StrictReversePath []Family
 	// FirstForeignRule maps an IP family to the priority of the first routing rule that other software has between
-	// FirstOvertakenPriority and LastRulePriority. A family without such a rule has no entry.
+	// MinPrecedablePriority and LastRulePriority. A family without such a rule has no entry.
 	FirstForeignRule map[Family]int
 	// TunnelClosed is true while nftables drops all traffic from the tunnel, as it does after a reboot until the
 	// policies are loaded. Meanwhile node traffic is not moved into the tunnel, because the agent may depend on that
@@ -117,9 +117,9 @@ type Port struct {
 	Number   uint16
 }
 
-// Exempt returns the ports whose traffic always bypasses the tunnel, and those whose traffic bypasses it only within a
+// BypassPorts returns the ports whose traffic always bypasses the tunnel, and those whose traffic bypasses it only within a
 // site.
-func (r Routing) Exempt(wireGuardPort uint16) (always, withinSite []Port) {
+func (r Routing) BypassPorts(wireGuardPort uint16) (always, withinSite []Port) {
 	ports := func(protocol uint8, numbers ...uint16) (out []Port) {
 		for _, number := range slices.Compact(slices.Sorted(slices.Values(numbers))) {
 			out = append(out, Port{protocol, number})
@@ -143,7 +143,7 @@ func (r Routing) PrivilegedSourcePorts(wireGuardPort uint16) (first, last uint16
 
 func (r Routing) widestFreePortRange(wireGuardPort, from, to uint16) (first, last uint16) {
 	ends := []uint16{to + 1}
-	always, withinSite := r.Exempt(wireGuardPort)
+	always, withinSite := r.BypassPorts(wireGuardPort)
 	for _, p := range slices.Concat(always, withinSite) {
 		ends = append(ends, min(p.Number, to+1))
 	}
@@ -315,7 +315,7 @@ func (b *meshBuilder) podShortcut(family Family) []Rule {
 	if family == IPv6 {
 		like = netip.IPv6Unspecified()
 	}
-	cidrs := slices.Clone(b.mesh.Unreachable)
+	cidrs := slices.Clone(b.mesh.LocalPodCIDRs)
 	for _, r := range b.mesh.PodRoutes() {
 		cidrs = append(cidrs, r.CIDR)
 	}
@@ -332,7 +332,7 @@ func (b *meshBuilder) podShortcut(family Family) []Rule {
 // rule of other software.
 func (r Routing) rulePriorityShift(family Family) int {
 	first := r.FirstForeignRule[family]
-	if first < FirstOvertakenPriority || first > LastRulePriority {
+	if first < MinPrecedablePriority || first > LastRulePriority {
 		return 0
 	}
 	return ((LastRulePriority-first)/ruleBlockSize + 1) * ruleBlockSize
@@ -345,7 +345,7 @@ func (b *meshBuilder) exemptionRules(family Family) []Rule {
 			rules = append(rules, Rule{Priority: priority, Protocol: p.Protocol, DestinationPort: p.Number}, Rule{Priority: priority, Protocol: p.Protocol, SourcePort: p.Number})
 		}
 	}
-	always, withinSite := b.routing.Exempt(b.local.ListenPort)
+	always, withinSite := b.routing.BypassPorts(b.local.ListenPort)
 	exempt(exemptPriority, always)
 	for _, from := range b.routing.ExemptSources(b.localTunnelIPs) {
 		if FamilyOf(from.Addr()) == family {

@@ -62,9 +62,9 @@ func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, endpoint.Port()), nil
 }
 
-// NextHub returns the value that the node's agent should publish in HubAnnotation: the parsed EndpointAnnotation. If
+// DesiredHub returns the value that the node's agent should publish in HubAnnotation: the parsed EndpointAnnotation. If
 // EndpointAnnotation is invalid, it returns the current HubAnnotation unchanged.
-func (n Node) NextHub(defaultPort uint16) string {
+func (n Node) DesiredHub(defaultPort uint16) string {
 	if n.Endpoint == "" {
 		return ""
 	}
@@ -166,9 +166,9 @@ func InPodCIDR(addr netip.Addr, nodes []Node) bool {
 	})
 }
 
-// Separates reports whether the named node is in a different site than this node, and both nodes' agents advertise
+// IsRemote reports whether the named node is in a different site than this node, and both nodes' agents advertise
 // support for sites.
-func (s Sites) Separates(node string) bool { return s.remoteNodes[node] }
+func (s Sites) IsRemote(node string) bool { return s.remoteNodes[node] }
 
 // InOtherSite reports whether a node's label puts it in another site, even if the agents do not advertise support for
 // sites.
@@ -189,8 +189,8 @@ func (s Sites) Hub(name string) (Hub, bool) {
 // RelayAddress returns the address at which other nodes reach node through hub h.
 func (s Sites) RelayAddress(h Hub, node string) netip.Addr { return h.relayAddress(s.relaySlots[node]) }
 
-// Via returns the name of the hub that relays packets to endpoint, or "" if the endpoint is direct.
-func (s Sites) Via(endpoint netip.AddrPort) string {
+// RelayHub returns the name of the hub that relays packets to endpoint, or "" if the endpoint is direct.
+func (s Sites) RelayHub(endpoint netip.AddrPort) string {
 	for _, h := range s.Hubs {
 		if h.relayPrefix().Contains(endpoint.Addr()) {
 			return h.Name
@@ -211,7 +211,7 @@ func (h Hub) relayPrefix() netip.Prefix { return netip.PrefixFrom(h.relayAddress
 // IPs. A hub relays by ordinary IP forwarding between two of its peers, so WireGuard authenticates the sender, and the
 // hub sees only the inner tunnel's ciphertext.
 func (b *meshBuilder) addRelayRoutes(n *Node) (allowed []netip.Prefix) {
-	if len(b.mesh.Unreachable) == 0 {
+	if len(b.mesh.LocalPodCIDRs) == 0 {
 		return nil
 	}
 	for _, h := range b.sites.Hubs {
@@ -232,7 +232,7 @@ func (b *meshBuilder) addRelayRoutes(n *Node) (allowed []netip.Prefix) {
 
 // addLocalRelayAddresses assigns this node's relay addresses, one per hub, to both WireGuard devices.
 func (b *meshBuilder) addLocalRelayAddresses() {
-	if len(b.mesh.Unreachable) == 0 || len(b.sites.Hubs) == 0 {
+	if len(b.mesh.LocalPodCIDRs) == 0 || len(b.sites.Hubs) == 0 {
 		return
 	}
 	for _, h := range b.sites.Hubs {
@@ -250,18 +250,18 @@ func relayedMTU(direct int) int {
 	return max(mtu-mtu%wgPaddingMultiple, minMTU4)
 }
 
-// Roamed returns a copy of m, the mesh read from the kernel, in which endpoints are adjusted so that Diff leaves roamed
+// IgnoreRoaming returns a copy of m, the mesh read from the kernel, in which endpoints are adjusted so that Diff leaves roamed
 // endpoints alone. WireGuard updates the endpoint of a peer in another site when a NAT changes it, and Diff would
-// otherwise undo that update. With the copy, Diff sets such an endpoint only if the peer is new or Path.Greet requests
+// otherwise undo that update. With the copy, Diff sets such an endpoint only if the peer is new or Path.SendKeepalive requests
 // it.
-func (m Mesh) Roamed(want Mesh, paths map[string]Path) Mesh {
+func (m Mesh) IgnoreRoaming(want Mesh, paths map[string]Path) Mesh {
 	for lane := range m.Lanes {
 		wanted := peersByKey(want.Lanes[lane].Peers)
 		m.Lanes[lane].Peers = slices.Clone(m.Lanes[lane].Peers)
 		for i := range m.Lanes[lane].Peers {
 			have := &m.Lanes[lane].Peers[i]
 			switch p := wanted[have.Key]; {
-			case paths[p.Name].Greet[lane]:
+			case paths[p.Name].SendKeepalive[lane]:
 				have.Endpoint = netip.AddrPort{}
 			case paths[p.Name].Endpoints[lane].IsValid():
 				have.Endpoint = p.Endpoint

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Placed is a local IP and the name of the interface that it is assigned to.
-type Placed struct {
+// InterfaceAddr is a local IP and the name of the interface that it is assigned to.
+type InterfaceAddr struct {
 	Interface string
 	Addr      netip.Addr
 	IsOnVPN   bool // the interface is a WireGuard or Tailscale device
@@ -20,8 +20,8 @@ func IsTailscaleIP(addr netip.Addr) bool {
 	return netip.MustParsePrefix("100.64.0.0/10").Contains(addr) || netip.MustParsePrefix("fd7a:115c:a1e0::/48").Contains(addr)
 }
 
-// Choice is the configured rule that selects a node's underlay IP. An IP must match every field that is set.
-type Choice struct {
+// UnderlaySelector is the configured rule that selects a node's underlay IP. An IP must match every field that is set.
+type UnderlaySelector struct {
 	Family    Family
 	Interface string         // a regular expression for the whole name, so eth1 does not match eth10
 	CIDRs     []netip.Prefix // the IP must be in one of these CIDRs
@@ -31,15 +31,15 @@ type Choice struct {
 	Sources []netip.Addr
 }
 
-// Pick returns a global unicast IP from local that matches c. Among the matching IPs, it returns the first that is in
+// Select returns a global unicast IP from local that matches c. Among the matching IPs, it returns the first that is in
 // preferred, or else the first in the family of preferred[0], or else the first. If no IP matches, the error lists the
 // settings, the node's IPs and the remedy.
-func (c Choice) Pick(local []Placed, preferred []netip.Addr) (netip.Addr, error) {
+func (c UnderlaySelector) Select(local []InterfaceAddr, preferred []netip.Addr) (netip.Addr, error) {
 	name, err := regexp.Compile("^(?:" + c.Interface + ")$")
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("read underlay.interface: %w", err)
 	}
-	local = slices.DeleteFunc(slices.Clone(local), func(p Placed) bool { return !p.Addr.IsGlobalUnicast() })
+	local = slices.DeleteFunc(slices.Clone(local), func(p InterfaceAddr) bool { return !p.Addr.IsGlobalUnicast() })
 	var matching []netip.Addr
 	for _, p := range local {
 		if (c.Interface == "" || name.MatchString(p.Interface)) && c.matchesAddress(p.Addr) {
@@ -59,14 +59,14 @@ func (c Choice) Pick(local []Placed, preferred []netip.Addr) (netip.Addr, error)
 	return matching[max(slices.IndexFunc(matching, same), 0)], nil
 }
 
-func (c Choice) matchesAddress(addr netip.Addr) bool {
+func (c UnderlaySelector) matchesAddress(addr netip.Addr) bool {
 	return (c.Family == Auto || c.Family == FamilyOf(addr)) &&
 		(len(c.CIDRs) == 0 || slices.ContainsFunc(c.CIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })) &&
 		(c.Reaches == "" || slices.Contains(c.Sources, addr))
 }
 
 // String describes the configuration keys that are set, with their values.
-func (c Choice) String() string {
+func (c UnderlaySelector) String() string {
 	var parts []string
 	if c.Family != Auto {
 		parts = append(parts, "underlay.family "+c.Family.String())
@@ -84,7 +84,7 @@ func (c Choice) String() string {
 }
 
 // describeInterfaces formats the interfaces and their IPs for an error message.
-func describeInterfaces(local []Placed) string {
+func describeInterfaces(local []InterfaceAddr) string {
 	var names []string
 	at := map[string][]string{}
 	for _, p := range local {

@@ -23,22 +23,22 @@ func (c Cluster) APIServerIsPlaceholder() bool {
 	return slices.Equal(c.APIServer, PlaceholderAPIServer())
 }
 
-// NamesAPIServer reports whether the rule has an API server peer.
-func (r Rule) NamesAPIServer() bool {
+// HasAPIServerPeer reports whether the rule has an API server peer.
+func (r Rule) HasAPIServerPeer() bool {
 	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.APIServer })
 }
 
-// NamesAPIServer reports whether a rule of the policy has an API server peer.
-func (p Policy) NamesAPIServer() bool {
+// HasAPIServerPeer reports whether a rule of the policy has an API server peer.
+func (p Policy) HasAPIServerPeer() bool {
 	return slices.ContainsFunc([]*Rules{p.Ingress, p.Egress}, func(rules *Rules) bool {
-		return rules != nil && slices.ContainsFunc(*rules, Rule.NamesAPIServer)
+		return rules != nil && slices.ContainsFunc(*rules, Rule.HasAPIServerPeer)
 	})
 }
 
 // MatchesAPIServerPort reports whether r is an egress rule for API server endpoints that listen on the given TCP port.
 // It must have an API server peer, and its ports must include that port or APIServicePort.
 func (r Rule) MatchesAPIServerPort(port uint16) bool {
-	return r.NamesAPIServer() && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool {
+	return r.HasAPIServerPeer() && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool {
 		return p.Protocol == identity.TCP && p.Name == "" && (p.contains(port) || p.contains(APIServicePort))
 	}))
 }
@@ -57,7 +57,7 @@ func (c Cluster) APIServerSources() (all []netip.Addr) {
 		all = append(all, endpoint.Addr())
 		for _, n := range c.Nodes {
 			if slices.Contains(n.Addresses, endpoint.Addr()) {
-				all = append(append(all, n.Addresses...), n.Mesh...)
+				all = append(append(all, n.Addresses...), n.MeshIPs...)
 			}
 		}
 	}

@@ -23,8 +23,8 @@ func clusterWithAPIServer(r Rule) Cluster {
 	return Cluster{
 		APIServer: []netip.AddrPort{netip.MustParseAddrPort("172.18.0.1:6443"), netip.MustParseAddrPort("203.0.113.1:8443")},
 		Nodes: []Node{
-			{Name: "control", Addresses: parseAddrs("172.18.0.1", "fc00::1"), Stated: parseAddrs("198.18.0.1"), Mesh: parseAddrs("10.244.1.1", "fd00:1::1")},
-			{Name: "other", Addresses: parseAddrs("172.18.0.2"), Stated: parseAddrs("203.0.113.1"), Mesh: parseAddrs("10.244.2.1")},
+			{Name: "control", Addresses: parseAddrs("172.18.0.1", "fc00::1"), UnverifiedIPs: parseAddrs("198.18.0.1"), MeshIPs: parseAddrs("10.244.1.1", "fd00:1::1")},
+			{Name: "other", Addresses: parseAddrs("172.18.0.2"), UnverifiedIPs: parseAddrs("203.0.113.1"), MeshIPs: parseAddrs("10.244.2.1")},
 			{Name: "worker", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.3.0/24"), netip.MustParsePrefix("fd00:3::/64")}},
 		},
 		Namespaces: []identity.Namespace{{Name: "shop"}},
@@ -98,20 +98,20 @@ func TestNearestExplainsWhyAPIServerPeerDoesNotMatch(t *testing.T) {
 		"172.18.0.2:6443":  "node other (172.18.0.2) is not the API server (172.18.0.1:6443, 203.0.113.1:8443)",
 	} {
 		f := tcpFlow("10.244.3.2", to)
-		if miss, _ := Nearest(c, f, Decide(c, f).Egress); strings.Join(miss.Differs, "; ") != want {
-			t.Errorf("to %s: got %q, want %q", to, miss.Differs, want)
+		if miss, _ := FindNearMiss(c, f, Decide(c, f).Egress); strings.Join(miss.Mismatches, "; ") != want {
+			t.Errorf("to %s: got %q, want %q", to, miss.Mismatches, want)
 		}
 	}
 }
 
 func TestNetworkPolicyDomainReachesNeitherClusterNorWhatAdminDenies(t *testing.T) {
 	c := clusterWithAPIServer(Rule{Peers: []Peer{{Domains: []Domain{"example.org"}}}, AllPorts: true})
-	denied := Rule{Action: Deny, Peers: []Peer{{Block: &Block{CIDR: netip.MustParsePrefix("192.0.2.128/25")}}}, AllPorts: true}
+	denied := Rule{Action: Deny, Peers: []Peer{{Block: &IPBlock{CIDR: netip.MustParsePrefix("192.0.2.128/25")}}}, AllPorts: true}
 	c.Policies = append(c.Policies, Policy{Tier: Admin, Name: "guard", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &Rules{denied}})
 	for to, want := range map[string]bool{
 		"192.0.2.1": true, "192.0.2.129": false, "10.244.3.3": false, "10.244.3.99": false, "172.18.0.1": false, "198.18.0.1": false, "10.244.1.1": false,
 	} {
-		c.Answers = []Answer{{Pod: c.Pods[0].Key(), Name: "example.org", Address: netip.MustParseAddr(to)}}
+		c.DNSAnswers = []DNSAnswer{{Pod: c.Pods[0].Key(), Name: "example.org", Address: netip.MustParseAddr(to)}}
 		if got := Decide(c, tcpFlow("10.244.3.2", to+":443")).Egress.Allowed; got != want {
 			t.Errorf("example.org resolves to %s: allowed is %t, want %t", to, got, want)
 		}
@@ -124,7 +124,7 @@ func TestNamedPortDoesNotApplyToDomainThatResolvesToPod(t *testing.T) {
 	c := clusterWithAPIServer(Rule{})
 	server := &c.Pods[1]
 	server.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 80}}
-	c.Answers = []Answer{{Pod: c.Pods[0].Key(), Name: "example.org", Address: server.Addresses[0]}}
+	c.DNSAnswers = []DNSAnswer{{Pod: c.Pods[0].Key(), Name: "example.org", Address: server.Addresses[0]}}
 	rule := Rule{
 		Action: Accept, Peers: []Peer{{Domains: []Domain{"example.org"}}},
 		Ports: []Port{{Protocol: identity.TCP, Name: "web"}, {Protocol: identity.TCP, First: 81, Last: 81}},

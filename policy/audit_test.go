@@ -44,7 +44,7 @@ func TestAuditReportsDenialWithoutEnforcing(t *testing.T) {
 			{Namespace: "a", Name: "deny", Subject: labels.Everything(), Ingress: &Rules{}},
 			{Namespace: "b", Name: "deny", Subject: labels.Everything(), Ingress: &Rules{}},
 		},
-	}.SetAside(time.Time{})
+	}.SeparateUnenforced(time.Time{})
 	to := func(i int) Flow {
 		return Flow{Source: c.Pods[1-i].Addresses[0], Destination: c.Pods[i].Addresses[0], Protocol: identity.TCP, Port: 80}
 	}
@@ -52,7 +52,7 @@ func TestAuditReportsDenialWithoutEnforcing(t *testing.T) {
 	if !audited.Allowed || enforced.Allowed {
 		t.Errorf("got %+v for the audited namespace and %+v for the enforced one, want allowed and denied", audited, enforced)
 	}
-	if would, differs := c.Audit(to(1), audited.Ingress); !differs || would.Allowed || would.Direction != Ingress {
+	if would, differs := c.DecideAsIfEnforced(to(1), audited.Ingress); !differs || would.Allowed || would.Direction != Ingress {
 		t.Errorf("Audit = %+v, %t, want an ingress denial that differs", would, differs)
 	}
 	for name, same := range map[string]Decision{"other direction": audited.Egress, "enforced policy": enforced.Ingress} {
@@ -60,7 +60,7 @@ func TestAuditReportsDenialWithoutEnforcing(t *testing.T) {
 		if !same.Allowed {
 			f = to(0)
 		}
-		if would, differs := c.Audit(f, same); differs {
+		if would, differs := c.DecideAsIfEnforced(f, same); differs {
 			t.Errorf("%s: Audit = %+v, want no difference", name, would)
 		}
 	}

@@ -20,16 +20,16 @@ type Cluster struct {
 	Audited    []Policy // policies that are not enforced; only Audit and AllEnforced read them
 	Nodes      []Node
 	// DNS answers that pods received; a rule that names a domain matches only the IPs in these answers
-	Answers []Answer
+	DNSAnswers []DNSAnswer
 	// APIServer holds the TCP endpoints of the Service default/kubernetes.
 	APIServer []netip.AddrPort
 	// DNS is needed only if Pods may lack the cluster's DNS pods.
 	DNS *ClusterDNS
-	// IgnoreTenantAudit makes SetAside apply [Policy.WithoutTenantAudit] to every policy.
+	// IgnoreTenantAudit makes SeparateUnenforced apply [Policy.WithoutTenantAudit] to every policy.
 	IgnoreTenantAudit bool
 }
 
-// Flow is a connection between its real endpoints: after Service DNAT and before masquerading. [JudgedDestination] has
+// Flow is a connection between its real endpoints: after Service DNAT and before masquerading. [EffectiveDestination] has
 // the one exception.
 type Flow struct {
 	Source, Destination netip.Addr
@@ -65,7 +65,7 @@ type Decision struct {
 // "For a connection from a source pod to a destination pod to be allowed, both the egress policy on the source pod and
 // the ingress policy on the destination pod need to allow the connection."
 func Decide(c Cluster, f Flow) Verdict {
-	f.Source = c.Shown(f.Source, f.Destination)
+	f.Source = c.ObservedSource(f.Source, f.Destination)
 	src, dst := c.podWithIP(f.Source), c.podWithIP(f.Destination)
 	if src != nil && dst != nil && src.Key() == dst.Key() && !f.Hairpin {
 		return selfTrafficVerdict()
@@ -109,54 +109,54 @@ func (s flowSide) isHairpin() bool {
 // decideDirection evaluates f for one direction. "Policy tiers are evaluated in the following order: Admin tier,
 // NetworkPolicy tier, Baseline tier. If a given connection wasn't allowed or denied by any of the tiers, the default
 // kubernetes policy is applied, which says that all pods can communicate with each other."
-func (c Cluster) decideDirection(e flowSide, f Flow) Decision {
-	d := Decision{Direction: e.direction}
+func (c Cluster) decideDirection(side flowSide, f Flow) Decision {
+	d := Decision{Direction: side.direction}
 	switch {
-	case e.subject == nil:
-		return d.allowWithReason(fmt.Sprintf("%s is not a pod: no policy applies", e.subjectAddr))
-	case e.direction == Ingress && c.peerIsLocalNode(e):
+	case side.subject == nil:
+		return d.allowWithReason(fmt.Sprintf("%s is not a pod: no policy applies", side.subjectAddr))
+	case side.direction == Ingress && c.peerIsLocalNode(side):
 		// Kubelet probes must keep working, and an ingress rule has no way to select a node. Egress has no such
 		// exemption: "When a pod is isolated for egress, the only allowed connections from the pod are those allowed by
 		// the egress list of some NetworkPolicy that applies to the pod for egress."
 		return d.allowWithReason("a pod's own node may always reach it")
 	}
-	if d = c.evaluateClusterTier(d, Admin, e, f); d.hasDecidingTier() {
+	if d = c.evaluateClusterTier(d, Admin, side, f); d.hasDecidingTier() {
 		return d
 	}
 	// The ClusterNetworkPolicy API specifies: "v1.NetworkPolicy always makes a final decision for selected pods.
 	// Further evaluation only happens for Pods not selected by a v1.NetworkPolicy."
-	if isolating := c.applicablePolicies(NetworkPolicy, e); len(isolating) > 0 {
-		return c.evaluateNetworkPolicies(d, isolating, e, f)
+	if isolating := c.applicablePolicies(NetworkPolicy, side); len(isolating) > 0 {
+		return c.evaluateNetworkPolicies(d, isolating, side, f)
 	}
-	if d = c.evaluateClusterTier(d, Baseline, e, f); d.hasDecidingTier() {
+	if d = c.evaluateClusterTier(d, Baseline, side, f); d.hasDecidingTier() {
 		return d
 	}
 	if d.Reason != "" {
 		return d.allowWithReason(d.Reason + "and no policy after it decides")
 	}
-	return d.allowWithReason(fmt.Sprintf("no policy isolates %s for %s", e.subject.Key(), e.direction))
+	return d.allowWithReason(fmt.Sprintf("no policy isolates %s for %s", side.subject.Key(), side.direction))
 }
 
 // evaluateClusterTier evaluates the ClusterNetworkPolicies of tier t, lowest priority value first and each policy's
 // rules in order. The first matching rule accepts the flow, denies it, or passes it to the next tier.
-func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Decision {
-	for _, p := range c.applicablePolicies(t, e) {
-		for n, rule := range *p.In(e.direction) {
-			matches := c.matchRule(p, rule, e, f)
-			if !matches && c.deniesUnknownPod(rule, e, f) {
+func (c Cluster) evaluateClusterTier(d Decision, t Tier, side flowSide, f Flow) Decision {
+	for _, p := range c.applicablePolicies(t, side) {
+		for n, rule := range *p.RulesFor(side.direction) {
+			matches := c.matchRule(p, rule, side, f)
+			if !matches && c.deniesUnknownPod(rule, side, f) {
 				d.Tier = t.String()
 				d.Policy = p.Key()
 				d.Rule = n
-				d.Reason += describeRule(p, n, rule, e.direction) + unknownPodReason(e)
+				d.Reason += describeRule(p, n, rule, side.direction) + unknownPodReason(side)
 				return d
 			}
 			if !matches {
-				if c.couldMatchByDomain(rule, e, f) {
-					d.Reason += describeRule(p, n, rule, e.direction) + onlyResolvedIPs
+				if c.couldMatchByDomain(rule, side, f) {
+					d.Reason += describeRule(p, n, rule, side.direction) + onlyResolvedIPs
 				}
 				continue
 			}
-			ruleText := describeRule(p, n, rule, e.direction)
+			ruleText := describeRule(p, n, rule, side.direction)
 			if rule.Action == Pass {
 				// The API defines Pass as: "Skips all further ClusterNetworkPolicy rules in the current tier for the
 				// selected traffic, and passes evaluation to the next tier."
@@ -176,24 +176,24 @@ func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Dec
 
 // evaluateNetworkPolicies decides f for a pod that NetworkPolicies isolate. "The only allowed connections are those
 // allowed by the rules of some NetworkPolicy that applies to the pod. The effects of those lists combine additively."
-func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowSide, f Flow) Decision {
+func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, side flowSide, f Flow) Decision {
 	d.Tier = NetworkPolicy.String()
-	if e.isHairpin() {
+	if side.isHairpin() {
 		return d.allowWithReason(d.Reason + "a pod may always reach itself")
 	}
 	unresolved := ""
 	for _, p := range isolating {
-		for n, rule := range *p.In(e.direction) {
-			if c.matchRule(p, rule, e, f) {
+		for n, rule := range *p.RulesFor(side.direction) {
+			if c.matchRule(p, rule, side, f) {
 				d.Policy, d.Rule = p.Key(), n
-				return d.allowWithReason(d.Reason + describeRule(p, n, rule, e.direction))
+				return d.allowWithReason(d.Reason + describeRule(p, n, rule, side.direction))
 			}
-			if unresolved == "" && c.couldMatchByDomain(rule, e, f) && !c.peerIsInCluster(e) {
-				unresolved = describeRule(p, n, rule, e.direction) + onlyResolvedIPs
+			if unresolved == "" && c.couldMatchByDomain(rule, side, f) && !c.peerIsInCluster(side) {
+				unresolved = describeRule(p, n, rule, side.direction) + onlyResolvedIPs
 			}
 		}
 	}
-	d.Reason += unresolved + fmt.Sprintf("%s is isolated for %s by %s and no rule allows it", e.subject.Key(), e.direction, joinPolicyNames(isolating))
+	d.Reason += unresolved + fmt.Sprintf("%s is isolated for %s by %s and no rule allows it", side.subject.Key(), side.direction, joinPolicyNames(isolating))
 	return d
 }
 
@@ -223,11 +223,11 @@ func describeRule(p Policy, n int, r Rule, d Direction) string {
 // applicablePolicies returns the policies of tier t that select the subject and cover its direction, in evaluation
 // order. "By default, a pod is non-isolated; all connections are allowed. A pod is isolated if there is any
 // NetworkPolicy that both selects the pod and has the direction in its policyTypes."
-func (c Cluster) applicablePolicies(t Tier, e flowSide) []Policy {
-	ns, _ := c.findNamespace(e.subject.Namespace)
+func (c Cluster) applicablePolicies(t Tier, side flowSide) []Policy {
+	ns, _ := c.findNamespace(side.subject.Namespace)
 	var out []Policy
 	for _, p := range c.Policies {
-		if p.Tier == t && p.In(e.direction) != nil && p.Selects(ns.Name, ns.LabelSet(), labels.Set(e.subject.Labels)) {
+		if p.Tier == t && p.RulesFor(side.direction) != nil && p.Selects(ns.Name, ns.LabelSet(), labels.Set(side.subject.Labels)) {
 			out = append(out, p)
 		}
 	}
@@ -235,23 +235,23 @@ func (c Cluster) applicablePolicies(t Tier, e flowSide) []Policy {
 	return out
 }
 
-// Isolating returns the names of the NetworkPolicies that isolate the pod with IP a in direction d.
-func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
-	e := flowSide{direction: d, subject: c.podWithIP(a)}
-	if e.subject == nil {
+// IsolatingPolicies returns the names of the NetworkPolicies that isolate the pod with IP a in direction d.
+func (c Cluster) IsolatingPolicies(a netip.Addr, d Direction) []Name {
+	side := flowSide{direction: d, subject: c.podWithIP(a)}
+	if side.subject == nil {
 		return nil
 	}
 	var names []Name
-	for _, p := range c.applicablePolicies(NetworkPolicy, e) {
+	for _, p := range c.applicablePolicies(NetworkPolicy, side) {
 		names = append(names, p.Key())
 	}
 	return names
 }
 
 // peerIsLocalNode reports whether the peer is the node on which the subject runs.
-func (c Cluster) peerIsLocalNode(e flowSide) bool {
-	n, ok := c.nodeOwningPodIP(e.subjectAddr)
-	return e.peer == nil && (IsNodeLocal(e.peerAddr) || ok && (n.hasAddr(e.peerAddr) || slices.Contains(n.Secondary, e.peerAddr)))
+func (c Cluster) peerIsLocalNode(side flowSide) bool {
+	n, ok := c.nodeOwningPodIP(side.subjectAddr)
+	return side.peer == nil && (IsNodeLocal(side.peerAddr) || ok && (n.hasAddr(side.peerAddr) || slices.Contains(n.SecondaryIPs, side.peerAddr)))
 }
 
 // IsNodeLocal reports whether a is a link-local IP, such as that of NodeLocal DNSCache. These IPs are not routed, so
@@ -263,20 +263,20 @@ func IsNodeLocal(a netip.Addr) bool {
 
 // matchRule reports whether f matches both a peer and a port of r. An empty list matches nothing here, because the
 // translation from API objects has already turned the API's empty lists into AllPeers or AllPorts.
-func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
-	if e.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
+func (c Cluster) matchRule(p Policy, r Rule, side flowSide, f Flow) bool {
+	if side.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
 		return true
 	}
-	if e.direction == Egress && f.IsDNSCacheQuery() && c.ClusterDNS().IsMatchedBy(p, r, f.Protocol) {
+	if side.direction == Egress && f.IsDNSCacheQuery() && c.ClusterDNS().IsMatchedBy(p, r, f.Protocol) {
 		return true
 	}
-	byNumber := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return port.Name == "" && matchPort(port, e, f) })
-	if !byNumber && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) }) {
+	byNumber := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return port.Name == "" && matchPort(port, side, f) })
+	if !byNumber && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, side, f) }) {
 		return false
 	}
 	// A domain name has no named ports, even if it resolves to a pod.
 	return r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool {
-		return (byNumber || len(peer.Domains) == 0) && c.matchPeer(p, r.Action, peer, e)
+		return (byNumber || len(peer.Domains) == 0) && c.matchPeer(p, r.Action, peer, side)
 	})
 }
 
@@ -285,8 +285,8 @@ const onlyResolvedIPs = " accepts only IPs that its domain names resolved to, "
 
 // couldMatchByDomain reports whether r, which does not match f, would match if the subject had resolved one of the
 // rule's domain names to the peer's IP.
-func (c Cluster) couldMatchByDomain(r Rule, e flowSide, f Flow) bool {
-	return r.NamesDomains() && e.peer == nil && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool { return matchPort(p, e, f) }))
+func (c Cluster) couldMatchByDomain(r Rule, side flowSide, f Flow) bool {
+	return r.HasDomainPeer() && side.peer == nil && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool { return matchPort(p, side, f) }))
 }
 
 // matchPeer reports whether the flow's peer matches one peer entry of a rule with the given action:
@@ -294,28 +294,28 @@ func (c Cluster) couldMatchByDomain(r Rule, e flowSide, f Flow) bool {
 //     or a node, which the owner of the domain could otherwise expose to the subject.
 //   - The API server matches the sources of its requests. At egress the port matters too, so matchRule decides.
 //   - A CIDR block matches any IP, including pod IPs. A node's mesh IP is treated as its node IP.
-//   - A node selector matches a node's mesh IPs and the IPs that [Node.KnownBy] returns.
+//   - A node selector matches a node's mesh IPs and the IPs that [Node.IPsForAction] returns.
 //   - Pod and namespace selectors match pods by label.
-func (c Cluster) matchPeer(p Policy, action Action, peer Peer, e flowSide) bool {
+func (c Cluster) matchPeer(p Policy, action Action, peer Peer, side flowSide) bool {
 	switch {
 	case len(peer.Domains) > 0:
-		return c.subjectResolvedPeer(e, peer.Domains) && (p.Tier != NetworkPolicy || !c.peerIsInCluster(e))
+		return c.subjectResolvedPeer(side, peer.Domains) && (p.Tier != NetworkPolicy || !c.peerIsInCluster(side))
 	case peer.APIServer:
-		return e.direction == Ingress && slices.Contains(c.APIServerSources(), e.peerAddr)
+		return side.direction == Ingress && slices.Contains(c.APIServerSources(), side.peerAddr)
 	case peer.Block != nil:
-		return peer.Block.Contains(e.addrForCIDRMatch(action))
+		return peer.Block.Contains(side.addrForCIDRMatch(action))
 	case peer.Nodes != nil:
 		return slices.ContainsFunc(c.Nodes, func(n Node) bool {
-			return (slices.Contains(n.KnownBy(action), e.peerAddr) || slices.Contains(n.Mesh, e.peerAddr)) && peer.Nodes.Matches(labels.Set(n.Labels))
+			return (slices.Contains(n.IPsForAction(action), side.peerAddr) || slices.Contains(n.MeshIPs, side.peerAddr)) && peer.Nodes.Matches(labels.Set(n.Labels))
 		})
 	}
-	if e.peer == nil || !selectorMatches(peer.Pods, labels.Set(e.peer.Labels)) {
+	if side.peer == nil || !selectorMatches(peer.Pods, labels.Set(side.peer.Labels)) {
 		return false
 	}
 	if peer.OwnNamespace {
-		return e.peer.Namespace == p.Namespace
+		return side.peer.Namespace == p.Namespace
 	}
-	ns, ok := c.findNamespace(e.peer.Namespace)
+	ns, ok := c.findNamespace(side.peer.Namespace)
 	return ok && selectorMatches(peer.Namespaces, ns.LabelSet())
 }
 
@@ -323,7 +323,7 @@ func (c Cluster) matchPeer(p Policy, action Action, peer Peer, e flowSide) bool 
 // IP, otherwise the peer's IP.
 func (s flowSide) addrForCIDRMatch(action Action) netip.Addr {
 	if s.meshPeer != nil {
-		return s.meshPeer.Behind(s.peerAddr, action)
+		return s.meshPeer.NodeIPForMeshIP(s.peerAddr, action)
 	}
 	return s.peerAddr
 }
@@ -331,7 +331,7 @@ func (s flowSide) addrForCIDRMatch(action Action) netip.Addr {
 // nodeWithMeshIP returns the node that has the mesh IP a, or nil.
 func (c Cluster) nodeWithMeshIP(a netip.Addr) *Node {
 	for i := range c.Nodes {
-		if slices.Contains(c.Nodes[i].Mesh, a) {
+		if slices.Contains(c.Nodes[i].MeshIPs, a) {
 			return &c.Nodes[i]
 		}
 	}
@@ -339,16 +339,16 @@ func (c Cluster) nodeWithMeshIP(a netip.Addr) *Node {
 }
 
 // matchPort reports whether f matches p. A named port is resolved on the destination pod, for both ingress and egress.
-func matchPort(p Port, e flowSide, f Flow) bool {
+func matchPort(p Port, side flowSide, f Flow) bool {
 	if p.Protocol != f.Protocol {
 		return false
 	}
 	if p.Name == "" {
 		return p.contains(f.Port)
 	}
-	dst := e.subject
-	if e.direction == Egress {
-		dst = e.peer
+	dst := side.subject
+	if side.direction == Egress {
+		dst = side.peer
 	}
 	return dst != nil && slices.Contains(identity.PortNumbers(dst.Ports, p.Protocol, p.Name), f.Port)
 }
@@ -359,7 +359,7 @@ func selectorMatches(s labels.Selector, l labels.Labels) bool { return s != nil 
 func (c Cluster) podWithIP(a netip.Addr) *identity.Pod {
 	var found *identity.Pod
 	for i, p := range c.Pods {
-		if slices.Contains(p.Addresses, a) && (found == nil || p.Newer(*found)) {
+		if slices.Contains(p.Addresses, a) && (found == nil || p.IsNewerThan(*found)) {
 			found = &c.Pods[i]
 		}
 	}
@@ -390,10 +390,10 @@ func (c Cluster) nodeOwningPodIP(a netip.Addr) (Node, bool) {
 	return Node{}, false
 }
 
-// Shown returns the source IP that dst observes in traffic from src. If src is a node IP and dst is in another node's
+// ObservedSource returns the source IP that dst observes in traffic from src. If src is a node IP and dst is in another node's
 // pod CIDR, the traffic goes through the WireGuard mesh, so dst observes the sending node's mesh IP. Any other src is
 // returned unchanged.
-func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
+func (c Cluster) ObservedSource(src, dst netip.Addr) netip.Addr {
 	to, ok := c.nodeOwningPodIP(dst)
 	if !ok {
 		return src
@@ -402,7 +402,7 @@ func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
 		if n.Name == to.Name || !slices.Contains(n.Addresses, src) {
 			continue
 		}
-		for _, a := range n.Mesh {
+		for _, a := range n.MeshIPs {
 			if a.Is4() == dst.Is4() {
 				return a
 			}
@@ -412,7 +412,7 @@ func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
 }
 
 func (n Node) hasAddr(a netip.Addr) bool {
-	return slices.Contains(n.Addresses, a) || slices.Contains(n.Mesh, a)
+	return slices.Contains(n.Addresses, a) || slices.Contains(n.MeshIPs, a)
 }
 
 func joinPolicyNames(ps []Policy) string {

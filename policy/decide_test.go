@@ -39,8 +39,8 @@ func testCluster() policy.Cluster {
 			newPod("den", "thief", "10.244.2.6", map[string]string{"app": "shop"}, identity.NamedPort{Name: "web", Protocol: identity.TCP, Number: 9090}),
 		},
 		Nodes: []policy.Node{
-			{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, Addresses: []netip.Addr{addr("172.18.0.1")}, Mesh: []netip.Addr{addr("10.244.1.1")}},
-			{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}, Addresses: []netip.Addr{addr("172.18.0.2")}, Mesh: []netip.Addr{addr("10.244.2.1")}},
+			{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, Addresses: []netip.Addr{addr("172.18.0.1")}, MeshIPs: []netip.Addr{addr("10.244.1.1")}},
+			{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}, Addresses: []netip.Addr{addr("172.18.0.2")}, MeshIPs: []netip.Addr{addr("10.244.2.1")}},
 		},
 	}
 }
@@ -65,7 +65,7 @@ func TestDecideReturnsVerdictAndReasonForNetworkPolicies(t *testing.T) {
 	shop := policy.Peer{OwnNamespace: true, Pods: mustParseSelector(t, "app=shop")}
 	anyShop := policy.Peer{Namespaces: labels.Everything(), Pods: mustParseSelector(t, "app=shop")}
 	block := func(cidr string, except ...string) policy.Peer {
-		b := policy.Block{CIDR: netip.MustParsePrefix(cidr)}
+		b := policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}
 		for _, e := range except {
 			b.Except = append(b.Except, netip.MustParsePrefix(e))
 		}
@@ -177,7 +177,7 @@ func TestSecondaryAddressIsLocalOnlyToItsNodesPods(t *testing.T) {
 	pod, floating := addr("10.244.2.5"), addr("192.0.2.100")
 	for i := range testCluster().Nodes {
 		c := testCluster()
-		c.Policies, c.Nodes[i].Secondary = []policy.Policy{policyForBarPod(t, policy.Ingress)}, []netip.Addr{floating}
+		c.Policies, c.Nodes[i].SecondaryIPs = []policy.Policy{policyForBarPod(t, policy.Ingress)}, []netip.Addr{floating}
 		want := c.Nodes[i].PodCIDRs[0].Contains(pod)
 		if v := policy.Decide(c, policy.Flow{Source: floating, Destination: pod, Protocol: identity.TCP, Port: 6443}); v.Allowed != want {
 			t.Errorf("address on %s: got %+v, want allowed: %t", c.Nodes[i].Name, v.Ingress, want)

@@ -43,10 +43,10 @@ func IsDNSPod(namespace, labelValue string) bool {
 // exemption from conntrack, which only the node's administrator can set up.
 func (f Flow) IsDNSCacheQuery() bool { return f.Untracked && isDNS(f.Protocol, f.Port) }
 
-// JudgedDestination returns the destination by which policies judge a connection that DNAT has sent from dialed to
+// EffectiveDestination returns the destination by which policies judge a connection that DNAT has sent from dialed to
 // server. That is server, except for DNS that a node redirects to a loopback address, as kind does: the resolver's port
 // is random, so no policy could name it. A Service cannot have a loopback endpoint, so it cannot pose as such a resolver.
-func JudgedDestination(protocol identity.Protocol, dialed, server netip.AddrPort) netip.AddrPort {
+func EffectiveDestination(protocol identity.Protocol, dialed, server netip.AddrPort) netip.AddrPort {
 	if server.Addr().Is4() && server.Addr().IsLoopback() && isDNS(protocol, dialed.Port()) {
 		return dialed
 	}
@@ -69,8 +69,8 @@ func (d ClusterDNS) IsMatchedBy(p Policy, r Rule, protocol identity.Protocol) bo
 	}
 	c := Cluster{Namespaces: []identity.Namespace{{Name: DNSNamespace, Labels: d.Namespace.Labels}}}
 	return slices.ContainsFunc(pods, func(pod identity.Pod) bool {
-		e, query := flowSide{direction: Egress, peer: &pod}, Flow{Protocol: protocol, Port: DNSPort}
-		if !r.AllPorts && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, query) }) {
+		side, query := flowSide{direction: Egress, peer: &pod}, Flow{Protocol: protocol, Port: DNSPort}
+		if !r.AllPorts && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, side, query) }) {
 			return false
 		}
 		return r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool {
@@ -78,7 +78,7 @@ func (d ClusterDNS) IsMatchedBy(p Policy, r Rule, protocol identity.Protocol) bo
 				mayHaveNextPod := func(cidr netip.Prefix) bool { return peer.Block.Contains(cidr.Addr()) }
 				return slices.ContainsFunc(pod.Addresses, peer.Block.Contains) || slices.ContainsFunc(d.PodCIDRs, mayHaveNextPod)
 			}
-			return peer.OfPods() && c.matchPeer(p, r.Action, peer, e)
+			return peer.SelectsPods() && c.matchPeer(p, r.Action, peer, side)
 		})
 	})
 }

@@ -12,9 +12,9 @@ import (
 // entire labels.
 type Domain string
 
-// MakeDomain returns the canonical form of name: ASCII letters in lower case, and no trailing dot. DNS ignores case
+// NormalizeDomain returns the canonical form of name: ASCII letters in lower case, and no trailing dot. DNS ignores case
 // only for ASCII.
-func MakeDomain(name string) Domain {
+func NormalizeDomain(name string) Domain {
 	return Domain(strings.Map(func(r rune) rune {
 		if 'A' <= r && r <= 'Z' {
 			return r + 'a' - 'A'
@@ -32,8 +32,8 @@ func (d Domain) Matches(name Domain) bool {
 	return len(name) > len(parent) && strings.HasSuffix(string(name), parent)
 }
 
-// Answer is an unexpired DNS answer that a pod received, which resolves Name to Address.
-type Answer struct {
+// DNSAnswer is an unexpired DNS answer that a pod received, which resolves Name to Address.
+type DNSAnswer struct {
 	Pod     identity.PodKey
 	Name    Domain
 	Address netip.Addr
@@ -42,15 +42,15 @@ type Answer struct {
 // subjectResolvedPeer reports whether the subject received a DNS answer that resolves one of domains to the peer's IP.
 // Answers to other pods do not count: "Pods are expected to make a DNS query for a domain before sending traffic to
 // it."
-func (c Cluster) subjectResolvedPeer(e flowSide, domains []Domain) bool {
-	return slices.ContainsFunc(c.Answers, func(a Answer) bool {
-		return a.Pod == e.subject.Key() && a.Address == e.peerAddr &&
+func (c Cluster) subjectResolvedPeer(side flowSide, domains []Domain) bool {
+	return slices.ContainsFunc(c.DNSAnswers, func(a DNSAnswer) bool {
+		return a.Pod == side.subject.Key() && a.Address == side.peerAddr &&
 			slices.ContainsFunc(domains, func(d Domain) bool { return d.Matches(a.Name) })
 	})
 }
 
 // peerIsInCluster reports whether the peer is a pod or a node, or has an IP in a node's pod CIDRs.
-func (c Cluster) peerIsInCluster(e flowSide) bool {
-	_, inPodCIDR := c.nodeOwningPodIP(e.peerAddr)
-	return e.peer != nil || inPodCIDR || slices.ContainsFunc(c.Nodes, func(n Node) bool { return slices.Contains(n.All(), e.peerAddr) })
+func (c Cluster) peerIsInCluster(side flowSide) bool {
+	_, inPodCIDR := c.nodeOwningPodIP(side.peerAddr)
+	return side.peer != nil || inPodCIDR || slices.ContainsFunc(c.Nodes, func(n Node) bool { return slices.Contains(n.AllIPs(), side.peerAddr) })
 }

@@ -19,9 +19,9 @@ func (r Rule) DomainCount() (n int) {
 	return n
 }
 
-// NamesDomains reports whether an egress rule of p has a domain name peer.
-func (p Policy) NamesDomains() bool {
-	return p.Egress != nil && slices.ContainsFunc(*p.Egress, Rule.NamesDomains)
+// HasDomainPeer reports whether an egress rule of p has a domain name peer.
+func (p Policy) HasDomainPeer() bool {
+	return p.Egress != nil && slices.ContainsFunc(*p.Egress, Rule.HasDomainPeer)
 }
 
 // CompareForDomainLimit sorts the NetworkPolicies of a namespace in the order in which they use MaxNamespaceDomains:
@@ -65,7 +65,7 @@ func (p Policy) WithinDomainLimit(available int) (limited Policy, used int) {
 		}
 		if !fits {
 			written := r
-			r = written.Closed()
+			r = written.FailClosed()
 			r.OverDomainLimit = &written
 		}
 		(*p.Egress)[i] = r

@@ -65,7 +65,7 @@ func TestLimitDomainsClosesExcessRulesInAnyOrder(t *testing.T) {
 
 func TestLimitDomainsReopensRuleThatFitsAgain(t *testing.T) {
 	second := policyWithDomains("a", "second", 2, 1)
-	limited := Cluster{Policies: []Policy{policyWithDomains("a", "first", 1, MaxNamespaceDomains), second}}.SetAside(time.Time{}).Policies
+	limited := Cluster{Policies: []Policy{policyWithDomains("a", "first", 1, MaxNamespaceDomains), second}}.SeparateUnenforced(time.Time{}).Policies
 	if got := rulesOverDomainLimit(LimitDomains(limited)); !slices.Equal(got, []string{"a/second[0]"}) {
 		t.Fatalf("got closed rules %v, want that of the second policy", got)
 	}

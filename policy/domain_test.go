@@ -22,7 +22,7 @@ func TestDomainMatchesExactAndWildcardNames(t *testing.T) {
 		},
 	} {
 		for name, want := range names {
-			if got := policy.MakeDomain(rule).Matches(policy.MakeDomain(name)); got != want {
+			if got := policy.NormalizeDomain(rule).Matches(policy.NormalizeDomain(name)); got != want {
 				t.Errorf("%s matches %s: got %t, want %t", rule, name, got, want)
 			}
 		}
@@ -35,14 +35,14 @@ func TestDomainRuleMatchesOnlyIPsResolvedBySamePod(t *testing.T) {
 	const bar, outside = "10.244.2.5", "203.0.113.7"
 	rules := []policy.Rule{
 		{Action: policy.Accept, Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.com"}}}, Ports: []policy.Port{tcpPortRange(443, 443)}},
-		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: prefix("0.0.0.0/0")}}}, AllPorts: true},
+		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: prefix("0.0.0.0/0")}}}, AllPorts: true},
 	}
-	answer := func(pod, name, address string) policy.Answer {
-		return policy.Answer{Pod: identity.PodKey{Namespace: "coffee", Name: pod}, Name: policy.Domain(name), Address: addr(address)}
+	answer := func(pod, name, address string) policy.DNSAnswer {
+		return policy.DNSAnswer{Pod: identity.PodKey{Namespace: "coffee", Name: pod}, Name: policy.Domain(name), Address: addr(address)}
 	}
 	const accepts, maybe = "Admin egress rule 0 of a accepts it", "Admin egress rule 0 of a accepts only IPs that its domain names resolved to, Admin egress rule 1 of a denies it"
 	for name, tt := range map[string]struct {
-		dnsAnswer policy.Answer
+		dnsAnswer policy.DNSAnswer
 		port      uint16
 		reason    string
 	}{
@@ -54,7 +54,7 @@ func TestDomainRuleMatchesOnlyIPsResolvedBySamePod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := testCluster()
-			c.Policies, c.Answers = []policy.Policy{clusterPolicyForBarPod(t, policy.Admin, "a", policy.Egress, rules...)}, []policy.Answer{tt.dnsAnswer}
+			c.Policies, c.DNSAnswers = []policy.Policy{clusterPolicyForBarPod(t, policy.Admin, "a", policy.Egress, rules...)}, []policy.DNSAnswer{tt.dnsAnswer}
 			got := policy.Decide(c, policy.Flow{Source: addr(bar), Destination: addr(outside), Protocol: identity.TCP, Port: tt.port}).Egress
 			if got.Reason != tt.reason || got.Allowed != (tt.reason == accepts) {
 				t.Errorf("allowed is %t: %s; want %s", got.Allowed, got.Reason, tt.reason)

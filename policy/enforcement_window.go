@@ -5,8 +5,8 @@ import "time"
 // Annotations that set the start and end of a policy's enforcement window. Outside the window, the policy is treated as
 // if it were in audit mode.
 const (
-	FromKey  = "kith.network/enforce-from"
-	UntilKey = "kith.network/enforce-until"
+	EnforceFromKey  = "kith.network/enforce-from"
+	EnforceUntilKey = "kith.network/enforce-until"
 )
 
 // TrialKey is the annotation that marks the objects that kith policy apply has created or suspended.
@@ -16,11 +16,11 @@ const TrialKey = "kith.network/trial"
 // times as 64-bit nanosecond counts, which a much later time would overflow.
 const maxUnixSeconds = 1 << 33
 
-// Term is a policy's enforcement window, from From (inclusive) to Until (exclusive). A zero time leaves that side
+// EnforcementWindow is a policy's enforcement window, from From (inclusive) to Until (exclusive). A zero time leaves that side
 // unbounded.
-type Term struct{ From, Until time.Time }
+type EnforcementWindow struct{ From, Until time.Time }
 
-// ParseTime parses the RFC 3339 value of FromKey or UntilKey. It truncates to seconds and clamps to the range that the
+// ParseTime parses the RFC 3339 value of EnforceFromKey or EnforceUntilKey. It truncates to seconds and clamps to the range that the
 // kernel supports.
 func ParseTime(text string) (at time.Time, ok bool) {
 	t, err := time.Parse(time.RFC3339, text)
@@ -30,14 +30,18 @@ func ParseTime(text string) (at time.Time, ok bool) {
 	return time.Unix(min(max(t.Unix(), 0), maxUnixSeconds), 0).UTC(), true
 }
 
-// Covers reports whether now is within the enforcement window.
-func (t Term) Covers(now time.Time) bool { return !now.Before(t.From) && !t.Lapsed(now) }
+// Contains reports whether now is within the enforcement window.
+func (t EnforcementWindow) Contains(now time.Time) bool {
+	return !now.Before(t.From) && !t.Expired(now)
+}
 
-// Lapsed reports whether the enforcement window has expired at now.
-func (t Term) Lapsed(now time.Time) bool { return !t.Until.IsZero() && !now.Before(t.Until) }
+// Expired reports whether the enforcement window has expired at now.
+func (t EnforcementWindow) Expired(now time.Time) bool {
+	return !t.Until.IsZero() && !now.Before(t.Until)
+}
 
-// Ends returns the start and end of the window, omitting those that are not set.
-func (t Term) Ends() (ends []time.Time) {
+// Boundaries returns the start and end of the window, omitting those that are not set.
+func (t EnforcementWindow) Boundaries() (ends []time.Time) {
 	for _, end := range []time.Time{t.From, t.Until} {
 		if !end.IsZero() {
 			ends = append(ends, end)
@@ -46,13 +50,13 @@ func (t Term) Ends() (ends []time.Time) {
 	return ends
 }
 
-// Says returns a human-readable description of the window as of now, such as "expired at …". It returns "" if the
+// Describe returns a human-readable description of the window as of now, such as "expired at …". It returns "" if the
 // policy is enforced and never expires.
-func (t Term) Says(now time.Time) string {
+func (t EnforcementWindow) Describe(now time.Time) string {
 	switch {
-	case t.Lapsed(now):
+	case t.Expired(now):
 		return "expired at " + t.Until.Format(time.RFC3339)
-	case !t.Covers(now):
+	case !t.Contains(now):
 		return "enforced from " + t.From.Format(time.RFC3339)
 	case !t.Until.IsZero():
 		return "enforced until " + t.Until.Format(time.RFC3339)

@@ -36,20 +36,20 @@ func (c Cluster) WithDecidingLabels(f Flow, d Direction) Cluster {
 }
 
 func (c Cluster) hasPending() bool {
-	return slices.ContainsFunc(c.Pods, func(p identity.Pod) bool { return p.Pending != nil }) ||
-		slices.ContainsFunc(c.Namespaces, func(n identity.Namespace) bool { return n.Pending != nil })
+	return slices.ContainsFunc(c.Pods, func(p identity.Pod) bool { return p.PendingLabels != nil }) ||
+		slices.ContainsFunc(c.Namespaces, func(n identity.Namespace) bool { return n.PendingLabels != nil })
 }
 
 func (c Cluster) withNewestLabels() Cluster {
 	c.Pods, c.Namespaces = slices.Clone(c.Pods), slices.Clone(c.Namespaces)
 	for i, p := range c.Pods {
-		if p.Pending != nil {
-			c.Pods[i].Labels, c.Pods[i].Pending = p.Pending.Map(), nil
+		if p.PendingLabels != nil {
+			c.Pods[i].Labels, c.Pods[i].PendingLabels = p.PendingLabels.Map(), nil
 		}
 	}
 	for i, n := range c.Namespaces {
-		if n.Pending != nil {
-			c.Namespaces[i].Labels, c.Namespaces[i].Pending = n.Pending.Map(), nil
+		if n.PendingLabels != nil {
+			c.Namespaces[i].Labels, c.Namespaces[i].PendingLabels = n.PendingLabels.Map(), nil
 		}
 	}
 	return c

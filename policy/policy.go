@@ -22,8 +22,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// ErrBehind means that the API server has a policy that the agent's watch did not deliver in time.
-var ErrBehind = errors.New("the watch is behind")
+// ErrWatchBehind means that the API server has a policy that the agent's watch did not deliver in time.
+var ErrWatchBehind = errors.New("the watch is behind")
 
 // Name identifies a policy. Namespace is empty for a ClusterNetworkPolicy.
 type Name struct{ Namespace, Name string }
@@ -48,7 +48,7 @@ type Policy struct {
 	Subject         labels.Selector // selects the subjects by pod label
 	Ingress, Egress *Rules
 	Mode            Mode
-	Term            Term
+	Window          EnforcementWindow
 	OnTrial         bool      // kith policy apply has set Term
 	Created         time.Time // creation time of a NetworkPolicy; zero if it is not in a cluster yet
 }
@@ -88,8 +88,8 @@ func (t Tier) String() string { return [...]string{"NetworkPolicy", "Admin", "Ba
 
 func (t Tier) evaluationOrder() int { return [...]int{1, 0, 2}[t] }
 
-// In returns the policy's rules for direction d, or nil if the policy does not apply to that direction.
-func (p Policy) In(d Direction) *Rules {
+// RulesFor returns the policy's rules for direction d, or nil if the policy does not apply to that direction.
+func (p Policy) RulesFor(d Direction) *Rules {
 	if d == Egress {
 		return p.Egress
 	}
@@ -160,8 +160,8 @@ type Rule struct {
 	OverDomainLimit *Rule
 }
 
-// NamesDomains reports whether the rule has a domain name peer.
-func (r Rule) NamesDomains() bool {
+// HasDomainPeer reports whether the rule has a domain name peer.
+func (r Rule) HasDomainPeer() bool {
 	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return len(p.Domains) > 0 })
 }
 
@@ -171,7 +171,7 @@ type Peer struct {
 	Namespaces   labels.Selector
 	OwnNamespace bool // match the policy's own namespace, and ignore Namespaces
 	Pods         labels.Selector
-	Block        *Block
+	Block        *IPBlock
 	Nodes        labels.Selector
 	// Domains is valid only in egress Accept rules. In a NetworkPolicy it matches only IPs outside the cluster.
 	Domains []Domain
@@ -180,13 +180,13 @@ type Peer struct {
 	APIServer bool
 }
 
-// OfPods reports whether the peer selects pods by label.
-func (p Peer) OfPods() bool {
+// SelectsPods reports whether the peer selects pods by label.
+func (p Peer) SelectsPods() bool {
 	return p.Block == nil && p.Nodes == nil && len(p.Domains) == 0 && !p.APIServer
 }
 
-// Block is a CIDR with exceptions, like a NetworkPolicy's ipBlock.
-type Block struct {
+// IPBlock is a CIDR with exceptions, like a NetworkPolicy's ipBlock.
+type IPBlock struct {
 	CIDR   netip.Prefix
 	Except []netip.Prefix
 }
@@ -204,10 +204,10 @@ type Node struct {
 	Labels   map[string]string
 	PodCIDRs []netip.Prefix
 	// verified IPs: IPs at which the node is reachable, or that its agent found on its interfaces
-	Addresses []netip.Addr
-	Stated    []netip.Addr // unverified IPs that appear only in the Node's status; only Deny rules match them
-	Mesh      []netip.Addr // the node's IPs in its own pod CIDRs, used as the source of its traffic into the mesh
-	// Secondary has other IPs of the node's interfaces. Only the node's own pods know them as the node's, and no node
+	Addresses     []netip.Addr
+	UnverifiedIPs []netip.Addr // unverified IPs that appear only in the Node's status; only Deny rules match them
+	MeshIPs       []netip.Addr // the node's IPs in its own pod CIDRs, used as the source of its traffic into the mesh
+	// SecondaryIPs has other IPs of the node's interfaces. Only the node's own pods know them as the node's, and no node
 	// selector matches them.
-	Secondary []netip.Addr
+	SecondaryIPs []netip.Addr
 }

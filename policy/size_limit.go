@@ -85,26 +85,26 @@ func requiresLabelValue(s labels.Selector) bool {
 	})
 }
 
-// Closed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes a
+// FailClosed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes a
 // rule that matches nothing, and a Deny or Pass rule becomes one that denies everything.
-func (r Rule) Closed() Rule {
+func (r Rule) FailClosed() Rule {
 	if r.Action == Accept {
 		return Rule{Name: r.Name}
 	}
 	return Rule{Name: r.Name, Action: Deny, AllPeers: true, AllPorts: true}
 }
 
-// Place identifies a rule by its direction and index in a policy, and gives its estimated size in set elements.
-type Place struct {
+// RulePosition identifies a rule by its direction and index in a policy, and gives its estimated size in set elements.
+type RulePosition struct {
 	Direction Direction
 	Rule      int
 	Elements  int
 }
 
-// Bounded returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.Closed]), and the
+// WithinSizeLimit returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.FailClosed]), and the
 // positions of those rules. Ingress rules are counted first. A rejected rule uses none of the limit, so later rules may
 // still fit.
-func (p Policy) Bounded(limit int) (bounded Policy, closed []Place) {
+func (p Policy) WithinSizeLimit(limit int) (bounded Policy, closed []RulePosition) {
 	c := elementCounter{seenSelectors: map[string]bool{}}
 	for _, d := range []struct {
 		direction Direction
@@ -117,8 +117,8 @@ func (p Policy) Bounded(limit int) (bounded Policy, closed []Place) {
 		*d.rules = &rules
 		for i, r := range rules {
 			if n, ok := c.add(r, limit); !ok {
-				rules[i] = r.Closed()
-				closed = append(closed, Place{d.direction, i, n})
+				rules[i] = r.FailClosed()
+				closed = append(closed, RulePosition{d.direction, i, n})
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// TestRulesOverSizeLimitFailClosed checks that Bounded replaces only the rules over the limit. An Accept rule becomes a
+// TestRulesOverSizeLimitFailClosed checks that WithinSizeLimit replaces only the rules over the limit. An Accept rule becomes a
 // rule that matches nothing, and a Deny or Pass rule becomes a rule that denies everything.
 func TestRulesOverSizeLimitFailClosed(t *testing.T) {
 	ports := func(n int) []Port {
@@ -20,7 +20,7 @@ func TestRulesOverSizeLimitFailClosed(t *testing.T) {
 		}
 		return out
 	}
-	block := Peer{Block: &Block{CIDR: netip.MustParsePrefix("192.0.2.0/24"), Except: []netip.Prefix{netip.MustParsePrefix("192.0.2.8/32")}}}
+	block := Peer{Block: &IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24"), Except: []netip.Prefix{netip.MustParsePrefix("192.0.2.8/32")}}}
 	pods := Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"app": "a"})}
 	other := Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"app": "b"})}
 	all := Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
@@ -44,7 +44,7 @@ func TestRulesOverSizeLimitFailClosed(t *testing.T) {
 		"a later rule still fits": {Rules{rule(Accept, 60, block), rule(Accept, 60, block), rule(Accept, 30, block)}, Rules{rule(Accept, 60, block), closed, rule(Accept, 30, block)}, []int{1}},
 	} {
 		p := Policy{Ingress: &Rules{}, Egress: &tt.in}
-		got, places := p.Bounded(100)
+		got, places := p.WithinSizeLimit(100)
 		if len(places) != len(tt.closed) {
 			t.Errorf("%s: got fail-closed rules %v, want %v", name, places, tt.closed)
 			continue

@@ -32,7 +32,7 @@ func TestDecideEvaluatesTiersInOrder(t *testing.T) {
 	const admin, baseline, in, out = policy.Admin, policy.Baseline, policy.Ingress, policy.Egress
 	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
 	shop := policy.Peer{Namespaces: labels.Everything(), Pods: mustParseSelector(t, "app=shop")}
-	network := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("0.0.0.0/0")}}
+	network := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("0.0.0.0/0")}}
 	workers := policy.Peer{Nodes: mustParseSelector(t, "role=worker")}
 	act := func(a policy.Action, peers ...policy.Peer) policy.Rule {
 		return policy.Rule{Action: a, Peers: peers, AllPorts: true}
@@ -83,7 +83,7 @@ func TestDecideEvaluatesTiersInOrder(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c := testCluster()
-			c.Nodes[1].Labels, c.Nodes[1].Stated = map[string]string{"role": "worker"}, []netip.Addr{addr(statusOnlyIP)}
+			c.Nodes[1].Labels, c.Nodes[1].UnverifiedIPs = map[string]string{"role": "worker"}, []netip.Addr{addr(statusOnlyIP)}
 			c.Policies = tt.policies
 			f := policy.Flow{Source: addr(tt.peerIP), Destination: addr("10.244.2.5"), Protocol: identity.TCP, Port: 80}
 			if tt.direction == out {
@@ -135,7 +135,7 @@ func TestDecideSelectsSubjectsByNamespaceLabels(t *testing.T) {
 func TestDecideFailsClosedForUnknownPodIP(t *testing.T) {
 	const admin, baseline, in, out = policy.Admin, policy.Baseline, policy.Ingress, policy.Egress
 	nobody := policy.Peer{Namespaces: mustParseSelector(t, "team=nobody"), Pods: labels.Everything()}
-	network := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.1.0/24")}}
+	network := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("10.244.1.0/24")}}
 	rule := func(a policy.Action, p policy.Peer, ports ...policy.Port) policy.Rule {
 		return policy.Rule{Action: a, Peers: []policy.Peer{p}, AllPorts: len(ports) == 0, Ports: ports}
 	}

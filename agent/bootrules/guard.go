@@ -126,13 +126,13 @@ func addElements(set string, elements []string) string {
 	return fmt.Sprintf("add element inet %s %s { %s }\n", guardTable, set, strings.Join(slices.Compact(elements), ", "))
 }
 
-func (k *Keeper) guardOptions() []nft.Option {
-	return append(slices.Clone(k.nftOptions), nft.Named(guardTable))
+func (r *Reconciler) guardOptions() []nft.Option {
+	return append(slices.Clone(r.nftOptions), nft.WithTableName(guardTable))
 }
 
 // inspectGuard derives the boot's coverage from guardTable. A missing table means that the boot is not covered, and a
 // table with chains but no peers means that the guard has expired.
-func (k *Keeper) inspectGuard() (coverage agentapi.BootCoverage, err error) {
+func (k *Reconciler) inspectGuard() (coverage agentapi.BootCoverage, err error) {
 	r, err := nft.OpenReader(k.guardOptions()...)
 	if err != nil {
 		return "", err
@@ -141,11 +141,11 @@ func (k *Keeper) inspectGuard() (coverage agentapi.BootCoverage, err error) {
 	if exists, err := r.Exists(); !exists {
 		return agentapi.BootNotCovered, err
 	}
-	if peers, err := nft.Addresses([]string{"peers4", "peers6"}, k.guardOptions()...); len(peers) > 0 || err != nil {
+	if peers, err := nft.ReadSetIPs([]string{"peers4", "peers6"}, k.guardOptions()...); len(peers) > 0 || err != nil {
 		return agentapi.BootCovered, err
 	}
-	err = r.Look(func(v *nft.View) error {
-		if coverage = agentapi.BootCovered; len(v.Bases()) > 0 {
+	err = r.WithView(func(v *nft.View) error {
+		if coverage = agentapi.BootCovered; len(v.BaseChains()) > 0 {
 			coverage = agentapi.BootGuardExpired
 		}
 		return nil
@@ -153,17 +153,17 @@ func (k *Keeper) inspectGuard() (coverage agentapi.BootCoverage, err error) {
 	return coverage, err
 }
 
-// agentGuards reports whether the agent's own table in the kernel guards all the peers.
-func (k *Keeper) agentGuards(peers []netip.Addr) (bool, error) {
-	guarded, err := nft.Addresses([]string{ruleset.SetTunneled4, ruleset.SetTunneled6}, k.nftOptions...)
+// agentTableGuards reports whether the agent's own table in the kernel guards all the peers.
+func (r *Reconciler) agentTableGuards(peers []netip.Addr) (bool, error) {
+	guarded, err := nft.ReadSetIPs([]string{ruleset.SetTunneled4, ruleset.SetTunneled6}, r.nftOptions...)
 	return err == nil && !slices.ContainsFunc(peers, func(addr netip.Addr) bool {
 		_, found := guarded[addr]
 		return !found
 	}), err
 }
 
-func (k *Keeper) deleteGuard(ctx context.Context) error {
-	table, err := nft.Open(k.guardOptions()...)
+func (r *Reconciler) deleteGuard(ctx context.Context) error {
+	table, err := nft.Open(r.guardOptions()...)
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (n testNode) run(stdin, program string, args ...string) {
 	cmd := exec.Command(program, args...)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), n.t.Output()
 	var err error
-	kithtest.Inside(n.t, n.ns, func() { err = cmd.Run() })
+	kithtest.InNamespace(n.t, n.ns, func() { err = cmd.Run() })
 	must(n.t, err)
 }
 
@@ -68,11 +68,11 @@ const withoutNft = "none"
 // boot loads saved rules as kith-cni does, before the mesh has its device.
 func (n testNode) boot(script string) (outcome bootload.Outcome) {
 	n.t.Helper()
-	node := bootload.Node{RulesPath: filepath.Join(n.t.TempDir(), rulesFile), RunDir: n.t.TempDir()}
+	node := bootload.Loader{RulesPath: filepath.Join(n.t.TempDir(), rulesFile), RunDir: n.t.TempDir()}
 	must(n.t, updateFile(node.RulesPath, script))
 	n.ip("link set kith0 down\nlink set kith0 name absent")
 	var err error
-	kithtest.Inside(n.t, n.ns, func() {
+	kithtest.InNamespace(n.t, n.ns, func() {
 		outcome, err = node.Load(func() (string, error) { return exec.LookPath(cmp.Or(os.Getenv("KITH_NFT"), "nft")) })
 	})
 	must(n.t, err)
@@ -94,7 +94,7 @@ func (n testNode) sends(from, to string) bool { return n.sendsPayload(from, to, 
 func (n testNode) sendsPayload(from, to, payload string) bool {
 	var conn net.PacketConn
 	var err error
-	kithtest.Inside(n.t, n.ns, func() { conn, err = net.ListenPacket(udpNetwork(netip.MustParseAddrPort(to).Addr()), from) })
+	kithtest.InNamespace(n.t, n.ns, func() { conn, err = net.ListenPacket(udpNetwork(netip.MustParseAddrPort(to).Addr()), from) })
 	must(n.t, err)
 	defer conn.Close()
 	if _, err = conn.WriteTo([]byte(payload), net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))); !errors.Is(err, syscall.EPERM) {
@@ -107,7 +107,7 @@ func (n testNode) sendsPayload(from, to, payload string) bool {
 func (n testNode) sendsFromSSHPort(to string, flags byte) bool {
 	var conn net.Conn
 	var err error
-	kithtest.Inside(n.t, n.ns, func() { conn, err = net.Dial("ip4:tcp", to) })
+	kithtest.InNamespace(n.t, n.ns, func() { conn, err = net.Dial("ip4:tcp", to) })
 	must(n.t, err)
 	defer conn.Close()
 	const headerWords = 5
@@ -119,22 +119,22 @@ func (n testNode) sendsFromSSHPort(to string, flags byte) bool {
 	return err == nil
 }
 
-func (n testNode) startKeeper(runDir string) *testKeeper {
-	k := newTestKeeper(n.t)
-	k.RunDir, k.guardGone = runDir, false
-	k.nftOptions = []nft.Option{nft.InNamespace(int(n.ns))}
-	k.IsTranslated = func(client, dialed netip.AddrPort) bool { // the caller is in the namespace
+func (n testNode) startKeeper(runDir string) *testReconciler {
+	r := newTestReconciler(n.t)
+	r.RunDir, r.guardGone = runDir, false
+	r.nftOptions = []nft.Option{nft.InNamespace(int(n.ns))}
+	r.IsTranslated = func(client, dialed netip.AddrPort) bool { // the caller is in the namespace
 		entry, _, err := kernel.Table{}.FindTCP(client, dialed)
 		must(n.t, err)
 		return entry.RedirectedFrom.IsValid()
 	}
-	return k
+	return r
 }
 
-func (n testNode) expect(k *testKeeper, want string) {
+func (n testNode) expect(r *testReconciler, want string) {
 	n.t.Helper()
-	k.reconcile(n.t.Context())
-	if got := fmt.Sprint(k.Coverage(), " sends=", n.sends("192.0.2.1:9", "192.0.2.2:53")); got != want {
+	r.reconcile(n.t.Context())
+	if got := fmt.Sprint(r.Coverage(), " sends=", n.sends("192.0.2.1:9", "192.0.2.2:53")); got != want {
 		n.t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -203,32 +203,32 @@ func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 	for _, release := range []string{"46d732a5", "0dbba369", "639240e9"} {
 		n, saved := newRebootedNode(t, PodGuard{}), bootload.ReadFile("testdata/"+release+".nft")
 		n.load(saved)
-		k := n.startKeeper(t.TempDir())
-		must(t, updateFile(k.path(), saved))
-		k.guard = nil
-		n.expect(k, "Covered sends=false")
-		k.expectSaved(t, saved)
-		k.guard = &Guard{Pods: defaultPodGuard()}
-		n.expect(k, "Covered sends=true")
-		n.load(bootload.ReadFile(k.path()))
+		r := n.startKeeper(t.TempDir())
+		must(t, updateFile(r.path(), saved))
+		r.guard = nil
+		n.expect(r, "Covered sends=false")
+		r.expectSaved(t, saved)
+		r.guard = &Guard{Pods: defaultPodGuard()}
+		n.expect(r, "Covered sends=true")
+		n.load(bootload.ReadFile(r.path()))
 		n.expectToPods(2, "dropped")
 	}
 }
 
 func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 	n, runDir := newTestNode(t), t.TempDir()
-	k := n.startKeeper(runDir)
-	n.expect(k, "NotCovered sends=true")
-	n.load(bootload.ReadFile(k.path()))
+	r := n.startKeeper(runDir)
+	n.expect(r, "NotCovered sends=true")
+	n.load(bootload.ReadFile(r.path()))
 
-	k = n.startKeeper(runDir)
-	guard := k.guard
-	k.guard = nil
-	n.expect(k, "Covered sends=false")
-	k.guard = guard
-	n.expect(k, "Covered sends=false")
+	r = n.startKeeper(runDir)
+	guard := r.guard
+	r.guard = nil
+	n.expect(r, "Covered sends=false")
+	r.guard = guard
+	n.expect(r, "Covered sends=false")
 	n.load("table inet kith { set " + ruleset.SetTunneled4 + " { type ipv4_addr; elements = { 192.0.2.2 }; }; }")
-	n.expect(k, "Covered sends=true")
+	n.expect(r, "Covered sends=true")
 	n.expect(n.startKeeper(runDir), "Covered sends=true")
 
 	must(t, updateFile(runDir+"/"+CoverageFile, "an earlier boot\n"+string(agentapi.BootCovered)))
@@ -237,10 +237,10 @@ func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 
 func TestBootGuardExpiresAndIsReported(t *testing.T) {
 	n := newTestNode(t)
-	k := n.startKeeper(t.TempDir())
+	r := n.startKeeper(t.TempDir())
 	n.load(guardScript(Guard{}, time.Second))
-	n.expect(k, "Covered sends=true")
-	n.load(guardScript(*k.guard, time.Second))
+	n.expect(r, "Covered sends=true")
+	n.load(guardScript(*r.guard, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends("192.0.2.1:9", "192.0.2.2:53") })
-	n.expect(k, "GuardExpired sends=true")
+	n.expect(r, "GuardExpired sends=true")
 }

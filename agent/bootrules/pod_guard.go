@@ -35,11 +35,11 @@ type PodGuard struct {
 // NewPodGuard returns the guard for nodes that overlay.Grant has validated. It covers the cluster's whole pod ranges
 // where possible, because nodes can join while this one is down.
 func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.Migration) PodGuard {
-	g := PodGuard{previousInterfaces: migration.Interfaces, allServices: bounds.Services}
+	g := PodGuard{previousInterfaces: migration.Interfaces, allServices: bounds.ServiceCIDRs}
 	var guarded netipx.IPSetBuilder
 	var exempt []netip.Prefix
-	for _, podRange := range bounds.Within {
-		if bounds.Fits(podRange, nodes) { // a range with a node or a gateway in it probably has other hosts too
+	for _, podRange := range bounds.PodRanges {
+		if bounds.AllowsPodCIDR(podRange, nodes) { // a range with a node or a gateway in it probably has other hosts too
 			guarded.AddPrefix(podRange)
 		}
 	}
@@ -56,12 +56,12 @@ func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.
 	var routers overlay.Bounds // without the API server, whose Service has a ClusterIP
 	for _, r := range bounds.Reserved {
 		exempt = append(exempt, r.Range)
-		if mayBeGateway := r.What != overlay.APIServer; mayBeGateway {
+		if mayBeGateway := r.Description != overlay.APIServer; mayBeGateway {
 			g.nextHops = slices.DeleteFunc(g.nextHops, r.Range.Contains)
 			routers.Reserved = append(routers.Reserved, r)
 		}
 	}
-	g.services = slices.DeleteFunc(slices.Clone(bounds.Services), func(cidr netip.Prefix) bool { return !routers.Fits(cidr, nodes) })
+	g.services = slices.DeleteFunc(slices.Clone(bounds.ServiceCIDRs), func(cidr netip.Prefix) bool { return !routers.AllowsPodCIDR(cidr, nodes) })
 	for _, cidr := range exempt {
 		guarded.RemovePrefix(cidr)
 	}

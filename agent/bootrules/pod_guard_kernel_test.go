@@ -80,10 +80,10 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			n, guard := newRoutedNode(t), NewPodGuard(testNodes(), bounds, overlay.Migration{})
 			n.ip(tt.commands)
-			k := newTestKeeper(t)
-			k.firewall, k.guard = new(""), &Guard{Pods: guard}
-			kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
-			n.bootGuard(strings.TrimSuffix(bootload.ReadFile(k.path()), bootload.FirewallHeading))
+			r := newTestReconciler(t)
+			r.firewall, r.guard = new(""), &Guard{Pods: guard}
+			kithtest.InNamespace(t, n.ns, func() { r.reconcile(t.Context()) })
+			n.bootGuard(strings.TrimSuffix(bootload.ReadFile(r.path()), bootload.FirewallHeading))
 			n.expectToPods(2, tt.want)
 			n.expectToPods(3, "dropped")
 			n.expectToPods(9, "sent")
@@ -94,7 +94,7 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 func TestBootGuardLeavesOnlyUnmigratedNodesToThePreviousPlugin(t *testing.T) {
 	nodes := testNodes()
 	nodes[1].SigningKey = "migrated"
-	n := newRebootedNode(t, NewPodGuard(nodes, overlay.Bounds{Within: kithtest.Prefixes("10.244.0.0/16")},
+	n := newRebootedNode(t, NewPodGuard(nodes, overlay.Bounds{PodRanges: kithtest.Prefixes("10.244.0.0/16")},
 		overlay.Migration{Interfaces: []string{"other0"}, Nodes: []string{"n2", "n3"}}))
 	n.ip("route add 10.244.0.0/16 dev other0\nroute add fd00::/16 dev other0")
 	n.expectToPods(2, "dropped")
@@ -132,7 +132,7 @@ func TestBootGuardDropsForwardedAndTranslatedPodTraffic(t *testing.T) {
 		}
 		var conn net.PacketConn
 		var err error
-		kithtest.Inside(t, gateway.ns, func() { conn, err = net.ListenPacket(udpNetwork(netip.MustParseAddr(f.pod)), ":53") })
+		kithtest.InNamespace(t, gateway.ns, func() { conn, err = net.ListenPacket(udpNetwork(netip.MustParseAddr(f.pod)), ":53") })
 		must(t, err)
 		defer conn.Close()
 		must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
@@ -152,8 +152,8 @@ func TestBootGuardDropsForwardedAndTranslatedPodTraffic(t *testing.T) {
 
 func TestBootGuardDropsOnlyUDPForNextBlocksAndServices(t *testing.T) {
 	bounds := overlay.Bounds{
-		Services: kithtest.Prefixes("10.96.0.0/12", "10.96.0.0/16", "fd00:96::/108", "10.1.0.0/16"),
-		Reserved: append(reserve(overlay.APIServer, "10.96.0.1"), reserve(overlay.DNSServer, "10.1.0.53")...),
+		ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12", "10.96.0.0/16", "fd00:96::/108", "10.1.0.0/16"),
+		Reserved:     append(reserve(overlay.APIServer, "10.96.0.1"), reserve(overlay.DNSServer, "10.1.0.53")...),
 	}
 	guard := NewPodGuard(testNodes(), bounds, overlay.Migration{})
 	guard.NextBlocks = kithtest.Prefixes("10.244.4.0/22", "fd00:4::/64")
@@ -180,11 +180,11 @@ func TestBootGuardAnswersTCPClientInThePodRange(t *testing.T) {
 	var listener net.Listener
 	var conn net.Conn
 	var err error
-	kithtest.Inside(t, n.ns, func() { listener, err = net.Listen("tcp", ":22") })
+	kithtest.InNamespace(t, n.ns, func() { listener, err = net.Listen("tcp", ":22") })
 	must(t, err)
 	defer listener.Close()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP("10.244.2.5")}, Timeout: time.Minute}
-	kithtest.Inside(t, n.attachGateway().ns, func() { conn, err = dialer.Dial("tcp", "198.51.1.1:22") })
+	kithtest.InNamespace(t, n.attachGateway().ns, func() { conn, err = dialer.Dial("tcp", "198.51.1.1:22") })
 	must(t, err)
 	must(t, conn.Close())
 }
@@ -192,31 +192,31 @@ func TestBootGuardAnswersTCPClientInThePodRange(t *testing.T) {
 func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
 	guard := Guard{Pods: NewPodGuard(thousandNodes(), overlay.Bounds{}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
-	k := n.startKeeper(t.TempDir())
-	k.guard = nil
-	n.expect(k, "Covered sends=true") // to a node
+	r := n.startKeeper(t.TempDir())
+	r.guard = nil
+	n.expect(r, "Covered sends=true") // to a node
 	n.expectToPods(2, "dropped")
-	k.guard = &guard
-	n.expect(k, "Covered sends=true")
+	r.guard = &guard
+	n.expect(r, "Covered sends=true")
 	n.expectToPods(2, "sent")
 }
 
 func TestServiceGuardStaysUntilKubeProxyHasWrittenItsRules(t *testing.T) {
-	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{Services: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
+	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
-	k := n.startKeeper(t.TempDir())
-	k.guard = &guard
+	r := n.startKeeper(t.TempDir())
+	r.guard = &guard
 	n.ip("link set lo up")
-	kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
+	kithtest.InNamespace(t, n.ns, func() { r.reconcile(t.Context()) })
 	if n.sends(":9", "10.96.0.10:53") {
 		t.Error("a datagram for a Service left untranslated")
 	}
 	n.load("table ip proxy { chain output { type nat hook output priority -100; ip daddr 10.96.0.1 tcp dport 443 dnat to 192.0.2.1:6443; }; }")
-	kithtest.Inside(t, n.ns, func() {
+	kithtest.InNamespace(t, n.ns, func() {
 		apiServer, err := net.Listen("tcp4", ":6443")
 		must(t, err)
 		defer apiServer.Close()
-		k.reconcile(t.Context())
+		r.reconcile(t.Context())
 	})
 	if !n.sends(":9", "10.96.0.10:53") {
 		t.Error("the guard has stayed after kube-proxy has written its rules")
@@ -227,13 +227,13 @@ func TestPodGuardExpiresAndIsReported(t *testing.T) {
 	n := newRoutedNode(t)
 	n.bootGuard(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends(":9", "10.244.2.5:53") && n.sends(":9", "[fd00:2::5]:53") })
-	k := n.startKeeper(t.TempDir())
-	// An element's timeout starts when it is added, and nft adds intervals before the peers that the Keeper reads.
+	r := n.startKeeper(t.TempDir())
+	// An element's timeout starts when it is added, and nft adds intervals before the peers that the Reconciler reads.
 	kithtest.Eventually(t, "the peers expire too", func() bool {
-		coverage, err := k.inspectGuard()
+		coverage, err := r.inspectGuard()
 		return err == nil && coverage == agentapi.BootGuardExpired
 	})
-	n.expect(k, "GuardExpired sends=true")
+	n.expect(r, "GuardExpired sends=true")
 }
 
 func TestPodGuardWorksOnHostsWithoutNft(t *testing.T) {
@@ -265,18 +265,18 @@ func TestHostWithoutNftReportsTheRulesThatItCannotLoad(t *testing.T) {
 
 // A transparent proxy, or the outer cluster of a nested one, accepts connections to the Service kubernetes.
 func TestServiceGuardStaysIfTheGatewayAnswersForTheAPIService(t *testing.T) {
-	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{Services: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
+	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
 	gateway := n.attachGateway()
 	gateway.ip("address add 10.96.0.1/32 dev lan1")
-	kithtest.Inside(t, gateway.ns, func() {
+	kithtest.InNamespace(t, gateway.ns, func() {
 		proxy, err := net.Listen("tcp4", ":443")
 		must(t, err)
 		t.Cleanup(func() { proxy.Close() })
 	})
-	k := n.startKeeper(t.TempDir())
-	k.guard = &guard
-	kithtest.Inside(t, n.ns, func() { k.reconcile(t.Context()) })
+	r := n.startKeeper(t.TempDir())
+	r.guard = &guard
+	kithtest.InNamespace(t, n.ns, func() { r.reconcile(t.Context()) })
 	if n.sends(":9", "10.96.0.10:53") {
 		t.Error("a datagram for a Service left untranslated")
 	}

@@ -22,7 +22,7 @@ func testNodes() (nodes []overlay.Node) {
 	return nodes
 }
 
-func reserve(what string, ips ...string) (all []overlay.Reserved) {
+func reserve(what string, ips ...string) (all []overlay.ReservedRange) {
 	for _, ip := range kithtest.Addrs(ips...) {
 		all = append(all, overlay.Reserve(ip, what))
 	}
@@ -39,11 +39,11 @@ func TestPodGuardCoversOnlyAddressesThatAreMeantForPods(t *testing.T) {
 		{"remote pod", "10.244.2.5", overlay.Bounds{}, true},
 		{"former local pod", "10.244.1.5", overlay.Bounds{}, true},
 		{"unknown pod range", "10.244.9.5", overlay.Bounds{}, false},
-		{"later node", "10.244.9.5", overlay.Bounds{Within: podRanges}, true},
-		{"later node with IPv6", "fd00:0:0:9::5", overlay.Bounds{Within: kithtest.Prefixes("fd00::/48")}, true},
-		{"range with the nodes", "192.0.9.5", overlay.Bounds{Within: kithtest.Prefixes("192.0.0.0/16")}, false},
-		{"range with Services", "10.244.9.5", overlay.Bounds{Within: podRanges, Services: kithtest.Prefixes("10.244.128.0/20")}, false},
-		{"range with a DNS server", "10.244.9.5", overlay.Bounds{Within: podRanges, Reserved: reserve("DNS", "10.244.8.8")}, false},
+		{"later node", "10.244.9.5", overlay.Bounds{PodRanges: podRanges}, true},
+		{"later node with IPv6", "fd00:0:0:9::5", overlay.Bounds{PodRanges: kithtest.Prefixes("fd00::/48")}, true},
+		{"range with the nodes", "192.0.9.5", overlay.Bounds{PodRanges: kithtest.Prefixes("192.0.0.0/16")}, false},
+		{"range with Services", "10.244.9.5", overlay.Bounds{PodRanges: podRanges, ServiceCIDRs: kithtest.Prefixes("10.244.128.0/20")}, false},
+		{"range with a DNS server", "10.244.9.5", overlay.Bounds{PodRanges: podRanges, Reserved: reserve("DNS", "10.244.8.8")}, false},
 		{"DNS server in a pod CIDR", "10.244.2.8", overlay.Bounds{Reserved: reserve("DNS", "10.244.2.8")}, false},
 		{"pod beside that server", "10.244.2.9", overlay.Bounds{Reserved: reserve("DNS", "10.244.2.8")}, true},
 	} {
@@ -56,11 +56,11 @@ func TestPodGuardCoversOnlyAddressesThatAreMeantForPods(t *testing.T) {
 }
 
 func TestPodCIDRsAreSavedWithoutNodeEncryption(t *testing.T) {
-	k := newTestKeeper(t)
-	k.guard = &Guard{Pods: NewPodGuard(testNodes()[:2], overlay.Bounds{}, overlay.Migration{})}
-	k.expectSaved(t, "pods4 { 10.244.1.0/24, 10.244.2.0/24 }")
-	k.guard = &Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{}, overlay.Migration{})}
-	k.expectSaved(t, "pods4 { 10.244.1.0/24, 10.244.2.0/23 }")
+	r := newTestReconciler(t)
+	r.guard = &Guard{Pods: NewPodGuard(testNodes()[:2], overlay.Bounds{}, overlay.Migration{})}
+	r.expectSaved(t, "pods4 { 10.244.1.0/24, 10.244.2.0/24 }")
+	r.guard = &Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{}, overlay.Migration{})}
+	r.expectSaved(t, "pods4 { 10.244.1.0/24, 10.244.2.0/23 }")
 }
 
 // thousandNodes returns dual-stack nodes whose pod CIDRs cannot be merged.

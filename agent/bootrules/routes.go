@@ -115,12 +115,12 @@ func mayBeEthernet(index int, cache map[int]bool) bool {
 
 // IsRelevantRoute reports whether a notification adds a route that can change the saved rules. The routes of a new node
 // or pod, and those that a routing daemon learns for other networks, cause no dump.
-func (k *Keeper) IsRelevantRoute(m linkwatch.Message) bool {
+func (r *Reconciler) IsRelevantRoute(m linkwatch.Message) bool {
 	destination, isUnicast := m.Destination()
 	if !isUnicast || m.Header.Type != unix.RTM_NEWROUTE || m.IsOwnRoute() || m.Attribute(unix.RTA_GATEWAY) != nil {
 		return false
 	}
-	podCIDRs := k.routes.podCIDRs.Load()
+	podCIDRs := r.routes.podCIDRs.Load()
 	switch {
 	case podCIDRs == nil:
 		return false // the first dump is still to come
@@ -130,8 +130,8 @@ func (k *Keeper) IsRelevantRoute(m linkwatch.Message) bool {
 	return sizeOf(*podCIDRs).fitsIn(destination)
 }
 
-// RoutesChanged makes the Keeper read the routes again.
-func (k *Keeper) RoutesChanged() {
-	k.routes.isCurrent.Store(false)
-	k.Changed.Notify()
+// RoutesChanged makes the Reconciler read the routes again.
+func (r *Reconciler) RoutesChanged() {
+	r.routes.isCurrent.Store(false)
+	r.Changed.Notify()
 }

@@ -20,7 +20,7 @@ const (
 // kube-proxy sends no event, and is healthy before its first sync. It writes the rules of all Services of an IP family
 // at once, so this method tests one Service: default/kubernetes, which has the first IP of a Service CIDR. The connection
 // must be translated, because a transparent proxy or an outer cluster may answer on the default route.
-func (k *Keeper) awaitsKubeProxy(ctx context.Context, g PodGuard) bool {
+func (r *Reconciler) awaitsKubeProxy(ctx context.Context, g PodGuard) bool {
 	hasAPIService := func(cidr netip.Prefix) bool {
 		service := netip.AddrPortFrom(cidr.Masked().Addr().Next(), apiServicePort)
 		conn, err := (&net.Dialer{Timeout: apiServiceTimeout}).DialTCP(ctx, "tcp", netip.AddrPort{}, service)
@@ -31,7 +31,7 @@ func (k *Keeper) awaitsKubeProxy(ctx context.Context, g PodGuard) bool {
 		local := conn.LocalAddr().(*net.TCPAddr).AddrPort()
 		client := netip.AddrPortFrom(local.Addr().Unmap(), local.Port())
 		usesIPVS := client.Addr() == service.Addr() // IPVS puts the ClusterIPs on an interface
-		return usesIPVS || k.IsTranslated(client, service)
+		return usesIPVS || r.IsTranslated(client, service)
 	}
 	return len(g.services) > 0 && !slices.ContainsFunc(g.allServices, hasAPIService)
 }

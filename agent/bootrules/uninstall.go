@@ -29,9 +29,9 @@ const (
 // RunInPod is like Run. Before it returns, it removes the rules if the API server has shown that no later agent will
 // maintain them, as after an uninstallation with any tool. A successor with bootProtection off, such as an agent of
 // v0.8.0 by default, removes the rules itself.
-func (k *Keeper) RunInPod(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) error {
-	if !k.Enabled || pod.Name == "" {
-		return k.Run(ctx)
+func (r *Reconciler) RunInPod(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) error {
+	if !r.Enabled || pod.Name == "" {
+		return r.Run(ctx)
 	}
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -39,14 +39,14 @@ func (k *Keeper) RunInPod(ctx context.Context, client kubernetes.Interface, pod 
 	defer cancel()
 	i := &installation{client: client, pod: pod}
 	watching.Go(func() { i.watchDaemonSet(untilReturn) })
-	err := k.Run(ctx)
-	return errors.Join(err, k.removeIfAbandoned(untilReturn, i))
+	err := r.Run(ctx)
+	return errors.Join(err, r.removeIfAbandoned(untilReturn, i))
 }
 
-func (k *Keeper) removeIfAbandoned(ctx context.Context, i *installation) error {
+func (r *Reconciler) removeIfAbandoned(ctx context.Context, i *installation) error {
 	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
 	defer cancel()
-	path := filepath.Join(k.Dir, rulesFile)
+	path := filepath.Join(r.Dir, rulesFile)
 	abandoned, err := i.isAbandoned(ctx)
 	if apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err) {
 		// This may be an uninstallation whose event is late, but also a rotation of the token's signing key.
@@ -56,10 +56,10 @@ func (k *Keeper) removeIfAbandoned(ctx context.Context, i *installation) error {
 	case err == nil && !abandoned:
 		return nil
 	case err != nil && !i.deleted.Load():
-		k.Log.Warn("keeping the rules for the next boot; if Kith was uninstalled, run kith uninstall --cleanup", "file", path, "error", err)
+		r.Log.Warn("keeping the rules for the next boot; if Kith was uninstalled, run kith uninstall --cleanup", "file", path, "error", err)
 		return nil
 	}
-	k.Log.Info("removing the rules for the next boot, because Kith is being uninstalled")
+	r.Log.Info("removing the rules for the next boot, because Kith is being uninstalled")
 	return updateFile(path, "")
 }
 
@@ -75,7 +75,7 @@ type installation struct {
 // roles together with the DaemonSet, so a stopping agent's requests are denied. An open watch still delivers the
 // deletion, because the API server authorizes a watch only when it starts.
 func (i *installation) watchDaemonSet(ctx context.Context) {
-	backoff := task.Backoff{First: time.Second, Last: time.Minute}
+	backoff := task.Backoff{Initial: time.Second, Max: time.Minute}
 	options := metav1.ListOptions{FieldSelector: "metadata.name=" + installationName}
 	for ctx.Err() == nil {
 		started := time.Now()
@@ -83,7 +83,7 @@ func (i *installation) watchDaemonSet(ctx context.Context) {
 		if events, err := i.client.AppsV1().DaemonSets(i.pod.Namespace).Watch(ctx, options); err == nil {
 			i.follow(ctx, events)
 		}
-		if time.Since(started) > backoff.Last {
+		if time.Since(started) > backoff.Max {
 			backoff.Reset()
 		}
 		select {

@@ -72,9 +72,9 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 				time.AfterFunc(time.Minute+time.Second, func() { send(tt.lateEvents) })
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				k := newTestKeeper(t)
-				must(t, k.RunInPod(ctx, client, types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}))
-				if removed := bootload.ReadFile(k.path()) == ""; removed != tt.wantRemoved {
+				r := newTestReconciler(t)
+				must(t, r.RunInPod(ctx, client, types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}))
+				if removed := bootload.ReadFile(r.path()) == ""; removed != tt.wantRemoved {
 					t.Errorf("got removed %t, want %t", removed, tt.wantRemoved)
 				}
 			})
@@ -84,10 +84,10 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 
 // An agent that may not list NodeFirewalls saves an empty firewall unless FirewallWasInUse is true.
 func TestSavedRulesProveThatAFirewallWasInUse(t *testing.T) {
-	k := newTestKeeper(t)
-	k.expectSaved(t, "first")
-	must(t, os.Remove(filepath.Join(k.Dir, inUseFile)))
-	if !k.FirewallWasInUse() {
+	r := newTestReconciler(t)
+	r.expectSaved(t, "first")
+	must(t, os.Remove(filepath.Join(r.Dir, inUseFile)))
+	if !r.FirewallWasInUse() {
 		t.Error("got no firewall in use, want the saved one")
 	}
 }

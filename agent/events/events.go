@@ -65,31 +65,31 @@ func OnPolicy(namespace, name, uid, reason, note string) Event {
 	return Event{o, reason, note}
 }
 
-// Writer periodically calls its Look function to get the current problems, and creates Kubernetes Events for them.
+// Writer periodically calls its Current function to get the current problems, and creates Kubernetes Events for them.
 type Writer struct {
-	Log    *slog.Logger
-	Client kubernetes.Interface
-	Node   string // name of the reporting node
-	Look   func() []Event
+	Log     *slog.Logger
+	Client  kubernetes.Interface
+	Node    string // name of the reporting node
+	Current func() []Event
 }
 
 // Run polls and writes Events until ctx is canceled.
 func (w Writer) Run(ctx context.Context) error {
 	limit := flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writeBurst)
-	for m := (eventHistory{}); ; {
+	for history := (eventHistory{}); ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-task.Beat(pollInterval):
-			w.poll(ctx, &m, now, limit.TryAccept)
+		case now := <-task.AfterAligned(pollInterval):
+			w.poll(ctx, &history, now, limit.TryAccept)
 		}
 	}
 }
 
 // poll writes the Events that are due, for as long as the rate limiter allows, and records them in m.
-func (w Writer) poll(ctx context.Context, m *eventHistory, now time.Time, allow func() bool) {
-	for due := m.dueEvents(w.Look(), now); len(due) > 0 && allow(); {
-		i := m.pickFairly(due)
+func (w Writer) poll(ctx context.Context, history *eventHistory, now time.Time, allow func() bool) {
+	for due := history.dueEvents(w.Current(), now); len(due) > 0 && allow(); {
+		i := history.pickFairly(due)
 		e := due[i]
 		due = slices.Delete(due, i, i+1)
 		if err := w.createEvent(ctx, e, now); err != nil {
@@ -100,7 +100,7 @@ func (w Writer) poll(ctx context.Context, m *eventHistory, now time.Time, allow 
 		}
 		// Treat an Event that the API server rejected (in a terminating namespace, for example) as written, so that
 		// retrying it does not use up the rate limit.
-		m.writtenAt[e], m.lastWriteByNamespace[e.Object.Namespace] = now, now
+		history.writtenAt[e], history.lastWriteByNamespace[e.Object.Namespace] = now, now
 	}
 }
 

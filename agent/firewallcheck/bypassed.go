@@ -14,17 +14,17 @@ import (
 
 // bypassedRules reports the rules that drop node traffic on the node's network interface, but not inside the tunnel. A
 // chain's default verdict does not count, because the manual's set-up of firewalld trusts the tunnel on purpose.
-func bypassedRules(firewalls *netwalk.Firewalls, needs []need) (found []agentapi.Problem) {
+func bypassedRules(firewalls *netwalk.Firewalls, requirements []requirement) (found []agentapi.Problem) {
 	var places []string
 	traffic := map[string][]string{}
-	for _, n := range needs {
+	for _, n := range requirements {
 		if !n.replacesUnderlay {
 			continue
 		}
 		direct := firewalls.Check(*n.ifAllowed)
 		if direct.IsCertain() && !direct.ByDefault && firewalls.Check(n.Sample) == nil {
-			places = appendNew(places, direct.Place)
-			traffic[direct.Place] = appendNew(traffic[direct.Place], n.traffic)
+			places = appendNew(places, direct.DroppedBy)
+			traffic[direct.DroppedBy] = appendNew(traffic[direct.DroppedBy], n.traffic)
 		}
 	}
 	for _, place := range places {

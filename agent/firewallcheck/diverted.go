@@ -19,9 +19,9 @@ func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agenta
 		return nil
 	}
 	for _, l := range []listener{
-		{unix.IPPROTO_UDP, netip.AddrPortFrom(p.outside, dnsPort)},
-		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.outside, httpPort)},
-		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.outside, httpsPort)},
+		{unix.IPPROTO_UDP, netip.AddrPortFrom(p.internetIP, dnsPort)},
+		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.internetIP, httpPort)},
+		{unix.IPPROTO_TCP, netip.AddrPortFrom(p.internetIP, httpsPort)},
 	} {
 		if rule, ok := firewalls.FindNotrack(connection(l.protocol, p.pod, p.internet, l.Port())); ok {
 			found = append(found, problems.WithDefaults(agentapi.Problem{
@@ -40,18 +40,18 @@ func (p *planner) untrackedTraffic(firewalls *netwalk.Firewalls) (found []agenta
 // continues from the node, without the pod's identity. A rule therefore counts unless it is known to exclude the pods.
 // A NAT rule that may just as well forward a port is only a warning.
 func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi.Problem) {
-	listed := slices.Concat(p.self.ips, p.LocalNode().Stated)
+	listed := slices.Concat(p.self.ips, p.LocalNode().UnverifiedIPs)
 	dockerResolver := netip.MustParseAddr("127.0.0.11") // kind publishes it to the pods with DNAT
 	isLocal := func(ip netip.Addr) bool {
 		onLoopback := ip.IsLoopback() && ip != dockerResolver
 		onInterface := p.linkIndexOf[ip] != 0 && p.interfaceOf(ip) != "kube-ipvs0" // that interface has the Services' IPs
 		return onLoopback || onInterface || slices.Contains(listed, ip)
 	}
-	everywhere := netip.PrefixFrom(p.outside, 0).Masked()
+	everywhere := netip.PrefixFrom(p.internetIP, 0).Masked()
 	mayFloat := func(ip netip.Addr) bool { return p.isOnLink(ip) || slices.Contains(p.SecondaryIPs, ip) }
 	ips := netwalk.NodeIPs{IsLocal: isLocal, MayFloat: mayFloat}
 	var proxies, undecided []netwalk.Rule
-	for _, pods := range netwalk.PodRanges(p.PodCIDRs(), p.outside) {
+	for _, pods := range netwalk.PodRanges(p.PodCIDRs(), p.internetIP) {
 		for _, in := range append([]string{podInterface}, compile.Devices[:]...) {
 			moreProxies, moreUndecided := firewalls.FindProxies(netwalk.Traffic{From: pods, In: in, To: everywhere}, ips)
 			proxies, undecided = append(proxies, moreProxies...), append(undecided, moreUndecided...)
@@ -88,12 +88,12 @@ func (p *planner) faultyPortForwards(firewalls *netwalk.Firewalls, isReported fu
 		}
 	}
 	self := p.LocalNode()
-	ips := slices.DeleteFunc(slices.Concat(self.Addresses, self.Stated, self.Secondary), func(ip netip.Addr) bool { return !p.inFamily(ip) })
-	for _, pods := range netwalk.PodRanges(self.PodCIDRs, p.outside) {
+	ips := slices.DeleteFunc(slices.Concat(self.Addresses, self.UnverifiedIPs, self.SecondaryIPs), func(ip netip.Addr) bool { return !p.inFamily(ip) })
+	for _, pods := range netwalk.PodRanges(self.PodCIDRs, p.internetIP) {
 		to := func(ip netip.Addr) netwalk.Traffic {
 			return netwalk.Traffic{From: pods, In: podInterface, To: netip.PrefixFrom(ip, ip.BitLen())}
 		}
-		warn(firewalls.FindDNAT(to(p.outside)), "also forwards the pods' connections to other hosts, because it applies to any destination")
+		warn(firewalls.FindDNAT(to(p.internetIP)), "also forwards the pods' connections to other hosts, because it applies to any destination")
 		for _, ip := range ips {
 			warn(firewalls.FindRedirects(to(ip)), "drops the pods' connections to a port of the node, because REDIRECT needs an address on their interfaces")
 		}

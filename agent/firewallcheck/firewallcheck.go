@@ -50,19 +50,19 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 	}
 	var found findings
 	var others []agentapi.Problem
-	for _, outside := range outsideHosts() {
-		p := planner{Cluster: c, host: h, outside: outside, self: addressesOf(self, outside)}
+	for _, internetIP := range internetSamples() {
+		p := planner{Cluster: c, host: h, internetIP: internetIP, self: addressesOf(self, internetIP)}
 		p.plan()
-		if len(p.needs) == 0 {
+		if len(p.requirements) == 0 {
 			continue
 		}
-		firewalls, err := netwalk.OpenFirewalls(outside)
+		firewalls, err := netwalk.OpenFirewalls(internetIP)
 		if err != nil {
 			return nil, err
 		}
-		found.check(firewalls, p.needs)
+		found.check(firewalls, p.requirements)
 		for _, problem := range slices.Concat(
-			p.forwardingProblems(), bypassedRules(firewalls, p.needs), p.bypassedPortForwards(firewalls), p.serviceRuleProblems(firewalls),
+			p.forwardingProblems(), bypassedRules(firewalls, p.requirements), p.bypassedPortForwards(firewalls), p.serviceRuleProblems(firewalls),
 			p.untrackedTraffic(firewalls), p.proxiedTraffic(firewalls), p.wireGuardProblems(firewalls), p.misroutedGateways(),
 		) {
 			others = appendNew(others, problem)
@@ -76,8 +76,8 @@ func Check(c Cluster) ([]agentapi.Problem, error) {
 }
 
 // check adds the needs of one IP family that a firewall drops.
-func (f *findings) check(firewalls *netwalk.Firewalls, needs []need) {
-	for _, n := range needs {
+func (f *findings) check(firewalls *netwalk.Firewalls, requirements []requirement) {
+	for _, n := range requirements {
 		drop := firewalls.Check(n.Sample)
 		switch {
 		case drop == nil, drop.Reply && n.requestOnly:

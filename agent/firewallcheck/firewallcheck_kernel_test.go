@@ -31,8 +31,8 @@ func clusterOf(nodes int) Cluster {
 	guard.ExemptPorts = []compile.ProtocolPort{{Protocol: unix.IPPROTO_TCP, Port: 22}}
 	for i := 1; i <= nodes; i++ {
 		ip := func(format string) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, i)) }
-		n := policy.Node{Name: fmt.Sprint("n", i), Addresses: []netip.Addr{ip("192.0.2.%d"), ip("fd01::%d")}, Mesh: []netip.Addr{ip("10.244.%d.1"), ip("fd00:%d::1")}}
-		n.PodCIDRs = []netip.Prefix{netip.PrefixFrom(n.Mesh[0], 24).Masked(), netip.PrefixFrom(n.Mesh[1], 64).Masked()}
+		n := policy.Node{Name: fmt.Sprint("n", i), Addresses: []netip.Addr{ip("192.0.2.%d"), ip("fd01::%d")}, MeshIPs: []netip.Addr{ip("10.244.%d.1"), ip("fd00:%d::1")}}
+		n.PodCIDRs = []netip.Prefix{netip.PrefixFrom(n.MeshIPs[0], 24).Masked(), netip.PrefixFrom(n.MeshIPs[1], 64).Masked()}
 		c.Nodes, guard.Addresses = append(c.Nodes, n), append(guard.Addresses, n.Addresses...)
 	}
 	return c
@@ -47,7 +47,7 @@ func shell(t *testing.T, script string) {
 
 // onNode runs test in a new network namespace that has the interfaces and servers of node n1.
 func onNode(t *testing.T, test func()) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		shell(t, "ip -b - <<X\nlink set lo up\nlink add eth0 up type veth peer name kith0\naddress add 192.0.2.1/24 dev eth0\naddress add fd01::1/64 dev eth0 nodad\nX")
 		for _, address := range []string{":22", ":2049", ":10250"} {
 			l, err := net.Listen("tcp", address)
@@ -276,8 +276,8 @@ func TestRulesThatDivertPodTrafficAreReported(t *testing.T) {
 func TestGatewayWithMissingOrWrongRouteIsReported(t *testing.T) {
 	for _, destination := range []string{"0.0.0.0/0", "198.51.100.0/24", "198.51.100.7/32"} {
 		c := clusterOf(2)
-		c.Egress.Local = kithtest.Addrs("192.0.2.1")
-		c.Egress.Objects = []egress.Object{{Name: "g", Nodes: []string{"n1"}, Addresses: c.Egress.Local, Destinations: kithtest.Prefixes(destination)}}
+		c.Egress.LocalIPs = kithtest.Addrs("192.0.2.1")
+		c.Egress.Objects = []egress.Object{{Name: "g", Nodes: []string{"n1"}, Addresses: c.Egress.LocalIPs, Destinations: kithtest.Prefixes(destination)}}
 		onNode(t, func() {
 			shell(t, "ip route add default via 192.0.2.254")
 			expect(t, c)
@@ -413,8 +413,8 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 			c := clusterOf(2)
 			c.Egress.Objects = nil
 			c.Exceptions.NodeGuard.Addresses = nil // tunneled traffic to the node misses the uplink's port forwards
-			c.Nodes[0].Stated = kithtest.Addrs("203.0.113.1")
-			c.Nodes[0].Secondary = kithtest.Addrs("192.0.2.200")
+			c.Nodes[0].UnverifiedIPs = kithtest.Addrs("203.0.113.1")
+			c.Nodes[0].SecondaryIPs = kithtest.Addrs("192.0.2.200")
 			onNode(t, func() {
 				shell(t, tt.script)
 				switch tt.want {
@@ -459,7 +459,7 @@ func TestReversePathConflictIsAnErrorWithEgressGateways(t *testing.T) {
 	onNode(t, func() {
 		shell(t, closedChain("prerouting", "fib saddr . iif oif missing drop; accept"))
 		for _, want := range []agentapi.Severity{agentapi.SeverityWarning, agentapi.SeverityError} {
-			if got, err := new(ReversePaths).Search(n); err != nil || len(got) != 1 || got[0].Severity != want {
+			if got, err := new(ReversePathDetector).Search(n); err != nil || len(got) != 1 || got[0].Severity != want {
 				t.Errorf("with the destinations %v: got %v and %v, want one %s", n.Egress.Routed, got, err, want)
 			}
 			n.Egress.Routed = kithtest.Prefixes("0.0.0.0/0")

@@ -13,7 +13,7 @@ import (
 // forwardingProblems reports the node's uplinks whose own sysctl turns IPv4 forwarding off. The agent does not repair
 // that, because the interfaces belong to the node's network manager. IPv6 forwarding has no such switch per interface.
 func (p *planner) forwardingProblems() (found []agentapi.Problem) {
-	if !p.outside.Is4() || !p.self.pod.IsValid() || isForwardingOff("all") { // the agent repairs the node-wide setting
+	if !p.internetIP.Is4() || !p.self.pod.IsValid() || isForwardingOff("all") { // the agent repairs the node-wide setting
 		return nil
 	}
 	for _, name := range slices.Compact([]string{p.underlay, p.internet.iface}) {

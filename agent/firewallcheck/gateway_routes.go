@@ -22,7 +22,7 @@ const maxSampledDestinations = 8
 // influence on it.
 func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 	owners := map[netip.Addr]string{}
-	for _, ip := range p.Egress.Local {
+	for _, ip := range p.Egress.LocalIPs {
 		if p.inFamily(ip) {
 			owners[ip] = netwalk.InterfaceOf(ip)
 		}
@@ -35,7 +35,7 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 		source, owner := o.Addresses[i], owners[o.Addresses[i]]
 		for _, to := range p.sampleDestinations(o) {
 			problem := agentapi.Problem{Code: agentapi.CodeEgressGatewayMisrouted, Object: "EgressGateway " + o.Name}
-			switch out, err := netwalk.Outgoing(unix.IPPROTO_TCP, anyPort, netip.AddrPortFrom(to, httpsPort)); {
+			switch out, err := netwalk.OutgoingInterface(unix.IPPROTO_TCP, anyPort, netip.AddrPortFrom(to, httpsPort)); {
 			case netwalk.IsUnroutable(err):
 				problem.Cause, problem.Detail = agentapi.CauseTrafficLost, err.Error()
 				problem.Effect = "This gateway cannot deliver that traffic. Nodes avoid it only if the object has probeTargets."
@@ -54,15 +54,15 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 
 // sampleDestinations returns the sample host on the internet if o covers it, and otherwise one IP of each destination.
 func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
-	if supernet.AnyContains(o.Destinations, p.outside) {
-		return []netip.Addr{p.outside}
+	if supernet.AnyContains(o.Destinations, p.internetIP) {
+		return []netip.Addr{p.internetIP}
 	}
 	for _, cidr := range o.Destinations {
 		ip := cidr.Addr()
 		if !cidr.IsSingleIP() {
 			ip = ip.Next()
 		}
-		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !supernet.AnyContains(p.Egress.Internal, ip) {
+		if len(samples) < maxSampledDestinations && p.inFamily(ip) && !supernet.AnyContains(p.Egress.InternalCIDRs, ip) {
 			samples = append(samples, ip)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 func (h host) podInterfaceProblems() []agentapi.Problem {
 	// Only IPv4 addresses have a label, which starts with the name of the interface.
 	i := slices.IndexFunc(h.addresses, func(a netlink.Addr) bool {
-		return a.IP.IsLinkLocalUnicast() && strings.HasPrefix(a.Label, cni.HostPrefix)
+		return a.IP.IsLinkLocalUnicast() && strings.HasPrefix(a.Label, cni.HostVethPrefix)
 	})
 	if i < 0 {
 		return nil

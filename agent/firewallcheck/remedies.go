@@ -15,22 +15,22 @@ import (
 
 const (
 	allInterfaces = "kith+"
-	// maxListed limits the kinds of traffic that one problem names, and maxOpenings the commands of its remedy.
-	maxListed, maxOpenings = 4, 24
+	// maxListed limits the kinds of traffic that one problem names, and maxAcceptRules the commands of its remedy.
+	maxListed, maxAcceptRules = 4, 24
 )
 
 // finding is the traffic that one rule or policy drops.
 type finding struct {
 	netwalk.Drop
-	isError  bool
-	traffic  []string
-	openings []opening
+	isError     bool
+	traffic     []string
+	acceptRules []acceptRule
 	// fromKith is set if some of the traffic arrives on Kith's interfaces.
 	fromKith bool
 }
 
-// opening is an accept rule.
-type opening struct {
+// acceptRule is an accept rule.
+type acceptRule struct {
 	direction string // "in" or "out"
 	iface     string // a final + matches any suffix
 	protocol  string // empty for all traffic
@@ -46,8 +46,8 @@ func appendNew[T comparable](list []T, item T) []T {
 	return append(list, item)
 }
 
-func (f *findings) add(n need, d netwalk.Drop) {
-	i := slices.IndexFunc(*f, func(f *finding) bool { return f.Place == d.Place && f.Hook == d.Hook })
+func (f *findings) add(n requirement, d netwalk.Drop) {
+	i := slices.IndexFunc(*f, func(f *finding) bool { return f.DroppedBy == d.DroppedBy && f.Hook == d.Hook })
 	if i < 0 {
 		i, *f = len(*f), append(*f, &finding{Drop: d})
 	}
@@ -57,19 +57,19 @@ func (f *findings) add(n need, d netwalk.Drop) {
 	found.isError = found.isError || !n.optional && !d.Uncertain && (d.ByDefault || n.onePort || n.ifAllowed != nil)
 	found.fromKith = found.fromKith || strings.HasPrefix(n.In, "kith")
 	found.traffic = appendNew(found.traffic, n.traffic)
-	for _, o := range openingsFor(n, d) {
-		if len(found.openings) < maxOpenings && !slices.Contains(found.openings, opening{direction: o.direction, iface: o.iface}) {
-			found.openings = appendNew(found.openings, o)
+	for _, o := range acceptRulesFor(n, d) {
+		if len(found.acceptRules) < maxAcceptRules && !slices.Contains(found.acceptRules, acceptRule{direction: o.direction, iface: o.iface}) {
+			found.acceptRules = appendNew(found.acceptRules, o)
 		}
 	}
 }
 
-// openingsFor returns the rules that allow n. A port that only other nodes need stays closed to pods.
-func openingsFor(n need, d netwalk.Drop) []opening {
+// acceptRulesFor returns the rules that allow n. A port that only other nodes need stays closed to pods.
+func acceptRulesFor(n requirement, d netwalk.Drop) []acceptRule {
 	if d.Hook == unix.NF_INET_FORWARD {
-		return []opening{{direction: "in", iface: allInterfaces}, {direction: "out", iface: allInterfaces}}
+		return []acceptRule{{direction: "in", iface: allInterfaces}, {direction: "out", iface: allInterfaces}}
 	}
-	o := opening{direction: "in", iface: n.In + n.Out}
+	o := acceptRule{direction: "in", iface: n.In + n.Out}
 	if d.Hook == unix.NF_INET_LOCAL_OUT {
 		o.direction = "out"
 	}
@@ -79,7 +79,7 @@ func openingsFor(n need, d netwalk.Drop) []opening {
 	if n.onePort && !d.Reply {
 		o.protocol, o.port = protocolName(n.Protocol), n.Server.Port()
 	}
-	return []opening{o}
+	return []acceptRule{o}
 }
 
 func (f *findings) problems() (all []agentapi.Problem) {
@@ -95,7 +95,7 @@ func (f *findings) problems() (all []agentapi.Problem) {
 		if found.Uncertain {
 			verb = " may drop "
 		}
-		p.Detail = found.Place + verb + phrase.List(found.traffic, maxListed)
+		p.Detail = found.DroppedBy + verb + phrase.List(found.traffic, maxListed)
 		all = append(all, problems.WithDefaults(p))
 	}
 	return all
@@ -122,23 +122,23 @@ func (f *finding) remedy() string {
 	return runAndSave + f.commands(f.nftCommand)
 }
 
-func (f *finding) commands(format func(opening) string) string {
+func (f *finding) commands(format func(acceptRule) string) string {
 	var all []string
-	for _, o := range f.openings {
+	for _, o := range f.acceptRules {
 		all = append(all, format(o))
 	}
 	return strings.Join(all, " && ")
 }
 
 // portCondition formats the protocol and the port, if the opening has any.
-func (o opening) portCondition(format string) string {
+func (o acceptRule) portCondition(format string) string {
 	if o.protocol == "" {
 		return ""
 	}
 	return fmt.Sprintf(format, o.protocol, o.port)
 }
 
-func (f *finding) ufwCommand(o opening) string {
+func (f *finding) ufwCommand(o acceptRule) string {
 	command := "ufw"
 	if f.Hook == unix.NF_INET_FORWARD {
 		command = "ufw route"
@@ -146,7 +146,7 @@ func (f *finding) ufwCommand(o opening) string {
 	return fmt.Sprintf("%s allow %s on %s%s", command, o.direction, o.iface, o.portCondition(" proto %s to any port %d"))
 }
 
-func (f *finding) iptablesCommand(o opening) string {
+func (f *finding) iptablesCommand(o acceptRule) string {
 	command := f.Family + "tables-nft"
 	if f.Legacy {
 		command = f.Family + "tables-legacy"
@@ -157,7 +157,7 @@ func (f *finding) iptablesCommand(o opening) string {
 	return fmt.Sprintf("%s -w -I %s -%c %s%s -j ACCEPT", command, f.Chain, o.direction[0], o.iface, o.portCondition(" -p %s --dport %d"))
 }
 
-func (f *finding) nftCommand(o opening) string {
+func (f *finding) nftCommand(o acceptRule) string {
 	return fmt.Sprintf("nft 'insert rule %s %s %s %cifname %q%s accept'",
 		f.Family, f.Table, f.Chain, o.direction[0], strings.Replace(o.iface, "+", "*", 1), o.portCondition(" %s dport %d"))
 }

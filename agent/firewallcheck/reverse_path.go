@@ -17,18 +17,18 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// ReversePaths records the IP families in which another firewall checks the reverse path of packets from the
+// ReversePathDetector records the IP families in which another firewall checks the reverse path of packets from the
 // tunnel. Only those families get the lanes' marks and routing rules, because both add work for every packet.
 //
 // A family stays recorded until the agent restarts, because a firewall has no rules for a moment while it reloads. The
 // zero value is ready to use.
-type ReversePaths struct {
+type ReversePathDetector struct {
 	mu       sync.Mutex
 	recorded []overlay.Family
 }
 
 // Families returns the recorded IP families.
-func (s *ReversePaths) Families() []overlay.Family {
+func (s *ReversePathDetector) Families() []overlay.Family {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.recorded)
@@ -36,14 +36,14 @@ func (s *ReversePaths) Families() []overlay.Family {
 
 // SearchBeforeNodesAreKnown searches with sample addresses, so that a restarted agent keeps its routing rules. It ignores
 // errors, because the first search with real addresses reports them.
-func (s *ReversePaths) SearchBeforeNodesAreKnown() {
+func (s *ReversePathDetector) SearchBeforeNodesAreKnown() {
 	meshIPs := []netip.Addr{netip.MustParseAddr("10.244.0.1"), netip.MustParseAddr("fd00:10:244::1")}
-	_, _ = s.Search(compile.Network{Nodes: []policy.Node{{Mesh: meshIPs}}})
+	_, _ = s.Search(compile.Network{Nodes: []policy.Node{{MeshIPs: meshIPs}}})
 }
 
 // Search records the strict checks of the calling thread's network namespace, and reports those that Kith's marks cannot
 // satisfy. Such a check breaks the tunneled traffic to node IPs, and egress gateways. Otherwise it affects only the idle lane.
-func (s *ReversePaths) Search(n compile.Network) (found []agentapi.Problem, failed error) {
+func (s *ReversePathDetector) Search(n compile.Network) (found []agentapi.Problem, failed error) {
 	var reported []string
 	search := func(sample netwalk.ReversePathSample, problem func(rule string) agentapi.Problem) (strict bool) {
 		checks, err := sample.FindChecks()
@@ -58,7 +58,7 @@ func (s *ReversePaths) Search(n compile.Network) (found []agentapi.Problem, fail
 	for _, sample := range featureSamples(n) {
 		search(sample, problems.ReversePathConflict)
 	}
-	for _, own := range n.LocalNode().Mesh {
+	for _, own := range n.LocalNode().MeshIPs {
 		strict := search(netwalk.ReversePathSample{Source: own.Next(), Destination: own, TunnelOnly: true}, problems.IdleLaneConflict)
 		if strict && hasPolicyRouting(overlay.FamilyOf(own)) {
 			s.record(overlay.FamilyOf(own))
@@ -70,7 +70,7 @@ func (s *ReversePaths) Search(n compile.Network) (found []agentapi.Problem, fail
 // featureSamples returns, for each IP family, a sample of the traffic from tunneled node IPs and one of the replies
 // from egress gateways. A feature that is not in use has no sample.
 func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
-	for _, family := range outsideHosts() {
+	for _, family := range internetSamples() {
 		self := addressesOf(n.LocalNode(), family)
 		peers := addressesOf(policy.Node{Addresses: n.Exceptions.NodeGuard.Addresses}, family)
 		podTargets := addressesOf(policy.Node{Addresses: n.Exceptions.NodeGuard.PodTargets}, family)
@@ -89,7 +89,7 @@ func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
 	return samples
 }
 
-func (s *ReversePaths) record(family overlay.Family) {
+func (s *ReversePathDetector) record(family overlay.Family) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.recorded = appendNew(s.recorded, family)
@@ -102,8 +102,8 @@ func hasPolicyRouting(family overlay.Family) bool {
 }
 
 // AddLaneMarks makes the table mark packets with their lane, if the local node has pods in a recorded family.
-func (s *ReversePaths) AddLaneMarks(n *compile.Network) {
-	if slices.ContainsFunc(n.LocalNode().Mesh, func(ip netip.Addr) bool { return slices.Contains(s.Families(), overlay.FamilyOf(ip)) }) {
+func (s *ReversePathDetector) AddLaneMarks(n *compile.Network) {
+	if slices.ContainsFunc(n.LocalNode().MeshIPs, func(ip netip.Addr) bool { return slices.Contains(s.Families(), overlay.FamilyOf(ip)) }) {
 		n.Exceptions.LaneMarks = overlay.LaneMarks()
 	}
 }

@@ -20,7 +20,7 @@ func (p *planner) serviceRuleProblems(firewalls *netwalk.Firewalls) []agentapi.P
 		return nil
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
-		Code: agentapi.CodeServiceRulesDeleted, Detail: "kube-proxy runs, but the node lacks its NAT rules for " + phrase.Family(p.outside),
+		Code: agentapi.CodeServiceRulesDeleted, Detail: "kube-proxy runs, but the node lacks its NAT rules for " + phrase.Family(p.internetIP),
 	})}
 }
 

@@ -119,8 +119,8 @@ func (t *taskRunner) containsKeys(stateDir string) bool {
 	return slices.Contains(findStateFiles(t.hostPath(stateDir)), t.hostPath(stateDir, wireguard.KeyFile))
 }
 
-// findDoubtfulKeyFiles returns the files with the names of Kith's key files that remain in the active state directory.
-func (t *taskRunner) findDoubtfulKeyFiles(r installrecord.Record) (paths []string) {
+// findUnrecognizedKeyFiles returns the files with the names of Kith's key files that remain in the active state directory.
+func (t *taskRunner) findUnrecognizedKeyFiles(r installrecord.Record) (paths []string) {
 	for _, name := range []string{signingKeyFile, wireguard.KeyFile} {
 		if _, err := os.Lstat(t.hostPath(r.ActiveStateDir, name)); r.ActiveStateDir != "" && err == nil {
 			paths = append(paths, filepath.Join(r.ActiveStateDir, name))
@@ -171,7 +171,7 @@ func (t *taskRunner) findPlugins(r installrecord.Record) (paths []string) {
 
 // findNetnsMounts returns the pods' network namespaces that the plugin has bind-mounted under cri-dockerd.
 func (t *taskRunner) findNetnsMounts() []string {
-	return slices.DeleteFunc(listMatching(t.hostPath("/run/netns"), cni.HostPrefix+"*"), func(p string) bool { return !isKithLink(filepath.Base(p)) })
+	return slices.DeleteFunc(listMatching(t.hostPath("/run/netns"), cni.HostVethPrefix+"*"), func(p string) bool { return !isKithLink(filepath.Base(p)) })
 }
 
 // findKithFiles returns the files that the cleanup must remove, except for the record.

@@ -43,7 +43,7 @@ func TestCleanupRemovesOnlyKithNetworkState(t *testing.T) {
 	sh := func(script string) string {
 		var out []byte
 		var err error
-		kithtest.Inside(t, ns, func() { out, err = exec.Command("sh", "-ec", script).CombinedOutput() })
+		kithtest.InNamespace(t, ns, func() { out, err = exec.Command("sh", "-ec", script).CombinedOutput() })
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)
 		}
@@ -55,7 +55,7 @@ func TestCleanupRemovesOnlyKithNetworkState(t *testing.T) {
 	sh(kithSetup)
 	for range 2 {
 		var err error
-		if kithtest.Inside(t, ns, func() { err = n.cleanup(t.Context(), nil) }); err != nil {
+		if kithtest.InNamespace(t, ns, func() { err = n.cleanup(t.Context(), nil) }); err != nil {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(before, sh(dumpStateScript)); diff != "" || !n.result.Verified {

@@ -109,8 +109,8 @@ func (t *taskRunner) finishRecord(r installrecord.Record) error {
 	if r.Damaged {
 		t.addNote("the record of Kith's directories was damaged, so files may remain in directories of earlier configurations")
 	}
-	doubtful := t.findDoubtfulKeyFiles(r)
-	for _, path := range doubtful {
+	unrecognized := t.findUnrecognizedKeyFiles(r)
+	for _, path := range unrecognized {
 		t.addNote("kept %s, which has the name of a key file but not its format: delete it if it is Kith's", path)
 	}
 	dir := t.hostPath(installrecord.Dir)
@@ -118,6 +118,6 @@ func (t *taskRunner) finishRecord(r installrecord.Record) error {
 		return err
 	}
 	_ = unix.Rmdir(dir) // fails for a mount point
-	t.result.Verified = !r.Damaged && len(doubtful) == 0
+	t.result.Verified = !r.Damaged && len(unrecognized) == 0
 	return nil
 }

@@ -104,7 +104,7 @@ func TestHostPortsAreDeletedWithoutRuntimesTools(t *testing.T) {
 				linkTools(t, nodeTools, tt.nodeBackend)
 			}
 			t.Setenv("PATH", nodeTools)
-			kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+			kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 				addHostPorts(t, n, n.hostPath(tt.toolDir), 2)
 				addHostPorts(t, n, n.hostPath(tt.toolDir), 3)
 				if err := n.releaseAttachments(t.Context(), func(a cachedAttachment) bool { return a.ContainerID == "container2" }); err != nil {
@@ -128,7 +128,7 @@ func TestHostPortsOfPodsAttachedThroughMultusAreDeleted(t *testing.T) {
 	n, tools := newRunnerWithFiles(t, map[string]string{cniStateDir + "/multus/container2": "[]"}), t.TempDir()
 	buildPortmap(t, n.hostPath(n.cfg.CNI.BinDir, cni.Portmap))
 	linkTools(t, tools, "nftables")
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		addHostPorts(t, n, tools, 2)
 		err := errors.Join(
 			os.Rename(n.hostPath(cniStateDir, "results"), n.hostPath(cniStateDir, "multus", "results")),
@@ -146,7 +146,7 @@ func TestKubeRouterChainsAreFoundInBothBackends(t *testing.T) {
 			if strings.HasSuffix(program, "legacy") {
 				kithtest.RequireLegacyIPTables(t)
 			}
-			kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+			kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 				for i, args := range []string{"-A FORWARD -m comment --comment KUBE-ROUTER-FORWARD", "-N KUBE-ROUTER-FORWARD"} {
 					mustRunShell(t, program+" -w "+args)
 					if got, err := hasKubeRouterChains(); got != (i == 1) || err != nil {

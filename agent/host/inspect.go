@@ -60,7 +60,7 @@ func (t *taskRunner) inspectKernel(f *nodetask.Facts) {
 	table, err := nft.Open() // Open tests the required nftables features, in transactions that are rolled back
 	if f.NftablesError = errorText(err); err == nil {
 		_ = table.Close()
-		for _, err := range []error{nft.CanLimit(), nft.CanReport(), nft.CanReset()} {
+		for _, err := range []error{nft.CheckRateLimits(), nft.CheckLogging(), nft.CheckTCPReset()} {
 			if err != nil && !slices.Contains(f.OptionalErrors, err.Error()) {
 				f.OptionalErrors = append(f.OptionalErrors, err.Error())
 			}
@@ -68,7 +68,7 @@ func (t *taskRunner) inspectKernel(f *nodetask.Facts) {
 	}
 	f.KubeRouterChains, err = hasKubeRouterChains()
 	f.KubeRouterError = errorText(err)
-	mode, err := wireguard.Probe()
+	mode, err := wireguard.DetectMode()
 	f.KernelWireGuard = err == nil && mode == wireguard.Kernel
 	tun, err := os.OpenFile(t.hostPath("/dev/net/tun"), os.O_RDWR, 0)
 	if f.TUNError = errorText(err); err == nil {
@@ -85,7 +85,7 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 	}
 	names := map[int]string{}
 	subnets := map[netip.Prefix]bool{}
-	var localAddrs []overlay.Placed
+	var localAddrs []overlay.InterfaceAddr
 	for _, i := range interfaces {
 		names[i.Index] = i.Name
 		if isKithLink(i.Name) {
@@ -96,7 +96,7 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
 				subnets[p.Masked()] = true
-				localAddrs = append(localAddrs, overlay.Placed{Interface: i.Name, Addr: p.Addr()})
+				localAddrs = append(localAddrs, overlay.InterfaceAddr{Interface: i.Name, Addr: p.Addr()})
 				if strings.HasPrefix(i.Name, "tailscale") && p.Addr().Is4() {
 					f.TailscaleIPs = append(f.TailscaleIPs, p.Addr())
 				}
@@ -122,7 +122,7 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 
 // reversePathConflict names a rule of another firewall that would break node encryption in an IP family, or returns "".
 // An unreadable firewall counts as none, because inspectKernel reports it.
-func (t *taskRunner) reversePathConflict(family overlay.Family, localAddrs []overlay.Placed) string {
+func (t *taskRunner) reversePathConflict(family overlay.Family, localAddrs []overlay.InterfaceAddr) string {
 	own := slices.Clone(t.InternalIPs)
 	for _, p := range localAddrs {
 		own = append(own, p.Addr)
@@ -140,9 +140,9 @@ func (t *taskRunner) reversePathConflict(family overlay.Family, localAddrs []ove
 
 // selectUnderlayAddr selects the underlay address in the same order as the agent: from the configuration, else the
 // Node's InternalIP, else the source address of the route to the API server.
-func (t *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr, error) {
+func (t *taskRunner) selectUnderlayAddr(localAddrs []overlay.InterfaceAddr) (netip.Addr, error) {
 	u := t.cfg.Underlay
-	choice := overlay.Choice{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
+	choice := overlay.UnderlaySelector{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
 	switch u.Family {
 	case config.FamilyIPv4:
 		choice.Family = overlay.FamilyOf(netip.IPv4Unspecified())
@@ -161,7 +161,7 @@ func (t *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr
 			choice.Sources = append(choice.Sources, source)
 		}
 	}
-	return choice.Pick(localAddrs, t.InternalIPs)
+	return choice.Select(localAddrs, t.InternalIPs)
 }
 
 // commandLines returns the command lines of the node's processes.

@@ -10,7 +10,7 @@ import (
 )
 
 func TestInspectionDetectsKubeProxyInIPVSMode(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		for _, link := range []string{"cni0", "kube-ipvs0"} {
 			runSetupScript(t, "ip link add "+link+" type bridge")
 			var f nodetask.Facts

@@ -24,7 +24,7 @@ func (t *taskRunner) podsToNodesProblems() []agentapi.Problem {
 	if len(t.PeerIPs) == 0 {
 		return nil
 	}
-	if err := nft.CanLabel(); errors.Is(err, unix.EOPNOTSUPP) {
+	if err := nft.CheckConntrackLabels(); errors.Is(err, unix.EOPNOTSUPP) {
 		return []agentapi.Problem{firewallcheck.MissingKernelFeature(err.Error())}
 	}
 	found, err := t.checkFirewalls()
@@ -43,12 +43,12 @@ func (t *taskRunner) checkFirewalls() ([]agentapi.Problem, error) {
 		return nil, err
 	}
 	ownIPs := slices.DeleteFunc(slices.Clone(t.InternalIPs), func(ip netip.Addr) bool {
-		return slices.ContainsFunc(local, func(p overlay.Placed) bool { return p.Addr == ip && p.IsOnVPN })
+		return slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool { return p.Addr == ip && p.IsOnVPN })
 	})
 	routing := overlay.Routing{ExemptPorts: slices.Concat(t.cfg.NodeTraffic.ExemptPorts, t.APIServerPorts), GossipPort: t.cfg.Gossip.Port}
 	guard := compile.NodeGuard{PodTargets: t.PeerIPs}
-	for _, p := range slices.Concat(routing.Exempt(t.cfg.WireGuard.Port)) {
+	for _, p := range slices.Concat(routing.BypassPorts(t.cfg.WireGuard.Port)) {
 		guard.ExemptPorts = append(guard.ExemptPorts, compile.ProtocolPort{Protocol: p.Protocol, Port: p.Number})
 	}
-	return firewallcheck.CheckUpcoming(ownIPs, guard)
+	return firewallcheck.CheckPodsToNodes(ownIPs, guard)
 }

@@ -32,7 +32,7 @@ func (t *taskRunner) checkPorts(wanted, installed cni.ReservedPorts) (free, busy
 		if ofAgent && !t.AgentReady || p.Protocol == "udp" && slices.Contains(devicePorts, p.Port) {
 			continue
 		}
-		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.Setting}
+		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.ConfigKey}
 		socket, err := startResponder(port)
 		if err != nil {
 			if !ofAgent {
@@ -41,7 +41,7 @@ func (t *taskRunner) checkPorts(wanted, installed cni.ReservedPorts) (free, busy
 			continue
 		}
 		_ = socket.Close()
-		if p.Setting == "wireguard.port" || p.Setting == "gossip.port" {
+		if p.ConfigKey == "wireguard.port" || p.ConfigKey == "gossip.port" {
 			free = append(free, port)
 		}
 	}

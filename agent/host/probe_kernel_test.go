@@ -22,7 +22,7 @@ func runSetupScript(t *testing.T, script string) {
 }
 
 func TestResponderRepliesFromProbedAddress(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		runSetupScript(t, "ip link set lo up; for a in 192.0.2.1 192.0.2.2; do ip address add $a/32 dev lo; done; for a in fd00::1 fd00::2; do ip address add $a/128 dev lo nodad; done")
 		port := nodetask.Port{Protocol: "udp", Number: 51820}
 		socket, err := startResponder(port)
@@ -41,11 +41,11 @@ func TestResponderRepliesFromProbedAddress(t *testing.T) {
 func TestPortsOfRunningAgentAreNeitherBusyNorProbed(t *testing.T) {
 	ports := func(numbers ...uint16) (all cni.ReservedPorts) {
 		for _, number := range numbers {
-			all = append(all, cni.ReservedPort{Protocol: "udp", Port: number, Setting: "wireguard.port"})
+			all = append(all, cni.ReservedPort{Protocol: "udp", Port: number, ConfigKey: "wireguard.port"})
 		}
 		return all
 	}
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		for _, bound := range []int{1001, 1003} {
 			conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: bound})
 			if err != nil {

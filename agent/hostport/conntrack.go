@@ -13,7 +13,7 @@ import (
 
 // deleteUntranslatedFlows deletes the conntrack entries of UDP flows that started while their host port had no rule.
 // Such a flow would bypass NAT for as long as its client keeps sending.
-func deleteUntranslatedFlows(forwards []localpod.Forward) error {
+func deleteUntranslatedFlows(forwards []localpod.PortForward) error {
 	ports := map[netlink.InetFamily][]uint16{}
 	for _, f := range forwards {
 		if protocolNumber(f) == unix.IPPROTO_UDP {

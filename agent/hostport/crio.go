@@ -19,7 +19,7 @@ import (
 const crioTable = "crio-hostports"
 
 // hasCRIORules reports whether CRI-O's iptables or nftables backend has rules for the forward.
-func (r *chainReader) hasCRIORules(f localpod.Forward) bool {
+func (r *chainReader) hasCRIORules(f localpod.PortForward) bool {
 	family := tableFamily(f)
 	if len(r.ruleComments(chainKey{family, "nat", crioChain(f)})) > 0 {
 		return true
@@ -49,14 +49,14 @@ func (r *chainReader) readCRIOSandboxes(family nftables.TableFamily) (hashes []s
 // hasLegacyCRIORules reports whether the entries of iptables-legacy's NAT table include CRI-O's rules for the forward.
 // A flush leaves the chain in place, so the chain must contain CRI-O's comment. Each chain starts with an entry that has
 // the target ERROR and the chain's name.
-func hasLegacyCRIORules(entries []byte, f localpod.Forward) bool {
+func hasLegacyCRIORules(entries []byte, f localpod.PortForward) bool {
 	_, fromChain, _ := bytes.Cut(entries, []byte(crioChain(f)))
 	rules, _, _ := bytes.Cut(fromChain, []byte("ERROR\x00"))
 	return bytes.Contains(rules, fmt.Appendf(nil, " hostport %d\x00", f.Port))
 }
 
 // crioChain returns the name of the chain in which CRI-O's iptables backend translates the forward.
-func crioChain(f localpod.Forward) string {
+func crioChain(f localpod.PortForward) string {
 	var hostIP string
 	if f.HostIP.IsValid() {
 		hostIP = f.HostIP.String()

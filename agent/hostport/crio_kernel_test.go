@@ -48,7 +48,7 @@ ip6tables-$0 -w -t nat -A KUBE-HP-AFJRMBLU3E3NVKHY -m comment --comment "k8s_web
 )
 
 func TestHostPortsOfCRIOAreRestoredOnlyWhenMissing(t *testing.T) {
-	forwards := []localpod.Forward{
+	forwards := []localpod.PortForward{
 		{ContainerID: "server", PodIP: netip.MustParseAddr("10.1.0.3"), HostPort: cni.HostPort{Protocol: "tcp", Port: 8080, ContainerPort: 80}},
 		{ContainerID: "server", PodIP: netip.MustParseAddr("fd00::3"), HostPort: cni.HostPort{
 			Protocol: "udp", Port: 53, ContainerPort: 80, HostIP: netip.MustParseAddr("2001:db8::1"),
@@ -67,15 +67,15 @@ iptables-$0 -w -t nat -N KUBE-HP-ZZ; iptables-$0 -w -t nat -A KUBE-HP-ZZ -m comm
 			if backend.variant == "legacy" {
 				kithtest.RequireLegacyIPTables(t)
 			}
-			expectRestored := func(when string, forwards []localpod.Forward, want int) {
+			expectRestored := func(when string, forwards []localpod.PortForward, want int) {
 				if got, _, err := Sync(forwards); got != want || err != nil {
 					t.Errorf("%s: restored %d host ports, want %d: %v", when, got, want, err)
 				}
 			}
-			kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+			kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 				runCommand(t, "sh", "-ec", backend.add, backend.variant)
 				expectRestored("with CRI-O's rules", forwards, 0)
-				expectRestored("with the rules of another sandbox", []localpod.Forward{successor}, 1)
+				expectRestored("with the rules of another sandbox", []localpod.PortForward{successor}, 1)
 				runCommand(t, "sh", "-ec", backend.flush, backend.variant)
 				expectRestored("after the flush", forwards, len(forwards))
 			})

@@ -39,7 +39,7 @@ const (
 // Sync updates the table kith_hostports in the calling thread's network namespace, so that it has rules for the forwards
 // whose original rules are missing. restored is the number of host ports in the table if Sync rewrote it, and else zero.
 // needsPolling is true if some rules are in iptables-legacy, because the kernel sends no event when they are deleted.
-func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err error) {
+func Sync(forwards []localpod.PortForward) (restored int, needsPolling bool, err error) {
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetReadBuffer(1 << 20) }))
 	if err != nil {
 		return 0, false, fmt.Errorf("open nftables: %w", err)
@@ -48,7 +48,7 @@ func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err err
 	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
 	rules := chainReader{conn: conn, cache: map[chainKey][]string{}, crioSandboxes: map[nftables.TableFamily][]string{}}
 	current := rules.ruleComments(chainKey{table.Family, table.Name, "prerouting"})
-	notInNftables := slices.DeleteFunc(slices.Clone(forwards), func(f localpod.Forward) bool {
+	notInNftables := slices.DeleteFunc(slices.Clone(forwards), func(f localpod.PortForward) bool {
 		return rules.hasPortmapRules(f) || rules.hasCRIORules(f)
 	})
 	if rules.err != nil {
@@ -59,7 +59,7 @@ func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err err
 		return 0, false, fmt.Errorf("read iptables-legacy: %w", err)
 	}
 	needsPolling = len(lost) < len(notInNftables)
-	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == ruleComment(f) })
+	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.PortForward) bool { return text == ruleComment(f) })
 	if unchanged {
 		return 0, needsPolling, nil
 	}
@@ -71,7 +71,7 @@ func Sync(forwards []localpod.Forward) (restored int, needsPolling bool, err err
 
 // withoutLegacyRules returns the forwards that have no rules in iptables-legacy. It recognizes a rule by its
 // comment, because a flush leaves the chains in place.
-func withoutLegacyRules(forwards []localpod.Forward) (lost []localpod.Forward, err error) {
+func withoutLegacyRules(forwards []localpod.PortForward) (lost []localpod.PortForward, err error) {
 	tables := map[nftables.TableFamily][]byte{}
 	for _, f := range forwards {
 		family := tableFamily(f)
@@ -128,7 +128,7 @@ func portmapChain(network, containerID string) string {
 }
 
 // hasPortmapRules reports whether portmap's iptables or nftables backend has rules for the container.
-func (r *chainReader) hasPortmapRules(f localpod.Forward) bool {
+func (r *chainReader) hasPortmapRules(f localpod.PortForward) bool {
 	chain := portmapChain(f.Network, f.ContainerID)
 	return len(r.ruleComments(chainKey{tableFamily(f), "nat", chain})) > 0 ||
 		slices.Contains(r.ruleComments(chainKey{tableFamily(f), "cni_hostport", "hostports"}), f.ContainerID)

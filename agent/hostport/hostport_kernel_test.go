@@ -87,10 +87,10 @@ func TestHostPortsAreRestoredAfterRulesetFlush(t *testing.T) {
 				must(t, errors.Join(err, os.Symlink(path, filepath.Join(dir, name))))
 			}
 			t.Setenv("PATH", dir)
-			kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+			kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 				runCommand(t, "sh", "-ec", "ip link set lo up; ip addr add 192.0.2.1/32 dev lo; ip addr add 2001:db8::1/128 dev lo")
 				links := veth.New("/proc/sys")
-				must(t, errors.Join(links.ForwardIPv4(), links.ForwardIPv6()))
+				must(t, errors.Join(links.EnableIPv4Forwarding(), links.EnableIPv6Forwarding()))
 				flushAndRestore(t, portmap, backend.flush, attachPod(t, "client", 2).Netns, attachPod(t, "server", 3))
 			})
 		})
@@ -114,10 +114,10 @@ func flushAndRestore(t *testing.T, portmap, flush, client string, pod cni.Attach
 	defer tcp4.Close()
 	defer tcp6.Close()
 	defer udp.Close()
-	var forwards []localpod.Forward
+	var forwards []localpod.PortForward
 	forward := func(ip netip.Addr, p cni.HostPort) {
 		p.ContainerPort = 80
-		forwards = append(forwards, localpod.Forward{HostPort: p, Network: "kith", ContainerID: "server", PodIP: ip})
+		forwards = append(forwards, localpod.PortForward{HostPort: p, Network: "kith", ContainerID: "server", PodIP: ip})
 	}
 	for port := range uint16(100) {
 		forward(podIPs[port%2], cni.HostPort{Protocol: "tcp", Port: 8080 + port/2})

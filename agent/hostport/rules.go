@@ -15,7 +15,7 @@ import (
 )
 
 // replaceTable recreates the table with rules for the forwards, or deletes it if there are none.
-func replaceTable(conn *nftables.Conn, table *nftables.Table, forwards []localpod.Forward) error {
+func replaceTable(conn *nftables.Conn, table *nftables.Table, forwards []localpod.PortForward) error {
 	conn.DelTable(conn.AddTable(table))
 	if len(forwards) == 0 {
 		return conn.Flush()
@@ -55,7 +55,7 @@ func replaceTable(conn *nftables.Conn, table *nftables.Table, forwards []localpo
 
 // ruleComment returns the comment of a forward's rule. It contains every field that determines the rules, so equal
 // comments mean equal rules.
-func ruleComment(f localpod.Forward) string {
+func ruleComment(f localpod.PortForward) string {
 	text := fmt.Sprintf("%s to %s", f.HostPort, netip.AddrPortFrom(f.PodIP, f.ContainerPort))
 	if f.HostIP.IsValid() {
 		return f.HostIP.String() + " " + text
@@ -63,18 +63,18 @@ func ruleComment(f localpod.Forward) string {
 	return text
 }
 
-func tableFamily(f localpod.Forward) nftables.TableFamily {
+func tableFamily(f localpod.PortForward) nftables.TableFamily {
 	if f.PodIP.Is4() {
 		return nftables.TableFamilyIPv4
 	}
 	return nftables.TableFamilyIPv6
 }
 
-func protocolNumber(f localpod.Forward) byte {
+func protocolNumber(f localpod.PortForward) byte {
 	return map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "sctp": unix.IPPROTO_SCTP}[f.Protocol]
 }
 
-func dnatExprs(f localpod.Forward) []expr.Any {
+func dnatExprs(f localpod.PortForward) []expr.Any {
 	match := slices.Concat(
 		matchEqual(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(tableFamily(f))),
 		matchEqual(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, protocolNumber(f)),
@@ -91,7 +91,7 @@ func dnatExprs(f localpod.Forward) []expr.Any {
 	)
 }
 
-func masqueradeExprs(f localpod.Forward, from netip.Addr) []expr.Any {
+func masqueradeExprs(f localpod.PortForward, from netip.Addr) []expr.Any {
 	return slices.Concat(
 		matchEqual(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(tableFamily(f))),
 		matchAddress(sourceAddrField, from), matchAddress(destinationAddrField, f.PodIP), []expr.Any{&expr.Masq{}},

@@ -147,7 +147,7 @@ func Update(dir string, change func(*Record)) error {
 	}
 	// Load returns this exact value only for a corrupt file, because a saved record lists at least one directory.
 	if reflect.DeepEqual(r, Record{Damaged: true}) {
-		if err := atomicfile.SetAside(filepath.Join(dir, FileName)); err != nil {
+		if err := atomicfile.MarkDamaged(filepath.Join(dir, FileName)); err != nil {
 			return err
 		}
 	}

@@ -46,9 +46,9 @@ type Pod struct {
 	ProbeRates map[uint16]float64
 }
 
-// Is reports whether p is the pod that the runtime names, and not another with the same name. The name alone decides if
+// Matches reports whether p is the pod that the runtime names, and not another with the same name. The name alone decides if
 // the runtime passes no UID.
-func (p Pod) Is(pod cni.Pod) bool {
+func (p Pod) Matches(pod cni.Pod) bool {
 	hasUID := pod.UID == "" || pod.UID == cmp.Or(p.StaticUID, p.UID)
 	return p.Namespace == pod.Namespace && p.Name == pod.Name && hasUID
 }
@@ -73,14 +73,14 @@ func (n Node) attachmentOf(p Pod) (cni.Attachment, bool) {
 	return cni.Attachment{}, false
 }
 
-// maxWaitingPods limits the result of Waiting. A runtime that cannot call the plugin fails every pod alike.
+// maxWaitingPods limits the result of WaitingPods. A runtime that cannot call the plugin fails every pod alike.
 const maxWaitingPods = 8
 
-// Waiting returns the first few pods that have neither an IP nor an attachment. The agent cannot tell whether such a
+// WaitingPods returns the first few pods that have neither an IP nor an attachment. The agent cannot tell whether such a
 // pod waits for a volume or the container runtime cannot call the plugin, so the CLI reads the pod's Events.
 //
 // An attachment whose sandbox is gone does not count. It remains if a chained plugin fails both ADD and DEL.
-func (n Node) Waiting(sandboxExists func(netns string) bool) (waiting []agentapi.PodReference) {
+func (n Node) WaitingPods(sandboxExists func(netns string) bool) (waiting []agentapi.PodReference) {
 	for _, p := range n.Pods {
 		attached := func(a cni.Attachment) bool {
 			return a.Pod.Namespace == p.Namespace && a.Pod.Name == p.Name && sandboxExists(a.Netns)
@@ -92,16 +92,16 @@ func (n Node) Waiting(sandboxExists func(netns string) bool) (waiting []agentapi
 	return waiting
 }
 
-// Forward is one host port of an attachment, in one address family.
-type Forward struct {
+// PortForward is one host port of an attachment, in one address family.
+type PortForward struct {
 	cni.HostPort
 	Network, ContainerID string
 	PodIP                netip.Addr
 }
 
-// Forwards returns the host ports of the pods whose ADD has finished, except those that Kith reserves.
-func (n Node) Forwards() []Forward {
-	var all []Forward
+// PortForwards returns the host ports of the pods whose ADD has finished, except those that Kith reserves.
+func (n Node) PortForwards() []PortForward {
+	var all []PortForward
 	for _, p := range n.Pods {
 		a, attached := n.attachmentOf(p)
 		if !attached {
@@ -109,8 +109,8 @@ func (n Node) Forwards() []Forward {
 		}
 		for _, port := range p.HostPorts {
 			for _, addr := range a.Addresses {
-				if n.Reserved.Setting(port) == "" && (!port.HostIP.IsValid() || port.HostIP.Is4() == addr.Is4()) {
-					all = append(all, Forward{HostPort: port, Network: a.Network, ContainerID: a.ContainerID, PodIP: addr})
+				if n.Reserved.ConfigKey(port) == "" && (!port.HostIP.IsValid() || port.HostIP.Is4() == addr.Is4()) {
+					all = append(all, PortForward{HostPort: port, Network: a.Network, ContainerID: a.ContainerID, PodIP: addr})
 				}
 			}
 		}
@@ -175,7 +175,7 @@ func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next t
 func (n Node) reservedPortProblems(p Pod) []agentapi.Problem {
 	var all []agentapi.Problem
 	for _, port := range p.HostPorts {
-		if setting := n.Reserved.Setting(port); setting != "" {
+		if setting := n.Reserved.ConfigKey(port); setting != "" {
 			// This is only a warning, because one tenant's manifest must not fail the status of the whole cluster.
 			all = append(all, problems.WithDefaults(agentapi.Problem{
 				Code:   agentapi.CodeHostPortReserved,

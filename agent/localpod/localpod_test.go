@@ -29,7 +29,7 @@ func TestCheckerReportsPodProblemsAfterGracePeriod(t *testing.T) {
 	vpn := Pod{Namespace: "ns", Name: "vpn", NeedsAttachment: true, HostPorts: []cni.HostPort{{Protocol: "udp", Port: 51820}}}
 	n := Node{
 		Pods: []Pod{good, foreign, moved, terminating, vpn}, Attachments: []cni.Attachment{attachmentFor(good), attachmentFor(moved)},
-		Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
+		Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 51820, ConfigKey: "wireguard.port"}},
 	}
 	var c Checker
 	start := time.Unix(1000, 0)
@@ -59,9 +59,9 @@ func TestReservedPortsAndUnattachedPodsAreNotForwarded(t *testing.T) {
 	web.Addresses = append(web.Addresses, netip.MustParseAddr("fd00::2"))
 	web.HostPorts = []cni.HostPort{{Protocol: "tcp", Port: 80}, {Protocol: "udp", Port: 80}, {Protocol: "tcp", Port: 81, HostIP: netip.IPv4Unspecified()}}
 	foreign.HostPorts = web.HostPorts
-	n := Node{Pods: []Pod{web, foreign}, Attachments: []cni.Attachment{attachmentFor(web)}, Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 80, Setting: "s"}}}
+	n := Node{Pods: []Pod{web, foreign}, Attachments: []cni.Attachment{attachmentFor(web)}, Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 80, ConfigKey: "s"}}}
 	var got []string
-	for _, f := range n.Forwards() {
+	for _, f := range n.PortForwards() {
 		got = append(got, fmt.Sprint(f.HostPort, f.PodIP))
 	}
 	if want := []string{"80/TCP 10.1.0.2", "80/TCP fd00::2", "81/TCP 10.1.0.2"}; !slices.Equal(got, want) {
@@ -73,7 +73,7 @@ func TestPodWhoseSandboxWasDiscardedIsWaiting(t *testing.T) {
 	pod := Pod{Namespace: "shop", Name: "web"}
 	node := Node{Pods: []Pod{pod}, Attachments: []cni.Attachment{attachmentFor(pod)}}
 	for exists, want := range map[bool]int{true: 0, false: 1} {
-		if got := node.Waiting(func(string) bool { return exists }); len(got) != want {
+		if got := node.WaitingPods(func(string) bool { return exists }); len(got) != want {
 			t.Errorf("sandbox exists %t: got %v, want %d waiting pods", exists, got, want)
 		}
 	}

@@ -80,7 +80,7 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 	var all []agentapi.Problem
 	grace := problems.Of(agentapi.CodePodStartFailing).Grace
 	for pod, a := range t.pods {
-		inAPI := slices.ContainsFunc(listed, func(p Pod) bool { return p.Is(pod) })
+		inAPI := slices.ContainsFunc(listed, func(p Pod) bool { return p.Matches(pod) })
 		p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePodStartFailing, Object: podObjectName(pod.Namespace, pod.Name)})
 		// The ADD of a pod that was deleted meanwhile also times out, but the kubelet does not retry it. So a pod that
 		// is missing from the API is reported only if it is static or has had several attempts.

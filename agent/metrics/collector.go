@@ -140,7 +140,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	s.emitMeshTotals(c.snapshot.report)
 	s.emitEgressGateways(c.snapshot.report.EgressGateways)
 	s.emitNodeFirewall(c.snapshot.report.NodeFirewall)
-	s.emitRejectedClaims(c.snapshot.report.Refused)
+	s.emitRejectedClaims(c.snapshot.report.RejectedClaims)
 	s.emitGossipDrops(c.snapshot.report.Gossip)
 	if len(c.snapshot.report.Peers) <= maxPeersWithSeries {
 		s.emitPerPeer(c.snapshot.report)
@@ -195,9 +195,9 @@ func (s metricSink) emitFlowOutputs(o FlowOutputs) {
 func (c *collector) readSnapshot() agentSnapshot {
 	ctx, cancel := context.WithTimeout(context.Background(), reportTimeout)
 	defer cancel()
-	v := agentSnapshot{report: c.options.Report(ctx), podIPUsage: c.options.Addresses()}
+	v := agentSnapshot{report: c.options.Report(ctx), podIPUsage: c.options.PodIPUsage()}
 	var err error
-	if v.conntrackEntries, v.conntrackLimit, err = c.options.Connections(); err != nil && !errors.Is(err, conntrack.ErrAbsent) {
+	if v.conntrackEntries, v.conntrackLimit, err = c.options.ConntrackUsage(); err != nil && !errors.Is(err, conntrack.ErrUnavailable) {
 		c.options.Log.Warn("failed to read conntrack usage for metrics", "error", err)
 	}
 	c.updateDropCounts()
@@ -244,7 +244,7 @@ func (s metricSink) emitDiagnostics(all []agentapi.Problem) {
 
 // emitRejectedClaims exports the number of rejected claims (signed key advertisements from other nodes), by cause. The
 // node name is not a label, because the sender chooses that name and could create unlimited series.
-func (s metricSink) emitRejectedClaims(all []agentapi.Refused) {
+func (s metricSink) emitRejectedClaims(all []agentapi.RejectedClaim) {
 	sums := map[string]uint64{}
 	for _, cause := range claim.Causes() {
 		sums[string(cause)] = 0
@@ -285,7 +285,7 @@ func (s metricSink) emitNodeMetrics(v agentSnapshot) {
 	s.gauge(auditedPoliciesDesc, float64(r.Audit.Policies))
 	s.counter(auditVerdictChangesDesc, float64(r.Audit.Denied), "denied")
 	s.counter(auditVerdictChangesDesc, float64(r.Audit.Allowed), "allowed")
-	s.counter(flowsSampledDesc, float64(r.Sampled))
+	s.counter(flowsSampledDesc, float64(r.SampledOut))
 	if h := r.History; h != nil {
 		s.gauge(historyEntriesDesc, float64(h.Entries))
 		s.counter(historyGapsDesc, float64(h.Gaps))
@@ -295,9 +295,9 @@ func (s metricSink) emitNodeMetrics(v agentSnapshot) {
 	}
 	s.gauge(policySelectedPodsDesc, float64(r.Subjects))
 	s.gauge(attachmentsDesc, float64(r.Attachments))
-	s.gauge(tableElementsDesc, float64(r.Elements))
+	s.gauge(tableElementsDesc, float64(r.SetElements))
 	s.counter(verdictMismatchesDesc, float64(r.SelfCheck.Disagreements))
-	s.counter(tableRepairsDesc, float64(r.SelfCheck.Undone))
+	s.counter(tableRepairsDesc, float64(r.SelfCheck.Repairs))
 	for _, a := range v.podIPUsage {
 		s.gauge(podIPsUsedDesc, a.Used, a.Family)
 		s.gauge(podIPsFreeDesc, a.Free, a.Family)
@@ -310,7 +310,7 @@ func (s metricSink) emitNodeMetrics(v agentSnapshot) {
 
 // emitMeshTotals exports the metrics that aggregate over all peers.
 func (s metricSink) emitMeshTotals(r agentapi.Report) {
-	states := map[agentapi.State]int{agentapi.Alive: 0, agentapi.Dead: 0, agentapi.Unknown: 0}
+	states := map[agentapi.MemberState]int{agentapi.Alive: 0, agentapi.Dead: 0, agentapi.Unknown: 0}
 	for _, m := range r.Members {
 		states[m.State]++
 	}
@@ -327,7 +327,7 @@ func (s metricSink) emitMeshTotals(r agentapi.Report) {
 	}
 	s.emitPeerRouting(r.Peers)
 	unresponsive := 0
-	for _, w := range r.Ways {
+	for _, w := range r.TunnelPaths {
 		if !w.SilentSince.IsZero() {
 			unresponsive++
 		}
@@ -364,7 +364,7 @@ func (s metricSink) emitPerPeer(r agentapi.Report) {
 			s.counter(sentBytesDesc, float64(carried.TxBytes), p.Node, strconv.Itoa(lane))
 		}
 	}
-	for _, w := range r.Ways {
+	for _, w := range r.TunnelPaths {
 		if w.RoundTrip > 0 {
 			s.gauge(roundTripDesc, w.RoundTrip.Seconds(), w.Node)
 		}

@@ -65,7 +65,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	if diff := cmp.Diff(labelsByMetric(t), documented); diff != "" {
 		t.Errorf("docs/metrics.md (-served +documented):\n%s", diff)
 	}
-	for _, cause := range compile.Causes() {
+	for _, cause := range compile.DropCauses() {
 		if !strings.Contains(page, "\n| `"+string(cause)+"` |") {
 			t.Errorf("docs/metrics.md does not explain %s", cause)
 		}

@@ -14,7 +14,7 @@ var (
 
 // dropCounts accumulates the packets that Kith's nftables table has dropped since the agent started.
 type dropCounts struct {
-	byBuiltinRuleCause map[compile.Cause]uint64
+	byBuiltinRuleCause map[compile.DropCause]uint64
 	byPolicyTier       map[tierDirection]uint64
 	// cleartextPackets counts packets from peers that arrived outside the tunnel. These packets are only counted, not
 	// dropped.
@@ -28,8 +28,8 @@ type tierDirection struct {
 }
 
 func newDropCounts() dropCounts {
-	d := dropCounts{byBuiltinRuleCause: map[compile.Cause]uint64{}, byPolicyTier: map[tierDirection]uint64{}}
-	for _, cause := range compile.Causes() {
+	d := dropCounts{byBuiltinRuleCause: map[compile.DropCause]uint64{}, byPolicyTier: map[tierDirection]uint64{}}
+	for _, cause := range compile.DropCauses() {
 		d.byBuiltinRuleCause[cause] = 0
 	}
 	for _, tier := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
@@ -38,17 +38,17 @@ func newDropCounts() dropCounts {
 	return d
 }
 
-func (d *dropCounts) add(all []ruleset.Counted) {
+func (d *dropCounts) add(all []ruleset.RuleCounter) {
 	for _, c := range all {
 		if compile.CountsCleartext(c.Chain) {
 			d.cleartextPackets += c.Packets
 			continue
 		}
-		if tier, direction, ok := ruleset.DeciderOf(c.Chain); ok {
+		if tier, direction, ok := ruleset.ParseChainName(c.Chain); ok {
 			d.byPolicyTier[tierDirection{tier, direction}] += c.Packets
 			continue
 		}
-		d.byBuiltinRuleCause[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
+		d.byBuiltinRuleCause[compile.DropCauseOf(c.Chain, c.Sets)] += c.Packets
 	}
 }
 

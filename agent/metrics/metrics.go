@@ -1,6 +1,6 @@
 // Package metrics serves the agent's Prometheus metrics, which docs/metrics.md lists, and the kubelet's health probes.
 //
-// Most values are read through Options during a scrape. Durations are pushed by Applied, Operated and Stepped. The
+// Most values are read through Options during a scrape. Durations are pushed by ObserveApply, ObserveCNIOperation and ObserveCNIStep. The
 // metrics have their own registry.
 //
 // Invariants:
@@ -38,12 +38,12 @@ type Options struct {
 	Report func(context.Context) agentapi.Report
 	// AwaitStartup, if set, returns once the agent is no longer starting, or its argument is done.
 	AwaitStartup func(context.Context)
-	// Addresses returns the numbers of used and free pod IPs.
-	Addresses func() []cni.Usage
-	// Connections returns the number of conntrack entries and the capacity of the conntrack table.
-	Connections func() (count, capacity int, err error)
+	// PodIPUsage returns the numbers of used and free pod IPs.
+	PodIPUsage func() []cni.Usage
+	// ConntrackUsage returns the number of conntrack entries and the capacity of the conntrack table.
+	ConntrackUsage func() (count, capacity int, err error)
 	// Drops returns the increase of the nftables rule counters since its last call.
-	Drops func() ([]ruleset.Counted, error)
+	Drops func() ([]ruleset.RuleCounter, error)
 	// FlowOutputs, if set, returns the totals of Events and of the flow export.
 	FlowOutputs func() FlowOutputs
 	// Resets, if set, returns the number of TCP connection ends that the agent has reset, by cause.
@@ -98,22 +98,22 @@ func New(o Options) *Metrics {
 	return m
 }
 
-// Guard returns, by cause, the number of packets that Kith's built-in rules (such as anti-spoofing) have dropped since
+// GuardDrops returns, by cause, the number of packets that Kith's built-in rules (such as anti-spoofing) have dropped since
 // the agent started. Calling it from Options.Report would deadlock, because a scrape holds the same lock while it calls
 // Report.
-func (m *Metrics) Guard() []agentapi.Dropped {
+func (m *Metrics) GuardDrops() []agentapi.DropCount {
 	m.collector.mu.Lock()
 	defer m.collector.mu.Unlock()
 	m.collector.updateDropCounts()
-	var all []agentapi.Dropped
-	for _, cause := range compile.Causes() {
-		all = append(all, agentapi.Dropped{Cause: string(cause), Count: m.collector.drops.byBuiltinRuleCause[cause]})
+	var all []agentapi.DropCount
+	for _, cause := range compile.DropCauses() {
+		all = append(all, agentapi.DropCount{Cause: string(cause), Count: m.collector.drops.byBuiltinRuleCause[cause]})
 	}
 	return all
 }
 
-// Applied records the duration of an nftables update, or its failure.
-func (m *Metrics) Applied(elapsed time.Duration, err error) {
+// ObserveApply records the duration of an nftables update, or its failure.
+func (m *Metrics) ObserveApply(elapsed time.Duration, err error) {
 	if err != nil {
 		m.applyErrors.Inc()
 		return
@@ -136,13 +136,13 @@ type bodyOnlyResponse struct{ io.Writer }
 func (bodyOnlyResponse) Header() http.Header { return http.Header{} }
 func (bodyOnlyResponse) WriteHeader(int)     {}
 
-// Stepped records the duration of one step of a CNI ADD.
-func (m *Metrics) Stepped(s cni.Step, elapsed time.Duration) {
+// ObserveCNIStep records the duration of one step of a CNI ADD.
+func (m *Metrics) ObserveCNIStep(s cni.Step, elapsed time.Duration) {
 	m.cniAddStepDuration.WithLabelValues(string(s)).Observe(elapsed.Seconds())
 }
 
-// Operated records the duration and result of a CNI operation.
-func (m *Metrics) Operated(c cni.Command, elapsed time.Duration, err error) {
+// ObserveCNIOperation records the duration and result of a CNI operation.
+func (m *Metrics) ObserveCNIOperation(c cni.Command, elapsed time.Duration, err error) {
 	result := "success"
 	if err != nil {
 		result = "error"

@@ -37,39 +37,39 @@ func sampleReport() agentapi.Report {
 		NodeFirewall: &agentapi.NodeFirewall{
 			Version: "1", Enforced: []string{"web"}, PublicManagementPorts: []uint16{22}, Dropped: map[string]uint64{"served": 3}, WouldDrop: map[string]uint64{"served": 2},
 		},
-		Gossip: agentapi.Gossip{Undecryptable: 4, Dropped: []agentapi.Dropped{
+		Gossip: agentapi.Gossip{Undecryptable: 4, Dropped: []agentapi.DropCount{
 			{Node: "n2", Cause: "too-many", Count: 2}, {Cause: "too-many", Count: 3}, {Cause: "socket-full", Count: 1},
 		}},
-		Refused: []agentapi.Refused{{Node: "n2", Cause: "bad-signature", Count: 2}, {Cause: "bad-signature", Count: 5}, {Cause: "old-epoch", Count: 1}},
-		Device:  agentapi.Device{Kind: "kernel"},
-		Members: []agentapi.Member{{Node: "n1", State: agentapi.Alive}, {Node: "n2", State: agentapi.Alive}, {Node: "n3", State: agentapi.Dead}},
+		RejectedClaims: []agentapi.RejectedClaim{{Node: "n2", Cause: "bad-signature", Count: 2}, {Cause: "bad-signature", Count: 5}, {Cause: "old-epoch", Count: 1}},
+		Device:         agentapi.Device{Kind: "kernel"},
+		Members:        []agentapi.Member{{Node: "n1", State: agentapi.Alive}, {Node: "n2", State: agentapi.Alive}, {Node: "n3", State: agentapi.Dead}},
 		Peers: []agentapi.Peer{
-			{Node: "n2", Via: "n3", NodeTrafficEncrypted: true, PresharedKey: "agreed", LastHandshake: at, Lanes: []agentapi.Traffic{{RxBytes: 10, TxBytes: 20}, {RxBytes: 30, TxBytes: 40}}},
-			{Node: "n3", Lanes: make([]agentapi.Traffic, 2)},
+			{Node: "n2", Via: "n3", NodeTrafficEncrypted: true, PresharedKey: "agreed", LastHandshake: at, Lanes: []agentapi.ByteCounts{{RxBytes: 10, TxBytes: 20}, {RxBytes: 30, TxBytes: 40}}},
+			{Node: "n3", Lanes: make([]agentapi.ByteCounts, 2)},
 		},
-		Ways:    []agentapi.Way{{Node: "n2", RoundTrip: 1500 * time.Microsecond, MTU: 1420}, {Node: "n3", Loss: 1, SilentSince: at}},
-		History: &agentapi.History{Entries: 31, Reads: 32, Writes: 33, Conflicts: 34, Errors: 35, Gaps: 36},
-		Keys:    agentapi.Keys{Generation: 7, Settled: 6}, Identities: 11, Policies: 12, Audit: agentapi.Audit{Policies: 4, Denied: 21, Allowed: 1}, Subjects: 13, Attachments: 14, SelfCheck: agentapi.SelfCheck{Disagreements: 3, Undone: 2}, Elements: 15,
+		TunnelPaths: []agentapi.TunnelPath{{Node: "n2", RoundTrip: 1500 * time.Microsecond, MTU: 1420}, {Node: "n3", Loss: 1, SilentSince: at}},
+		History:     &agentapi.History{Entries: 31, Reads: 32, Writes: 33, Conflicts: 34, Errors: 35, Gaps: 36},
+		Keys:        agentapi.Keys{Generation: 7, Settled: 6}, Identities: 11, Policies: 12, Audit: agentapi.Audit{Policies: 4, Denied: 21, Allowed: 1}, Subjects: 13, Attachments: 14, SelfCheck: agentapi.SelfCheck{Disagreements: 3, Repairs: 2}, SetElements: 15,
 	}
 }
 
-func testOptions(report func() agentapi.Report, counted ...ruleset.Counted) Options {
+func testOptions(report func() agentapi.Report, counted ...ruleset.RuleCounter) Options {
 	first := true
 	return Options{
 		Log:    slog.New(slog.DiscardHandler),
 		Report: func(context.Context) agentapi.Report { return report() },
-		Addresses: func() []cni.Usage {
+		PodIPUsage: func() []cni.Usage {
 			return []cni.Usage{{Family: "IPv4", Used: 3, Free: 250}, {Family: "IPv6", Used: 3, Free: 1 << 64}}
 		},
 		FlowOutputs: func() FlowOutputs {
 			return FlowOutputs{EventsCreated: 4, EventsLimited: 3, EventsFailed: 2, Exported: 90, ExportLost: 1}
 		},
-		Resets:      func() map[string]uint64 { return map[string]uint64{"denied": 2, "pod-deleted": 5} },
-		Connections: func() (int, int, error) { return 100, 262144, nil },
-		Drops: func() ([]ruleset.Counted, error) {
+		Resets:         func() map[string]uint64 { return map[string]uint64{"denied": 2, "pod-deleted": 5} },
+		ConntrackUsage: func() (int, int, error) { return 100, 262144, nil },
+		Drops: func() ([]ruleset.RuleCounter, error) {
 			if first {
 				first = false
-				return []ruleset.Counted{{Chain: "postrouting", Packets: 1000}}, nil
+				return []ruleset.RuleCounter{{Chain: "postrouting", Packets: 1000}}, nil
 			}
 			return counted, nil
 		},
@@ -96,16 +96,16 @@ func scrape(t *testing.T, m *Metrics) string {
 // populatedMetrics returns Metrics with a value for every metric.
 func populatedMetrics() *Metrics {
 	m := New(testOptions(sampleReport,
-		ruleset.Counted{Chain: "postrouting", Packets: 2}, ruleset.Counted{Chain: "postrouting", Sets: []string{ruleset.SetOwn4}, Packets: 3},
-		ruleset.Counted{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "0f"), Packets: 4},
-		ruleset.Counted{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "1f"), Packets: 5},
-		ruleset.Counted{Chain: "node_cleartext", Packets: 7},
-		ruleset.Counted{Chain: "somebody's", Packets: 6}))
-	m.Applied(20*time.Millisecond, nil)
-	m.Applied(time.Hour, errors.New("refused"))
-	m.Stepped(cni.StepPolicy, 20*time.Millisecond)
-	m.Operated(cni.CommandAdd, 70*time.Millisecond, nil)
-	m.Operated(cni.CommandAdd, 3*time.Second, errors.New("no address"))
+		ruleset.RuleCounter{Chain: "postrouting", Packets: 2}, ruleset.RuleCounter{Chain: "postrouting", Sets: []string{ruleset.SetLocalPodCIDRs4}, Packets: 3},
+		ruleset.RuleCounter{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "0f"), Packets: 4},
+		ruleset.RuleCounter{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "1f"), Packets: 5},
+		ruleset.RuleCounter{Chain: "node_cleartext", Packets: 7},
+		ruleset.RuleCounter{Chain: "somebody's", Packets: 6}))
+	m.ObserveApply(20*time.Millisecond, nil)
+	m.ObserveApply(time.Hour, errors.New("refused"))
+	m.ObserveCNIStep(cni.StepPolicy, 20*time.Millisecond)
+	m.ObserveCNIOperation(cni.CommandAdd, 70*time.Millisecond, nil)
+	m.ObserveCNIOperation(cni.CommandAdd, 3*time.Second, errors.New("no address"))
 	return m
 }
 
@@ -121,7 +121,7 @@ func TestScrapeMatchesGoldenFileAndPassesLint(t *testing.T) {
 	}
 }
 
-// TestStatusAndScrapesShareDropCounters checks that Metrics.Guard, which reports drops for the agent's status, and
+// TestStatusAndScrapesShareDropCounters checks that Metrics.GuardDrops, which reports drops for the agent's status, and
 // scrapes add to the same totals, so that no packet is lost or counted twice.
 func TestStatusAndScrapesShareDropCounters(t *testing.T) {
 	m := populatedMetrics()
@@ -129,7 +129,7 @@ func TestStatusAndScrapesShareDropCounters(t *testing.T) {
 	// The counts are twice those in populatedMetrics, because the fake returns the same increase for the scrape and for
 	// Guard.
 	want := map[string]uint64{"leaves-in-clear": 4, "untranslated": 6, "other": 12, "comes-in-clear": 0}
-	for _, d := range m.Guard() {
+	for _, d := range m.GuardDrops() {
 		if n, listed := want[d.Cause]; listed && n != d.Count {
 			t.Errorf("%s: %d packets, want %d", d.Cause, d.Count, n)
 		}
@@ -159,13 +159,13 @@ func TestSeriesUsedByAlertsStartAtZero(t *testing.T) {
 func TestSeriesCountIsBoundedInLargeClusters(t *testing.T) {
 	linesFor := func(nodes int) int {
 		r := sampleReport()
-		r.Peers, r.Ways = nil, nil
+		r.Peers, r.TunnelPaths = nil, nil
 		for i := range nodes {
 			name := fmt.Sprint("n", i)
-			r.Peers = append(r.Peers, agentapi.Peer{Node: name, Lanes: make([]agentapi.Traffic, 2)})
-			r.Ways = append(r.Ways, agentapi.Way{Node: name, RoundTrip: 1, MTU: 1})
-			r.Refused = append(r.Refused, agentapi.Refused{Node: name, Cause: "bad-signature", Count: 1})
-			r.Gossip.Dropped = append(r.Gossip.Dropped, agentapi.Dropped{Node: name, Cause: "too-many", Count: 1})
+			r.Peers = append(r.Peers, agentapi.Peer{Node: name, Lanes: make([]agentapi.ByteCounts, 2)})
+			r.TunnelPaths = append(r.TunnelPaths, agentapi.TunnelPath{Node: name, RoundTrip: 1, MTU: 1})
+			r.RejectedClaims = append(r.RejectedClaims, agentapi.RejectedClaim{Node: name, Cause: "bad-signature", Count: 1})
+			r.Gossip.Dropped = append(r.Gossip.Dropped, agentapi.DropCount{Node: name, Cause: "too-many", Count: 1})
 		}
 		return strings.Count(scrape(t, New(testOptions(func() agentapi.Report { return r }))), "\n")
 	}
@@ -182,7 +182,7 @@ func TestSeriesCountIsBoundedInLargeClusters(t *testing.T) {
 func TestScrapesWithinOneSecondShareASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings := 0
-		m := New(testOptions(func() agentapi.Report { readings++; return sampleReport() }, ruleset.Counted{Chain: "postrouting", Packets: 2}))
+		m := New(testOptions(func() agentapi.Report { readings++; return sampleReport() }, ruleset.RuleCounter{Chain: "postrouting", Packets: 2}))
 		for second := 1; second <= 3; second++ {
 			for range 20 {
 				want := fmt.Sprintf(`kith_guard_dropped_packets_total{cause="leaves-in-clear"} %d`, 2*second)
@@ -204,11 +204,11 @@ func TestUnreadableSourceOmitsOnlyItsMetrics(t *testing.T) {
 	var log bytes.Buffer
 	o := testOptions(sampleReport)
 	o.Log = slog.New(slog.NewTextHandler(&log, nil))
-	o.Connections = func() (int, int, error) { return 0, 0, conntrack.ErrAbsent }
+	o.ConntrackUsage = func() (int, int, error) { return 0, 0, conntrack.ErrUnavailable }
 	if got := scrape(t, New(o)); strings.Contains(got, "kith_conntrack") || log.Len() > 0 {
 		t.Errorf("without conntrack: got log %q, want no log and no conntrack metrics in\n%s", &log, got)
 	}
-	o.Drops = func() ([]ruleset.Counted, error) { return nil, errors.New("netlink is away") }
+	o.Drops = func() ([]ruleset.RuleCounter, error) { return nil, errors.New("netlink is away") }
 	got := scrape(t, New(o))
 	if !strings.Contains(got, "kith_ready 1\n") || !strings.Contains(log.String(), "netlink is away") {
 		t.Errorf("with unreadable counters: got log %q, want the error logged and the other metrics in\n%s", &log, got)

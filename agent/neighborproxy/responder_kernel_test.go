@@ -28,10 +28,10 @@ func TestBridgedGuestResolvesNextHop(t *testing.T) {
 	pod := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "aaa", IfName: "eth0"}, Netns: kithtest.Sandbox(t)}, 1420)
 	pod.Addresses, pod.Complete = kithtest.Addrs("10.1.0.2", "fd00::2"), true
 	guest := kithtest.Sandbox(t)
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		runCommand(t, "sh", "-ec", "ip link set lo up; ip addr add 192.0.2.1/32 dev lo; ip addr add 2001:db8::1/128 dev lo")
 		links := veth.New("/proc/sys")
-		if err := errors.Join(links.ForwardIPv4(), links.ForwardIPv6(), links.Create(t.Context(), pod, func() error { return nil })); err != nil {
+		if err := errors.Join(links.EnableIPv4Forwarding(), links.EnableIPv6Forwarding(), links.Create(t.Context(), pod, func() error { return nil })); err != nil {
 			t.Fatal(err)
 		}
 		runCommand(t, "nsenter", "--net="+pod.Netns, "sh", "-ec", `ip addr flush dev eth0; ip link add br0 up type bridge

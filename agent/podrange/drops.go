@@ -14,9 +14,9 @@ import (
 // minReadInterval limits the cost of frequent reports, because a scan of the range leaves many addresses to read.
 const minReadInterval = 10 * time.Second
 
-// Drops finds the addresses for which the guard keeps dropping packets. A pod on a new Node is dropped only until the
+// DropTracker finds the addresses for which the guard keeps dropping packets. A pod on a new Node is dropped only until the
 // agent sees that Node, so such an address is probably a real host's. The zero value is ready to use.
-type Drops struct {
+type DropTracker struct {
 	mu       sync.Mutex
 	lastRead time.Time
 	spans    map[netip.Addr]dropSpan
@@ -27,7 +27,7 @@ type dropSpan struct{ first, last time.Time }
 
 // Diagnostics returns the problem for the lasting drops, if any. read returns the time since the last drop for each
 // address, and isGuarded reports whether an address is still dropped.
-func (d *Drops) Diagnostics(now time.Time, read func() map[netip.Addr]time.Duration, isGuarded func(netip.Addr) bool) []agentapi.Problem {
+func (d *DropTracker) Diagnostics(now time.Time, read func() map[netip.Addr]time.Duration, isGuarded func(netip.Addr) bool) []agentapi.Problem {
 	const maxListed = 3
 	entry := problems.Of(agentapi.CodePodRangeDropsHost)
 	d.mu.Lock()
@@ -51,7 +51,7 @@ func (d *Drops) Diagnostics(now time.Time, read func() map[netip.Addr]time.Durat
 }
 
 // update extends the spans, and forgets those whose last drop is older than retention.
-func (d *Drops) update(now time.Time, ages map[netip.Addr]time.Duration, retention time.Duration) {
+func (d *DropTracker) update(now time.Time, ages map[netip.Addr]time.Duration, retention time.Duration) {
 	spans := map[netip.Addr]dropSpan{}
 	for ip, age := range ages {
 		if age >= retention {

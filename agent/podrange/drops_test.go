@@ -9,7 +9,7 @@ import (
 
 func TestOnlyLastingDropsAreAProblem(t *testing.T) {
 	host, start := netip.MustParseAddr("10.244.77.5"), time.Now()
-	var drops Drops
+	var drops DropTracker
 	for _, step := range []struct {
 		name            string
 		now, lastDrop   time.Duration

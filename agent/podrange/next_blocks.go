@@ -24,8 +24,8 @@ type allocator struct {
 	blockBits int            // the prefix length of this node's pod CIDR; a kubelet cannot choose that for other nodes
 	assigned  []netip.Prefix // sorted
 	ranges    []netip.Prefix // empty if unknown
-	// hasNoHosts reports whether a prefix shows no sign of hosts other than pods.
-	hasNoHosts func(netip.Prefix) bool
+	// hasOnlyPods reports whether a prefix shows no sign of hosts other than pods.
+	hasOnlyPods func(netip.Prefix) bool
 }
 
 func newAllocator(own netip.Prefix, ranges []netip.Prefix, nodes []overlay.Node) allocator {
@@ -85,7 +85,7 @@ func (a allocator) nextBlocksOfGroup(lowest, highest netip.Prefix) *netipx.IPSet
 // estimateRange returns the widest part of the group that contains the pod CIDR and shows no sign of other hosts.
 func (a allocator) estimateRange(cidr, group netip.Prefix) netip.Prefix {
 	for bits := group.Bits(); bits < cidr.Bits(); bits++ {
-		if wider := netip.PrefixFrom(cidr.Addr(), bits).Masked(); a.hasNoHosts(wider) {
+		if wider := netip.PrefixFrom(cidr.Addr(), bits).Masked(); a.hasOnlyPods(wider) {
 			return wider
 		}
 	}

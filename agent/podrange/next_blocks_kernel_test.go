@@ -35,13 +35,13 @@ func clusterOf(cidrs ...string) Cluster {
 	c := Cluster{Config: &config.Config{}, Bounds: overlay.Bounds{Self: "n0"}}
 	for i, cidr := range cidrs {
 		granted := kithtest.Prefixes(cidr)
-		c.Nodes = append(c.Nodes, overlay.Node{Name: fmt.Sprint("n", i), Created: time.Unix(int64(i), 0), Requested: granted, PodCIDRs: granted})
+		c.Nodes = append(c.Nodes, overlay.Node{Name: fmt.Sprint("n", i), Created: time.Unix(int64(i), 0), RequestedPodCIDRs: granted, PodCIDRs: granted})
 	}
 	return c
 }
 
 func (c Cluster) within(podRange string) Cluster {
-	c.Bounds.Within = kithtest.Prefixes(podRange)
+	c.Bounds.PodRanges = kithtest.Prefixes(podRange)
 	return c
 }
 
@@ -51,7 +51,7 @@ func (c Cluster) withProxy(podRange string) Cluster {
 }
 
 func (c Cluster) withGateway(ip string) Cluster {
-	c.Bounds.Reserved = []overlay.Reserved{overlay.Reserve(netip.MustParseAddr(ip), "the gateway")}
+	c.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(netip.MustParseAddr(ip), "the gateway")}
 	return c
 }
 
@@ -61,7 +61,7 @@ func (c Cluster) withAPIServer(ip string) Cluster {
 }
 
 func (c Cluster) withRefused(cidr string) Cluster {
-	c.Nodes = append(c.Nodes[:len(c.Nodes):len(c.Nodes)], overlay.Node{Name: "refused", Requested: kithtest.Prefixes(cidr)})
+	c.Nodes = append(c.Nodes[:len(c.Nodes):len(c.Nodes)], overlay.Node{Name: "refused", RequestedPodCIDRs: kithtest.Prefixes(cidr)})
 	return c
 }
 
@@ -119,7 +119,7 @@ func TestGuardFollowsTheAllocator(t *testing.T) {
 		{name: "refused CIDR of another size", cluster: halfFull.withRefused("10.244.8.0/21"), ip: "10.244.8.5", want: withoutLease},
 		{name: "refused CIDR with a route", cluster: halfFull.withRefused("10.244.8.0/24"), ip: "10.244.8.5", want: never, commands: "route add 10.244.8.0/21 via 192.0.2.2"},
 	} {
-		kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 			runIP(t, nodeNetwork+tt.commands)
 			if got := whenGuarded(t, new(Tracker), tt.cluster, tt.ip); got != tt.want {
 				t.Errorf("%s: got %s guarded %s, want %s", tt.name, tt.ip, got, tt.want)
@@ -129,7 +129,7 @@ func TestGuardFollowsTheAllocator(t *testing.T) {
 }
 
 func TestNextBlocksFollowADeletedNode(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		var tracker Tracker
 		whenGuarded(t, &tracker, clusterOf("10.244.0.0/24", "10.244.100.0/24"), "10.244.101.5")
 		if got := whenGuarded(t, &tracker, clusterOf("10.244.0.0/24"), "10.244.101.5"); got != withoutLease {
@@ -139,7 +139,7 @@ func TestNextBlocksFollowADeletedNode(t *testing.T) {
 }
 
 func TestPodsAndNodesCauseNoDump(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		runIP(t, nodeNetwork+"route add 10.244.9.0/24 via 192.0.2.2")
 		var tracker Tracker
 		whenGuarded(t, &tracker, clusterOf("10.244.0.0/24", "10.244.1.0/24"), "10.244.9.5")
@@ -151,7 +151,7 @@ func TestPodsAndNodesCauseNoDump(t *testing.T) {
 		firstConcern := make(chan netip.Prefix, 64)
 		go watcher.Run(t.Context(), func(m linkwatch.Message) bool {
 			// The carrier of the node's own interface may come up late.
-			if destination, _ := m.Destination(); tracker.Concerns(m) && m.LinkName() != "eth0" {
+			if destination, _ := m.Destination(); tracker.IsRelevant(m) && m.LinkName() != "eth0" {
 				firstConcern <- destination
 			}
 			return false
@@ -171,7 +171,7 @@ func TestPodsAndNodesCauseNoDump(t *testing.T) {
 
 func TestUnrelatedRoutesAreNotHeldInMemory(t *testing.T) {
 	const routes, maxGrowth = 50_000, 16 << 20
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		var commands strings.Builder
 		for i := range routes {
 			fmt.Fprintf(&commands, "route add 100.64.%d.%d via 192.0.2.2\n", i>>8, i&0xff)

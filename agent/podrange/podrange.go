@@ -29,7 +29,7 @@ type Cluster struct {
 	Config *config.Config
 	Bounds overlay.Bounds
 	Nodes  []overlay.Node // validated
-	// ProxyRanges is the pod range of the node's kube-proxy. Unlike Bounds.Within, it is never used to refuse a Node.
+	// ProxyRanges is the pod range of the node's kube-proxy. Unlike Bounds.PodRanges, it is never used to refuse a Node.
 	ProxyRanges []netip.Prefix
 	// APIServers are further addresses at which nodes reach the API server, such as a load balancer's.
 	APIServers []netip.Addr
@@ -63,31 +63,31 @@ func (c Cluster) ownCIDRs() []netip.Prefix {
 func (c Cluster) proxyRanges() []netip.Prefix {
 	own := c.ownCIDRs()
 	return slices.DeleteFunc(slices.Clone(c.ProxyRanges), func(r netip.Prefix) bool {
-		return !slices.ContainsFunc(own, func(cidr netip.Prefix) bool { return isNarrowerPart(cidr, []netip.Prefix{r}) })
+		return !slices.ContainsFunc(own, func(cidr netip.Prefix) bool { return isStrictSubnet(cidr, []netip.Prefix{r}) })
 	})
 }
 
 // knownRanges returns the cluster's pod ranges from the best source that has any.
 func (c Cluster) knownRanges() []netip.Prefix {
-	if len(c.Bounds.Within) > 0 {
-		return c.Bounds.Within
+	if len(c.Bounds.PodRanges) > 0 {
+		return c.Bounds.PodRanges
 	}
 	return c.proxyRanges()
 }
 
-// hasNoHosts reports whether a prefix has no node, gateway, DNS server, Service or endpoint of the API server.
-func (c Cluster) hasNoHosts(p netip.Prefix) bool {
+// hasOnlyPods reports whether a prefix has no node, gateway, DNS server, Service or endpoint of the API server.
+func (c Cluster) hasOnlyPods(p netip.Prefix) bool {
 	bounds := c.Bounds
-	bounds.Within, bounds.LoadBalancers = nil, nil
-	return bounds.Fits(p, c.Nodes)
+	bounds.PodRanges, bounds.LoadBalancers = nil, nil
+	return bounds.AllowsPodCIDR(p, c.Nodes)
 }
 
-// rangesWithoutHosts returns those of the pod ranges that show no sign of other hosts.
-func (c Cluster) rangesWithoutHosts(ranges []netip.Prefix) (all []netip.Prefix) {
+// podOnlyRanges returns those of the pod ranges that show no sign of other hosts.
+func (c Cluster) podOnlyRanges(ranges []netip.Prefix) (all []netip.Prefix) {
 	isConfigured := len(c.Config.PodCIDRs) > 0
 	for _, r := range ranges {
 		mayBeHomeNetwork := !isConfigured && r.Overlaps(homeNetworks)
-		if !mayBeHomeNetwork && c.hasNoHosts(r) {
+		if !mayBeHomeNetwork && c.hasOnlyPods(r) {
 			all = append(all, r)
 		}
 	}
@@ -98,21 +98,21 @@ func (c Cluster) rangesWithoutHosts(ranges []netip.Prefix) (all []netip.Prefix) 
 // may run pods, because they know a larger range. A kubelet can request any CIDR, so the evidence must come from
 // elsewhere: the CIDR is among the allocator's next blocks, or in kube-proxy's range.
 func (c Cluster) refusedBlocks(blockBits int, next *netipx.IPSet) (refused []netip.Prefix) {
-	if len(c.Bounds.Within) == 0 {
+	if len(c.Bounds.PodRanges) == 0 {
 		return nil
 	}
 	var proxyRanges []netip.Prefix
 	if len(c.Config.PodCIDRs) == 0 { // podCIDRs may be narrow on purpose
-		proxyRanges = c.rangesWithoutHosts(c.proxyRanges())
+		proxyRanges = c.podOnlyRanges(c.proxyRanges())
 	}
 	for _, n := range c.Nodes {
-		for _, cidr := range n.Requested {
-			if cidr.Bits() != blockBits || slices.ContainsFunc(c.Bounds.Within, cidr.Overlaps) {
+		for _, cidr := range n.RequestedPodCIDRs {
+			if cidr.Bits() != blockBits || slices.ContainsFunc(c.Bounds.PodRanges, cidr.Overlaps) {
 				continue
 			}
-			isPlausible := next.ContainsPrefix(cidr) || isNarrowerPart(cidr, proxyRanges)
+			isPlausible := next.ContainsPrefix(cidr) || isStrictSubnet(cidr, proxyRanges)
 			if isPlausible {
-				refused = append(refused, c.rangesWithoutHosts([]netip.Prefix{cidr.Masked()})...)
+				refused = append(refused, c.podOnlyRanges([]netip.Prefix{cidr.Masked()})...)
 			}
 		}
 	}
@@ -128,7 +128,7 @@ func (c Cluster) knownHosts() (hosts []netip.Prefix) {
 	}
 	add(c.APIServers)
 	for _, n := range c.Nodes {
-		add(slices.Concat(n.Addresses, n.Stated, n.Secondary))
+		add(slices.Concat(n.Addresses, n.UnverifiedIPs, n.SecondaryIPs))
 	}
 	for _, r := range c.Bounds.Reserved {
 		hosts = append(hosts, r.Range)
@@ -136,8 +136,8 @@ func (c Cluster) knownHosts() (hosts []netip.Prefix) {
 	return hosts
 }
 
-// isNarrowerPart reports whether one of the ranges contains network and is wider than it.
-func isNarrowerPart(network netip.Prefix, ranges []netip.Prefix) bool {
+// isStrictSubnet reports whether one of the ranges contains network and is wider than it.
+func isStrictSubnet(network netip.Prefix, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Bits() < network.Bits() && r.Contains(network.Addr()) })
 }
 

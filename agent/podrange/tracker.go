@@ -23,15 +23,15 @@ type Tracker struct {
 
 	mu sync.Mutex
 	// newest is the Node that got the latest pod CIDRs. The allocator continues after them even if the Node is deleted.
-	newest    overlay.Node
-	areas     []netip.Prefix // contain everything that may be guarded, and rarely change
-	podCIDRs  []netip.Prefix
-	routes    routesIntoAreas
-	isCurrent bool // routes matches the kernel's routes and areas
+	newest        overlay.Node
+	watchedRanges []netip.Prefix // contain everything that may be guarded, and rarely change
+	podCIDRs      []netip.Prefix
+	routes        overlappingRoutes
+	isCurrent     bool // routes matches the kernel's routes and areas
 }
 
-// routesIntoAreas describes the routes of other software that overlap Tracker.areas.
-type routesIntoAreas struct {
+// overlappingRoutes describes the routes of other software that overlap Tracker.watchedRanges.
+type overlappingRoutes struct {
 	destinations map[netip.Prefix]bool // of the routes outside the Nodes' pod CIDRs
 	links        map[int]bool          // the interfaces of those routes, by index
 	// podCIDRs contain further routes, which start to count when the Node is deleted.
@@ -45,22 +45,22 @@ func (t *Tracker) Guard(c Cluster) (g Guard, err error) {
 	defer t.mu.Unlock()
 	t.setNodes(c.Nodes)
 	known := c.knownRanges()
-	ranges := c.rangesWithoutHosts(known)
-	areas := slices.Clone(ranges)
+	ranges := c.podOnlyRanges(known)
+	watched := slices.Clone(ranges)
 	var next, refused []netip.Prefix
 	for _, own := range c.ownCIDRs() {
 		a := newAllocator(own, known, t.withNewest(c.Nodes))
-		a.hasNoHosts = c.hasNoHosts
+		a.hasOnlyPods = c.hasOnlyPods
 		blocks := a.nextBlocks()
 		refusedBlocks := c.refusedBlocks(own.Bits(), blocks)
 		outsideRanges := without(blocks.Prefixes(), ranges)
 		for _, p := range slices.Concat(outsideRanges, refusedBlocks) {
-			areas = append(areas, p, a.groupOf(p.Addr()))
+			watched = append(watched, p, a.groupOf(p.Addr()))
 		}
 		next, refused = append(next, outsideRanges...), append(refused, refusedBlocks...)
 	}
-	if areas = without(areas, nil); !slices.Equal(areas, t.areas) {
-		t.areas, t.isCurrent = areas, false
+	if watched = without(watched, nil); !slices.Equal(watched, t.watchedRanges) {
+		t.watchedRanges, t.isCurrent = watched, false
 	}
 	if !t.isCurrent {
 		err = t.readRoutes()
@@ -103,18 +103,18 @@ func (t *Tracker) specificNetworks(c Cluster, ranges []netip.Prefix) []netip.Pre
 	}
 	return slices.DeleteFunc(networks, func(network netip.Prefix) bool {
 		coversPods := slices.ContainsFunc(ranges, network.Overlaps) || slices.ContainsFunc(own, network.Overlaps)
-		return coversPods && !isNarrowerPart(network, ranges)
+		return coversPods && !isStrictSubnet(network, ranges)
 	})
 }
 
 // readRoutes filters the routes while it reads them, because a node that speaks BGP may have a million.
 func (t *Tracker) readRoutes() error {
-	if len(t.areas) == 0 {
-		t.routes, t.isCurrent = routesIntoAreas{}, true
+	if len(t.watchedRanges) == 0 {
+		t.routes, t.isCurrent = overlappingRoutes{}, true
 		return nil
 	}
-	routes, err := nldump.Retry(func() (routesIntoAreas, error) {
-		found := routesIntoAreas{destinations: map[netip.Prefix]bool{}, links: map[int]bool{}, podCIDRs: map[netip.Prefix]bool{}}
+	routes, err := nldump.Retry(func() (overlappingRoutes, error) {
+		found := overlappingRoutes{destinations: map[netip.Prefix]bool{}, links: map[int]bool{}, podCIDRs: map[netip.Prefix]bool{}}
 		anyTable := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 		err := netlink.RouteListFilteredIter(netlink.FAMILY_ALL, anyTable, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			t.addRoute(found, r)
@@ -129,16 +129,16 @@ func (t *Tracker) readRoutes() error {
 	return nil
 }
 
-func (t *Tracker) addRoute(to routesIntoAreas, r netlink.Route) {
+func (t *Tracker) addRoute(to overlappingRoutes, r netlink.Route) {
 	// Kith's routes to an egress gateway cover everything around the known pod CIDRs.
 	if r.Type != unix.RTN_UNICAST || r.Dst == nil || r.Protocol == linkwatch.OwnProtocol {
 		return
 	}
 	destination, ok := netipx.FromStdIPNet(r.Dst)
-	if !ok || !t.leadsIntoAreas(destination) {
+	if !ok || !t.overlapsWatchedRanges(destination) {
 		return
 	}
-	if cidr, found := t.podCIDRAround(destination); found {
+	if cidr, found := t.podCIDRContaining(destination); found {
 		to.podCIDRs[cidr] = true
 		return
 	}
@@ -148,11 +148,11 @@ func (t *Tracker) addRoute(to routesIntoAreas, r netlink.Route) {
 	}
 }
 
-func (t *Tracker) leadsIntoAreas(destination netip.Prefix) bool {
-	return destination.Bits() > 0 && slices.ContainsFunc(t.areas, destination.Overlaps)
+func (t *Tracker) overlapsWatchedRanges(destination netip.Prefix) bool {
+	return destination.Bits() > 0 && slices.ContainsFunc(t.watchedRanges, destination.Overlaps)
 }
 
-func (t *Tracker) podCIDRAround(destination netip.Prefix) (netip.Prefix, bool) {
+func (t *Tracker) podCIDRContaining(destination netip.Prefix) (netip.Prefix, bool) {
 	for _, cidr := range t.podCIDRs {
 		if cidr.Bits() <= destination.Bits() && cidr.Contains(destination.Addr()) {
 			return cidr, true
@@ -161,8 +161,8 @@ func (t *Tracker) podCIDRAround(destination netip.Prefix) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// Concerns reports whether the notification of a route, an interface or an address may change the result of Guard.
-func (t *Tracker) Concerns(m linkwatch.Message) bool {
+// IsRelevant reports whether the notification of a route, an interface or an address may change the result of Guard.
+func (t *Tracker) IsRelevant(m linkwatch.Message) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m.Header.Type != unix.RTM_NEWROUTE && m.Header.Type != unix.RTM_DELROUTE {
@@ -170,10 +170,10 @@ func (t *Tracker) Concerns(m linkwatch.Message) bool {
 		return t.routes.links[m.Index()]
 	}
 	destination, isUnicast := m.Destination()
-	if m.IsOwnRoute() || !t.leadsIntoAreas(destination) {
+	if m.IsOwnRoute() || !t.overlapsWatchedRanges(destination) {
 		return false
 	}
-	if cidr, found := t.podCIDRAround(destination); found {
+	if cidr, found := t.podCIDRContaining(destination); found {
 		if t.routes.podCIDRs != nil { // otherwise the first dump is still due
 			t.routes.podCIDRs[cidr] = true
 		}

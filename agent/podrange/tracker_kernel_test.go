@@ -34,15 +34,15 @@ func runIP(t *testing.T, commands string) {
 
 func testNodes() []overlay.Node {
 	return []overlay.Node{{
-		Name:        "n1",
-		InternalIPs: kithtest.Addrs("192.0.2.1", "10.244.1.1"), // some kubelets also list the mesh IP
-		Stated:      kithtest.Addrs("10.244.88.1"), Secondary: kithtest.Addrs("10.244.88.2"),
+		Name:          "n1",
+		InternalIPs:   kithtest.Addrs("192.0.2.1", "10.244.1.1"), // some kubelets also list the mesh IP
+		UnverifiedIPs: kithtest.Addrs("10.244.88.1"), SecondaryIPs: kithtest.Addrs("10.244.88.2"),
 		PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:0:1::/64"),
 	}}
 }
 
 func testBounds() overlay.Bounds {
-	return overlay.Bounds{Self: "n1", Within: kithtest.Prefixes("10.244.0.0/16", "192.168.0.0/16", "fd00::/56")}
+	return overlay.Bounds{Self: "n1", PodRanges: kithtest.Prefixes("10.244.0.0/16", "192.168.0.0/16", "fd00::/56")}
 }
 
 func isGuarded(t *testing.T, tracker *Tracker, cfg config.Config, bounds overlay.Bounds, ip string) bool {
@@ -57,7 +57,7 @@ func isGuarded(t *testing.T, tracker *Tracker, cfg config.Config, bounds overlay
 //kith:quick
 func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 	withGateway := testBounds()
-	withGateway.Reserved = []overlay.Reserved{overlay.Reserve(netip.MustParseAddr("10.244.200.1"), "the gateway")}
+	withGateway.Reserved = []overlay.ReservedRange{overlay.Reserve(netip.MustParseAddr("10.244.200.1"), "the gateway")}
 	for _, tt := range []struct {
 		name, ip, commands string
 		cfg                config.Config
@@ -70,10 +70,10 @@ func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 		{name: "a node's external IP", ip: "10.244.88.1"},
 		{name: "a node's secondary IP", ip: "10.244.88.2"},
 		{name: "unknown range", ip: "10.244.9.5", bounds: &overlay.Bounds{}},
-		{name: "range with the nodes", ip: "192.0.9.5", bounds: &overlay.Bounds{Within: kithtest.Prefixes("192.0.0.0/16")}},
+		{name: "range with the nodes", ip: "192.0.9.5", bounds: &overlay.Bounds{PodRanges: kithtest.Prefixes("192.0.0.0/16")}},
 		{name: "range with a gateway", ip: "10.244.9.5", bounds: &withGateway},
 		{name: "home network under kubeadm's range", ip: "192.168.9.5"},
-		{name: "home network under podCIDRs", ip: "192.168.9.5", cfg: config.Config{PodCIDRs: testBounds().Within}, want: true},
+		{name: "home network under podCIDRs", ip: "192.168.9.5", cfg: config.Config{PodCIDRs: testBounds().PodRanges}, want: true},
 		{name: "routed network", ip: "10.244.9.5", commands: "route add 10.244.8.0/22 via 192.0.2.2"},
 		{name: "routed IPv6 network", ip: "fd00:0:0:9::5", commands: "route add fd00:0:0:9::/64 dev eth0"},
 		{name: "beside a routed network", ip: "10.244.12.5", commands: "route add 10.244.8.0/22 via 192.0.2.2", want: true},
@@ -90,7 +90,7 @@ func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 		if tt.bounds != nil {
 			bounds = *tt.bounds
 		}
-		kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 			runIP(t, nodeNetwork+tt.commands)
 			if got := isGuarded(t, new(Tracker), tt.cfg, bounds, tt.ip); got != tt.want {
 				t.Errorf("%s: got %s guarded: %t, want %t", tt.name, tt.ip, got, tt.want)
@@ -100,7 +100,7 @@ func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 }
 
 func TestOnlySpecificRoutesCauseAnotherDump(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		runIP(t, nodeNetwork)
 		var tracker Tracker
 		isGuarded(t, &tracker, config.Config{}, testBounds(), "10.244.9.5")
@@ -110,7 +110,7 @@ func TestOnlySpecificRoutesCauseAnotherDump(t *testing.T) {
 		}
 		concerned := make(chan bool, 16)
 		go watcher.Run(t.Context(), func(m linkwatch.Message) bool {
-			concerned <- tracker.Concerns(m)
+			concerned <- tracker.IsRelevant(m)
 			return false
 		})
 		for _, step := range []struct {
@@ -139,7 +139,7 @@ func TestOnlySpecificRoutesCauseAnotherDump(t *testing.T) {
 }
 
 func TestNetworkIsNotGuardedOnceTheNodeThatOverlappedItIsDeleted(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		runIP(t, nodeNetwork+"address add 10.244.9.1/24 dev eth1")
 		var tracker Tracker
 		overlapping := overlay.Node{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}

@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/cni/veth"
 )
 
-// Attachments recovers the attachments that the IPAM journal has lost. The kernel shows which veths exist, and the
+// AttachmentRecovery recovers the attachments that the IPAM journal has lost. The kernel shows which veths exist, and the
 // runtime's cache shows which pod each veth belongs to. Neither needs the API server.
-type Attachments struct {
+type AttachmentRecovery struct {
 	Log   *slog.Logger
 	Links *veth.Links
 	// CacheDir is the runtime's CNI state directory.
@@ -26,7 +26,7 @@ type Attachments struct {
 }
 
 // OpenStore opens the IPAM journal in dir, and rebuilds it if necessary. It must return before ReservedIPs is called.
-func (r *Attachments) OpenStore(dir string) (*ipam.Store, error) {
+func (r *AttachmentRecovery) OpenStore(dir string) (*ipam.Store, error) {
 	store, err := ipam.OpenAndRecover(dir, r.findLost)
 	if err != nil || len(store.List()) > 0 {
 		return store, err
@@ -37,14 +37,14 @@ func (r *Attachments) OpenStore(dir string) (*ipam.Store, error) {
 	for _, a := range readRuntimeCache(r.CacheDir) {
 		previous = append(previous, a.Addresses...)
 	}
-	if err := store.ReuseLast(previous); err != nil {
+	if err := store.MarkFreed(previous); err != nil {
 		r.Log.Warn("failed to record the IPs of the pods before the reboot; they may be reused at once", "error", err)
 	}
 	return store, nil
 }
 
 // findLost returns the attachments of the veths that have no complete record.
-func (r *Attachments) findLost(recorded []cni.Attachment) (lost []cni.Attachment, err error) {
+func (r *AttachmentRecovery) findLost(recorded []cni.Attachment) (lost []cni.Attachment, err error) {
 	sides, err := r.readHostSides()
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (r *Attachments) findLost(recorded []cni.Attachment) (lost []cni.Attachment
 }
 
 // ReservedIPs returns the IPs of the veths that OpenStore could not recover, for as long as those veths exist.
-func (r *Attachments) ReservedIPs() (all []netip.Addr) {
+func (r *AttachmentRecovery) ReservedIPs() (all []netip.Addr) {
 	if len(r.unidentified) == 0 {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (r *Attachments) ReservedIPs() (all []netip.Addr) {
 	return all
 }
 
-func (r *Attachments) readHostSides() (map[string]cni.HostSide, error) {
+func (r *AttachmentRecovery) readHostSides() (map[string]cni.HostSide, error) {
 	watch, err := r.Links.Watch()
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func withKernelState(a cni.Attachment, side cni.HostSide) cni.Attachment {
 	if link, err := net.InterfaceByName(a.HostInterface); err == nil {
 		a.MTU = link.MTU
 	}
-	if mac, found := side.Neighbours[a.Addresses[0]]; found {
+	if mac, found := side.Neighbors[a.Addresses[0]]; found {
 		a.PodMAC = mac
 	}
 	return a
@@ -113,7 +113,7 @@ func withKernelState(a cni.Attachment, side cni.HostSide) cni.Attachment {
 
 // kernelIPs returns the IPs that have a host route or a permanent neighbor entry on a veth.
 func kernelIPs(side cni.HostSide) []netip.Addr {
-	ips := slices.AppendSeq(slices.Collect(maps.Keys(side.Routes)), maps.Keys(side.Neighbours))
+	ips := slices.AppendSeq(slices.Collect(maps.Keys(side.Routes)), maps.Keys(side.Neighbors))
 	slices.SortFunc(ips, netip.Addr.Compare)
 	return slices.Compact(ips)
 }
@@ -140,7 +140,7 @@ func ipOwners(sides map[string]cni.HostSide, recorded []cni.Attachment) map[neti
 // detects damage to the cache, which has no checksums. The attachment may have more IPs than the kernel, because the
 // kernel flushes the routes and neighbor entries of a veth that is set down.
 func agreesWithKernel(a cni.Attachment, side cni.HostSide, owners map[netip.Addr]string) bool {
-	for addr := range side.Neighbours {
+	for addr := range side.Neighbors {
 		if !slices.Contains(a.Addresses, addr) {
 			return false
 		}

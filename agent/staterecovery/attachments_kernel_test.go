@@ -34,7 +34,7 @@ type testNode struct {
 // onFullNode calls test on a node whose two IPv4 addresses belong to the pods b and c. Pod c has reused the IP of a
 // deleted pod, which still owns that IP in the first lines of the journal.
 func onFullNode(t *testing.T, test func(*testNode)) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		n := &testNode{t: t, ipamDir: t.TempDir(), cacheDir: t.TempDir(), links: veth.New("/proc/sys")}
 		n.restartAgent()
 		defer func() { _ = n.store.Close() }()
@@ -52,10 +52,10 @@ func (n *testNode) restartAgent() {
 	if n.store != nil {
 		must(n.t, n.store.Close())
 	}
-	recovery := &Attachments{Log: slog.New(slog.DiscardHandler), Links: n.links, CacheDir: n.cacheDir}
+	recovery := &AttachmentRecovery{Log: slog.New(slog.DiscardHandler), Links: n.links, CacheDir: n.cacheDir}
 	store, err := recovery.OpenStore(n.ipamDir)
 	must(n.t, err)
-	store.Skip(func(cni.Pod) []netip.Addr { return recovery.ReservedIPs() })
+	store.SetExcludedIPsFunc(func(cni.Pod) []netip.Addr { return recovery.ReservedIPs() })
 	must(n.t, store.SetCIDRs(kithtest.Prefixes("10.1.0.0/30", "10.1.1.0/30", "fd00::/64")))
 	n.store = store
 }
@@ -125,7 +125,7 @@ func TestRunningPodsAreRecoveredFromDamagedJournal(t *testing.T) {
 }
 
 func TestIPsFromBeforeRebootAreReusedLastDespiteLostJournal(t *testing.T) {
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		n := &testNode{t: t, ipamDir: t.TempDir(), cacheDir: t.TempDir(), links: veth.New("/proc/sys")}
 		n.restartAgent()
 		defer func() { _ = n.store.Close() }()
@@ -160,7 +160,7 @@ func TestIPOfUnidentifiedVethIsReservedUntilVethIsDeleted(t *testing.T) {
 func TestRuntimeCacheRevivesNoPodAfterReboot(t *testing.T) {
 	onFullNode(t, func(n *testNode) {
 		changeFile(t, n.journalPath(), damages()["zeros"])
-		kithtest.Inside(t, kithtest.NewNamespace(t), n.restartAgent)
+		kithtest.InNamespace(t, kithtest.NewNamespace(t), n.restartAgent)
 		if got, err := n.store.List(), n.store.Available(); len(got) != 0 || err != nil {
 			t.Errorf("got the attachments %+v and the error %v, want neither", got, err)
 		}

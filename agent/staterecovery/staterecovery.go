@@ -28,7 +28,7 @@ import (
 )
 
 // LoadKeys sets the mesh's damaged files aside, and then loads the node's keys. It generates any missing key.
-func LoadKeys(dir disk.Folder) (*wireguard.Keyring, disk.Signer, error) {
+func LoadKeys(dir disk.Dir) (*wireguard.Keyring, disk.Signer, error) {
 	if err := dir.SetAsideDamaged(); err != nil {
 		return nil, disk.Signer{}, fmt.Errorf("keep a damaged state file: %w", err)
 	}

@@ -56,13 +56,13 @@ func newStateDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	must(t, os.CopyFS(dir, os.DirFS("../../overlay/disk/testdata/c242c0ec")))
-	must(t, errors.Join(disk.Folder(dir).SaveAPIServer(nil), disk.Folder(dir).SaveRotationRequest(7), loadState(dir)))
+	must(t, errors.Join(disk.Dir(dir).SaveAPIServer(nil), disk.Dir(dir).SaveRotationRequest(7), loadState(dir)))
 	return dir
 }
 
 // loadState opens the files in dir as a starting agent does.
 func loadState(dir string) error {
-	_, _, err := LoadKeys(disk.Folder(dir))
+	_, _, err := LoadKeys(disk.Dir(dir))
 	return errors.Join(err, installrecord.Update(dir, func(r *installrecord.Record) { r.AddConfig(config.Default()) }))
 }
 

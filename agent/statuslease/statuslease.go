@@ -57,8 +57,8 @@ type Publisher struct {
 	// Pod has the namespace, name and UID of the agent's pod.
 	Pod    metav1.ObjectMeta
 	Report func(context.Context) agentapi.Report
-	// Requested is called when a client asks for a report.
-	Requested func()
+	// OnRequest is called when a client asks for a report.
+	OnRequest func()
 }
 
 // Run publishes the status until ctx is canceled.
@@ -99,7 +99,7 @@ func (p Publisher) publishLoop(ctx context.Context, requested <-chan struct{}, c
 		// conflict, and gets a newer report.
 		lease := cached()
 		if lease != nil && isRequested(lease) {
-			p.Requested()
+			p.OnRequest()
 		}
 		report := p.Report(ctx).Summarize()
 		health := healthKey(report)

@@ -10,7 +10,7 @@ import (
 func TestOnlyHealthChangesCauseWrites(t *testing.T) {
 	key := func(change func(*agentapi.Report)) string {
 		r := agentapi.Report{
-			Node: "n1", Ready: true, Peers: []agentapi.Peer{{Node: "n2"}}, Ways: []agentapi.Way{{Node: "n2", RoundTrip: 1}},
+			Node: "n1", Ready: true, Peers: []agentapi.Peer{{Node: "n2"}}, TunnelPaths: []agentapi.TunnelPath{{Node: "n2", RoundTrip: 1}},
 			Diagnostics: []agentapi.Problem{{Code: "A", Detail: "1 time"}, {Code: "B"}},
 		}
 		change(&r)
@@ -23,12 +23,12 @@ func TestOnlyHealthChangesCauseWrites(t *testing.T) {
 	}{
 		"clock":         {func(r *agentapi.Report) { r.Audit.Clock = time.Now() }, false},
 		"pods":          {func(r *agentapi.Report) { r.Attachments, r.Identities = 5, 5 }, false},
-		"measurements":  {func(r *agentapi.Report) { r.Ways[0].RoundTrip, r.Ways[0].Loss = 9, 0.1 }, false},
+		"measurements":  {func(r *agentapi.Report) { r.TunnelPaths[0].RoundTrip, r.TunnelPaths[0].Loss = 9, 0.1 }, false},
 		"counter":       {func(r *agentapi.Report) { r.Diagnostics[0].Detail = "2 times" }, false},
 		"order":         {func(r *agentapi.Report) { r.Diagnostics[0].Code, r.Diagnostics[1].Code = "B", "A" }, false},
 		"readiness":     {func(r *agentapi.Report) { r.Ready = false }, true},
-		"silent peer":   {func(r *agentapi.Report) { r.Ways[0].SilentSince = time.Now() }, true},
-		"unprobed peer": {func(r *agentapi.Report) { r.Ways[0].RoundTrip = 0 }, true},
+		"silent peer":   {func(r *agentapi.Report) { r.TunnelPaths[0].SilentSince = time.Now() }, true},
+		"unprobed peer": {func(r *agentapi.Report) { r.TunnelPaths[0].RoundTrip = 0 }, true},
 		"problem":       {func(r *agentapi.Report) { r.Diagnostics = r.Diagnostics[1:] }, true},
 	} {
 		if got := key(tt.change) != unchanged; got != tt.wantWrite {

@@ -17,10 +17,10 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// OfFirewall returns a clause for each omission by which after matches more than before.
-func OfFirewall(before, after nodefirewall.Object) (findings []string) {
+// CompareFirewalls returns a clause for each omission by which after matches more than before.
+func CompareFirewalls(before, after nodefirewall.Object) (findings []string) {
 	if !slices.ContainsFunc(after.Errors, func(e nodefirewall.FieldError) bool { return strings.HasPrefix(e.Field, "spec.nodeSelector") }) {
-		findings = ofSelector("node", nodefirewall.LabelKeys([]nodefirewall.Object{before}), nodefirewall.LabelKeys([]nodefirewall.Object{after}))
+		findings = compareSelectors("node", nodefirewall.LabelKeys([]nodefirewall.Object{before}), nodefirewall.LabelKeys([]nodefirewall.Object{after}))
 	}
 	removed, added := without(before.Rules, after.Rules), without(after.Rules, before.Rules)
 	if r, found := lostField(removed, added, func(r rule) bool { return r.From != nil }, samePorts); found {
@@ -66,11 +66,11 @@ func lostField(removed, added []rule, hasField func(rule) bool, sameOtherField f
 	return rule{}, false
 }
 
-// OfGateway returns a clause for each omission by which after matches more than before.
-func OfGateway(before, after egress.Object) []string {
+// CompareGateways returns a clause for each omission by which after matches more than before.
+func CompareGateways(before, after egress.Object) []string {
 	findings := slices.Concat(
-		ofSelector("namespace", labelKeys(before.Subject.NamespaceSelector), labelKeys(after.Subject.NamespaceSelector)),
-		ofSelector("pod", labelKeys(before.Subject.PodSelector), labelKeys(after.Subject.PodSelector)))
+		compareSelectors("namespace", labelKeys(before.Subject.NamespaceSelector), labelKeys(after.Subject.NamespaceSelector)),
+		compareSelectors("pod", labelKeys(before.Subject.PodSelector), labelKeys(after.Subject.PodSelector)))
 	if hasException(before) && !hasException(after) {
 		findings = append(findings, "except was removed, so the object now applies to all of its destinations")
 	}
@@ -78,7 +78,7 @@ func OfGateway(before, after egress.Object) []string {
 }
 
 func hasException(o egress.Object) bool {
-	return slices.ContainsFunc(o.Listed, func(listed netip.Prefix) bool {
+	return slices.ContainsFunc(o.SpecDestinations, func(listed netip.Prefix) bool {
 		return !slices.ContainsFunc(o.Destinations, func(d netip.Prefix) bool { return d.Bits() <= listed.Bits() && d.Overlaps(listed) })
 	})
 }
@@ -91,9 +91,9 @@ func labelKeys(s metav1.LabelSelector) []string {
 	return keys
 }
 
-// ofSelector returns a clause if a selector has lost a requirement and gained no label key. before and after have the
+// compareSelectors returns a clause if a selector has lost a requirement and gained no label key. before and after have the
 // label key of each requirement.
-func ofSelector(noun string, before, after []string) []string {
+func compareSelectors(noun string, before, after []string) []string {
 	if len(after) >= len(before) || slices.ContainsFunc(after, func(key string) bool { return !slices.Contains(before, key) }) {
 		return nil
 	}

@@ -34,9 +34,9 @@ func TestOnlyOmissionsCountAsWidening(t *testing.T) {
 	}
 	for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
 		parts := strings.Split(line, "|")
-		got, want := OfFirewall(firewall(parts[0]), firewall(parts[1])), strings.TrimSpace(parts[2])
+		got, want := CompareFirewalls(firewall(parts[0]), firewall(parts[1])), strings.TrimSpace(parts[2])
 		if strings.HasPrefix(line, "subject") {
-			got = OfGateway(gateway(parts[0]), gateway(parts[1]))
+			got = CompareGateways(gateway(parts[0]), gateway(parts[1]))
 		}
 		if len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {
 			t.Errorf("%s: got %q, want %q", line, got, want)

@@ -56,20 +56,20 @@ func Names() []string {
 	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Nodes, Policy, Tunnel, Throughput, Firewalls, Gateways}
 }
 
-// Place is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open
+// Topology is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open
 // pods (the pods that no policy selects).
-type Place struct {
+type Topology struct {
 	Namespace string
 	Nodes     []Node
-	// Service holds the ClusterIPs of the Service whose backends are all open pods. Near holds the ClusterIPs of a
+	// ServiceIPs holds the ClusterIPs of the Service whose backends are all open pods. LocalServiceIPs holds the ClusterIPs of a
 	// second Service, which forwards only to the open pod on the client's node.
-	Service, Near []netip.Addr
-	NodePort      int
-	HostPort      int
-	// Outside lists external targets, each as HOST:PORT.
-	Outside []string
-	// Patience is the timeout of a check: how long it retries before it fails.
-	Patience time.Duration
+	ServiceIPs, LocalServiceIPs []netip.Addr
+	NodePort                    int
+	HostPort                    int
+	// ExternalHosts lists external targets, each as HOST:PORT.
+	ExternalHosts []string
+	// Timeout is the timeout of a check: how long it retries before it fails.
+	Timeout time.Duration
 }
 
 // Node is a node with its two test pods. The Open pod is never selected by a policy, and the Closed pod is isolated by
@@ -91,37 +91,37 @@ type Pod struct {
 // Check is a group of connections that is reported as one line of the results.
 type Check struct {
 	Name, Title string
-	Ways        []Way
-	// NotRun is the reason why the check cannot run, if Ways is empty.
-	NotRun string
+	Connections []Connection
+	// SkipReason is the reason why the check cannot run, if Connections is empty.
+	SkipReason string
 }
 
-// Way is one test connection: a client pod's request and the expected response.
-type Way struct {
+// Connection is one test connection: a client pod's request and the expected response.
+type Connection struct {
 	// From and To are the names of the client's node and of the destination, as shown in the output. Target is the
 	// destination in the syntax of `kith why`.
 	From, To, Target string
 	// Pod is the name of the client pod.
-	Pod      string
-	Question echo.Question
+	Pod     string
+	Request echo.Request
 	// Servers lists the pods from which the response may come. Source lists the client addresses that the server may
 	// see. An empty list accepts any value.
 	Servers []string
 	Source  []netip.Addr
 }
 
-// Wrong describes how a reply differs from the expected one. It returns "" if the reply is correct.
-func (w Way) Wrong(r echo.Reply) string {
-	source, err := netip.ParseAddrPort(r.Saw)
+// Mismatch describes how a reply differs from the expected one. It returns "" if the reply is correct.
+func (c Connection) Mismatch(r echo.Reply) string {
+	source, err := netip.ParseAddrPort(r.ClientAddress)
 	switch {
 	case r.Error != "":
 		return r.Error
-	case w.Question.Kind == echo.Deny && !r.Silent:
-		return fmt.Sprintf("%s is still reachable after %s", r.Server, w.Question.Within)
-	case len(w.Servers) > 0 && !slices.Contains(w.Servers, r.Server):
-		return fmt.Sprintf("got a response from %q, expected %s", r.Server, strings.Join(w.Servers, " or "))
-	case len(w.Source) > 0 && (err != nil || !slices.Contains(w.Source, source.Addr())):
-		return fmt.Sprintf("the source address was translated to %s", r.Saw)
+	case c.Request.Kind == echo.ExpectBlocked && !r.Unresponsive:
+		return fmt.Sprintf("%s is still reachable after %s", r.Server, c.Request.Timeout)
+	case len(c.Servers) > 0 && !slices.Contains(c.Servers, r.Server):
+		return fmt.Sprintf("got a response from %q, expected %s", r.Server, strings.Join(c.Servers, " or "))
+	case len(c.Source) > 0 && (err != nil || !slices.Contains(c.Source, source.Addr())):
+		return fmt.Sprintf("the source address was translated to %s", r.ClientAddress)
 	}
 	return ""
 }
@@ -137,73 +137,73 @@ const (
 )
 
 // Checks returns the checks that run before the NetworkPolicy is created.
-func Checks(p Place) []Check {
-	return append(p.unavailableChecks(),
-		p.podToPodCheck(Pods, "pod → pod over TCP", echo.Question{Network: "tcp"}),
-		p.podToPodCheck(Pods, "pod → pod over UDP", echo.Question{Network: "udp"}),
-		p.podToPodCheck(MTU, "pod → pod, large packets", echo.Question{Network: "tcp", Bytes: largeTransferBytes}),
-		p.clusterIPCheck(),
-		p.hairpinCheck(),
-		p.nodePortCheck(NodePort, "pod → NodePort of each node", p.NodePort),
-		p.nodePortCheck(HostPort, "pod → hostPort of each node", p.HostPort),
-		p.dnsCheck(),
-		p.externalCheck(),
+func Checks(t Topology) []Check {
+	return append(t.unavailableChecks(),
+		t.podToPodCheck(Pods, "pod → pod over TCP", echo.Request{Network: "tcp"}),
+		t.podToPodCheck(Pods, "pod → pod over UDP", echo.Request{Network: "udp"}),
+		t.podToPodCheck(MTU, "pod → pod, large packets", echo.Request{Network: "tcp", Bytes: largeTransferBytes}),
+		t.clusterIPCheck(),
+		t.hairpinCheck(),
+		t.nodePortCheck(NodePort, "pod → NodePort of each node", t.NodePort),
+		t.nodePortCheck(HostPort, "pod → hostPort of each node", t.HostPort),
+		t.dnsCheck(),
+		t.externalCheck(),
 	)
 }
 
 // unavailableChecks returns the checks that this cluster cannot run, so that they are reported as not run instead of
 // being silently omitted.
-func (p Place) unavailableChecks() []Check {
+func (t Topology) unavailableChecks() []Check {
 	var all []Check
-	if len(p.Nodes) == 1 {
-		all = append(all, Check{Name: Pods, Title: "pod → pod on another node", NotRun: "only one node"})
+	if len(t.Nodes) == 1 {
+		all = append(all, Check{Name: Pods, Title: "pod → pod on another node", SkipReason: "only one node"})
 	}
-	return slices.Concat(all, p.unavailableInFamily(netip.IPv4Unspecified()), p.unavailableInFamily(netip.IPv6Unspecified()))
+	return slices.Concat(all, t.unavailableInFamily(netip.IPv4Unspecified()), t.unavailableInFamily(netip.IPv6Unspecified()))
 }
 
-// newRequest returns q with its address and timeout set. Its kind defaults to echo.Ask.
-func (p Place) newRequest(q echo.Question, host string, port int) echo.Question {
-	q.Kind = cmp.Or(q.Kind, echo.Ask)
-	q.Address, q.Within = net.JoinHostPort(host, strconv.Itoa(port)), p.Patience
-	return q
+// newRequest returns q with its address and timeout set. Its kind defaults to echo.ExpectResponse.
+func (t Topology) newRequest(req echo.Request, host string, port int) echo.Request {
+	req.Kind = cmp.Or(req.Kind, echo.ExpectResponse)
+	req.Address, req.Timeout = net.JoinHostPort(host, strconv.Itoa(port)), t.Timeout
+	return req
 }
 
 // whyTarget returns a test pod's port as a destination for `kith why`.
-func (p Place) whyTarget(pod string, port int, network string) string {
-	return fmt.Sprintf("%s/%s:%d/%s", p.Namespace, pod, port, strings.ToUpper(network))
+func (t Topology) whyTarget(pod string, port int, network string) string {
+	return fmt.Sprintf("%s/%s:%d/%s", t.Namespace, pod, port, strings.ToUpper(network))
 }
 
 // podConnections returns the connections from the client pod to the server pod, one for each shared IP family.
-func (p Place) podConnections(from, to Node, client, server Pod, q echo.Question) []Way {
-	var ways []Way
+func (t Topology) podConnections(from, to Node, client, server Pod, req echo.Request) []Connection {
+	var connections []Connection
 	for _, a := range destinationsFor(client, server.Addresses) {
-		ways = append(ways, Way{
-			From: from.Name, To: to.Name, Target: p.whyTarget(server.Name, echo.Port, q.Network), Pod: client.Name,
-			Question: p.newRequest(q, a.String(), echo.Port), Servers: []string{server.Name}, Source: client.Addresses,
+		connections = append(connections, Connection{
+			From: from.Name, To: to.Name, Target: t.whyTarget(server.Name, echo.Port, req.Network), Pod: client.Name,
+			Request: t.newRequest(req, a.String(), echo.Port), Servers: []string{server.Name}, Source: client.Addresses,
 		})
 	}
-	return ways
+	return connections
 }
 
 // podToPodCheck returns a check of connections from each node to every other node, and to another pod on the same node.
 // The server must see the client's own IP, without NAT.
-func (p Place) podToPodCheck(name, title string, q echo.Question) Check {
+func (t Topology) podToPodCheck(name, title string, req echo.Request) Check {
 	c := Check{Name: name, Title: title}
-	for _, from := range p.Nodes {
-		for _, to := range p.Nodes {
+	for _, from := range t.Nodes {
+		for _, to := range t.Nodes {
 			server := to.Open
 			if from.Name == to.Name {
 				server = to.Closed
 			}
-			c.Ways = append(c.Ways, p.podConnections(from, to, from.Open, server, q)...)
+			c.Connections = append(c.Connections, t.podConnections(from, to, from.Open, server, req)...)
 		}
 	}
 	return c
 }
 
-func (p Place) openPodNames() []string {
+func (t Topology) openPodNames() []string {
 	var all []string
-	for _, n := range p.Nodes {
+	for _, n := range t.Nodes {
 		all = append(all, n.Open.Name)
 	}
 	return all
@@ -211,15 +211,15 @@ func (p Place) openPodNames() []string {
 
 // clusterIPCheck returns the check of connections to the Service's ClusterIP. The clients are the closed pods, which
 // are not backends of the Service. hairpinCheck covers clients that are backends.
-func (p Place) clusterIPCheck() Check {
+func (t Topology) clusterIPCheck() Check {
 	c := Check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
-	for _, n := range p.Nodes {
-		for _, a := range destinationsFor(n.Closed, p.Service) {
+	for _, n := range t.Nodes {
+		for _, a := range destinationsFor(n.Closed, t.ServiceIPs) {
 			for _, network := range []string{"tcp", "udp"} {
-				c.Ways = append(c.Ways, Way{
-					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: p.openPodNames(),
-					Target:   fmt.Sprintf("svc/%s:%d/%s", serviceName, servicePort, strings.ToUpper(network)),
-					Question: p.newRequest(echo.Question{Network: network}, a.String(), servicePort),
+				c.Connections = append(c.Connections, Connection{
+					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: t.openPodNames(),
+					Target:  fmt.Sprintf("svc/%s:%d/%s", serviceName, servicePort, strings.ToUpper(network)),
+					Request: t.newRequest(echo.Request{Network: network}, a.String(), servicePort),
 				})
 			}
 		}
@@ -228,14 +228,14 @@ func (p Place) clusterIPCheck() Check {
 }
 
 // hairpinCheck returns the check in which each pod reaches itself through a Service that has only node-local backends.
-func (p Place) hairpinCheck() Check {
+func (t Topology) hairpinCheck() Check {
 	c := Check{Name: Hairpin, Title: "pod → ClusterIP → itself"}
-	for _, n := range p.Nodes {
-		for _, a := range destinationsFor(n.Open, p.Near) {
-			c.Ways = append(c.Ways, Way{
+	for _, n := range t.Nodes {
+		for _, a := range destinationsFor(n.Open, t.LocalServiceIPs) {
+			c.Connections = append(c.Connections, Connection{
 				From: n.Name, To: "Service " + localServiceName, Pod: n.Open.Name, Servers: []string{n.Open.Name},
-				Target:   fmt.Sprintf("svc/%s:%d", localServiceName, servicePort),
-				Question: p.newRequest(echo.Question{Network: "tcp"}, a.String(), servicePort),
+				Target:  fmt.Sprintf("svc/%s:%d", localServiceName, servicePort),
+				Request: t.newRequest(echo.Request{Network: "tcp"}, a.String(), servicePort),
 			})
 		}
 	}
@@ -244,20 +244,20 @@ func (p Place) hairpinCheck() Check {
 
 // nodePortCheck returns the check of a port on every node's IPs. A NodePort may lead to any open pod, and a hostPort
 // must lead to the open pod on that node.
-func (p Place) nodePortCheck(name, title string, port int) Check {
+func (t Topology) nodePortCheck(name, title string, port int) Check {
 	c := Check{Name: name, Title: title}
-	for _, from := range p.Nodes {
-		for _, to := range p.Nodes {
+	for _, from := range t.Nodes {
+		for _, to := range t.Nodes {
 			// The client's node masquerades the connection, so it needs an IP of the family too.
 			addresses := inSharedFamilies(to.Addresses, to.Open.Addresses, from.Closed.Addresses, from.Addresses)
 			servers := []string{to.Open.Name}
 			if name == NodePort {
-				addresses, servers = inSharedFamilies(addresses, p.Service), p.openPodNames()
+				addresses, servers = inSharedFamilies(addresses, t.ServiceIPs), t.openPodNames()
 			}
 			for _, a := range addresses {
-				c.Ways = append(c.Ways, Way{
+				c.Connections = append(c.Connections, Connection{
 					From: from.Name, To: to.Name, Target: fmt.Sprintf("node/%s:%d", to.Name, port), Pod: from.Closed.Name,
-					Question: p.newRequest(echo.Question{Network: "tcp"}, a.String(), port), Servers: servers,
+					Request: t.newRequest(echo.Request{Network: "tcp"}, a.String(), port), Servers: servers,
 				})
 			}
 		}
@@ -265,27 +265,27 @@ func (p Place) nodePortCheck(name, title string, port int) Check {
 	return c
 }
 
-func (p Place) dnsCheck() Check {
+func (t Topology) dnsCheck() Check {
 	c := Check{Name: DNS, Title: "pod → Service by DNS name"}
-	for _, n := range p.Nodes {
-		c.Ways = append(c.Ways, Way{
+	for _, n := range t.Nodes {
+		c.Connections = append(c.Connections, Connection{
 			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.Closed.Name,
-			Question: p.newRequest(echo.Question{Network: "tcp"}, serviceName+"."+p.Namespace, servicePort), Servers: p.openPodNames(),
+			Request: t.newRequest(echo.Request{Network: "tcp"}, serviceName+"."+t.Namespace, servicePort), Servers: t.openPodNames(),
 		})
 	}
 	return c
 }
 
-func (p Place) externalCheck() Check {
-	c := Check{Name: Outside, Title: "pod → external, " + strings.Join(p.Outside, ", ")}
-	if len(p.Outside) == 0 {
-		return Check{Name: Outside, Title: "pod → external", NotRun: "no external host is known: specify one with --outside HOST:PORT"}
+func (t Topology) externalCheck() Check {
+	c := Check{Name: Outside, Title: "pod → external, " + strings.Join(t.ExternalHosts, ", ")}
+	if len(t.ExternalHosts) == 0 {
+		return Check{Name: Outside, Title: "pod → external", SkipReason: "no external host is known: specify one with --outside HOST:PORT"}
 	}
-	for _, n := range p.Nodes {
-		for _, host := range p.Outside {
-			c.Ways = append(c.Ways, Way{
+	for _, n := range t.Nodes {
+		for _, host := range t.ExternalHosts {
+			c.Connections = append(c.Connections, Connection{
 				From: n.Name, To: host, Target: host, Pod: n.Closed.Name,
-				Question: echo.Question{Kind: echo.Connect, Network: "tcp", Address: host, Within: p.Patience},
+				Request: echo.Request{Kind: echo.Connect, Network: "tcp", Address: host, Timeout: t.Timeout},
 			})
 		}
 	}
@@ -293,11 +293,11 @@ func (p Place) externalCheck() Check {
 }
 
 // throughputCheck returns the check that measures one connection for one second.
-func throughputCheck(p Place) Check {
-	from, to := p.Nodes[0], p.Nodes[len(p.Nodes)-1]
+func throughputCheck(t Topology) Check {
+	from, to := t.Nodes[0], t.Nodes[len(t.Nodes)-1]
 	c := Check{Name: Throughput, Title: "throughput of one connection"}
-	if ways := p.podConnections(from, to, from.Open, to.Closed, echo.Question{Kind: echo.Measure, Network: "tcp"}); len(ways) > 0 {
-		c.Ways = ways[:1]
+	if connections := t.podConnections(from, to, from.Open, to.Closed, echo.Request{Kind: echo.MeasureThroughput, Network: "tcp"}); len(connections) > 0 {
+		c.Connections = connections[:1]
 	}
 	return c
 }

@@ -15,15 +15,15 @@ import (
 
 // testTopology returns a topology with the given number of nodes. families has one textual address prefix per IP
 // family, such as "10.0.0." or "fd00::", to which a host number is appended.
-func testTopology(nodes int, families ...string) Place {
-	p := Place{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Patience: 10 * time.Second}
+func testTopology(nodes int, families ...string) Topology {
+	p := Topology{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Timeout: 10 * time.Second}
 	address := func(number int) (all []netip.Addr) {
 		for _, family := range families {
 			all = append(all, netip.MustParseAddr(fmt.Sprint(family, number)))
 		}
 		return all
 	}
-	p.Service, p.Near = address(101), address(102)
+	p.ServiceIPs, p.LocalServiceIPs = address(101), address(102)
 	for i := 1; i <= nodes; i++ {
 		p.Nodes = append(p.Nodes, Node{Name: fmt.Sprint("n", i), Addresses: address(i),
 			Open: Pod{fmt.Sprint("open-", i), address(10 * i)}, Closed: Pod{fmt.Sprint("closed-", i), address(10*i + 1)}})
@@ -35,20 +35,20 @@ func testTopology(nodes int, families ...string) Place {
 // clusters.
 func TestPlannedConnectionsMatchGolden(t *testing.T) {
 	outside := testTopology(1, "10.0.0.")
-	outside.Outside = []string{"192.0.2.1:443"}
-	for name, p := range map[string]Place{
+	outside.ExternalHosts = []string{"192.0.2.1:443"}
+	for name, p := range map[string]Topology{
 		"one node": outside, "two nodes": testTopology(2, "10.0.0."), "two families": testTopology(2, "10.0.0.", "fd00::"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
-			cut, left := Held(p)
-			for _, c := range slices.Concat(Checks(p), []Check{throughputCheck(p)}, UnderPolicy(p), []Check{cut, left}) {
+			cut, left := EstablishedChecks(p)
+			for _, c := range slices.Concat(Checks(p), []Check{throughputCheck(p)}, PolicyChecks(p), []Check{cut, left}) {
 				fmt.Fprintf(&out, "%s: %s\n", c.Name, c.Title)
-				if len(c.Ways) == 0 {
-					fmt.Fprintf(&out, "  not run: %s\n", c.NotRun)
+				if len(c.Connections) == 0 {
+					fmt.Fprintf(&out, "  not run: %s\n", c.SkipReason)
 				}
-				for _, w := range c.Ways {
-					fmt.Fprintf(&out, "  %s → %s: %s %s", w.From, w.To, w.Pod, w.Question)
+				for _, w := range c.Connections {
+					fmt.Fprintf(&out, "  %s → %s: %s %s", w.From, w.To, w.Pod, w.Request)
 					if len(w.Servers) > 0 {
 						fmt.Fprintf(&out, ", %s answers", strings.Join(w.Servers, " or "))
 					}
@@ -64,29 +64,29 @@ func TestPlannedConnectionsMatchGolden(t *testing.T) {
 }
 
 func TestUnexpectedReplyIsDescribedAsMismatch(t *testing.T) {
-	w := Way{Servers: []string{"a", "b"}, Source: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
-	denied := Way{Question: echo.Question{Kind: echo.Deny, Within: time.Second}}
+	w := Connection{Servers: []string{"a", "b"}, Source: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
+	denied := Connection{Request: echo.Request{Kind: echo.ExpectBlocked, Timeout: time.Second}}
 	for _, tt := range []struct {
-		way   Way
+		way   Connection
 		reply echo.Reply
 		want  string
 	}{
-		{w, echo.Reply{Server: "a", Saw: "10.0.0.1:5"}, ""},
+		{w, echo.Reply{Server: "a", ClientAddress: "10.0.0.1:5"}, ""},
 		{w, echo.Reply{Error: "no answer"}, "no answer"},
-		{w, echo.Reply{Server: "c", Saw: "10.0.0.1:5"}, `got a response from "c", expected a or b`},
-		{w, echo.Reply{Server: "b", Saw: "10.0.0.2:5"}, "the source address was translated to 10.0.0.2:5"},
+		{w, echo.Reply{Server: "c", ClientAddress: "10.0.0.1:5"}, `got a response from "c", expected a or b`},
+		{w, echo.Reply{Server: "b", ClientAddress: "10.0.0.2:5"}, "the source address was translated to 10.0.0.2:5"},
 		{denied, echo.Reply{Server: "a"}, "a is still reachable after 1s"},
-		{denied, echo.Reply{Silent: true}, ""},
+		{denied, echo.Reply{Unresponsive: true}, ""},
 	} {
-		if got := tt.way.Wrong(tt.reply); got != tt.want {
+		if got := tt.way.Mismatch(tt.reply); got != tt.want {
 			t.Errorf("%+v: got %q, want %q", tt.reply, got, tt.want)
 		}
 	}
 }
 
 func TestEstablishedConnectionsMustBreakOnlyIfPolicyDeniesThem(t *testing.T) {
-	open, closed := echo.Reply{Server: "a"}, echo.Reply{Silent: true}
-	opened := []echo.Reply{open, open, open, open, {Silent: true, Error: "no answer"}}
+	open, closed := echo.Reply{Server: "a"}, echo.Reply{Unresponsive: true}
+	opened := []echo.Reply{open, open, open, open, {Unresponsive: true, Error: "no answer"}}
 	now := []echo.Reply{closed, open, open, closed, closed}
 	var got []string
 	for _, r := range testTopology(1, "10.0.0.").evaluateEstablishedConnections(opened, now, 2) {
@@ -103,8 +103,8 @@ func TestEstablishedConnectionsMustBreakOnlyIfPolicyDeniesThem(t *testing.T) {
 func agentWithCounters(node string, unencryptedDrops uint64, sentBytes int64) Agent {
 	other := map[string]string{"n1": "n2", "n2": "n1"}[node]
 	return Agent{Node: node, Report: &agentapi.Report{
-		Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear", Count: unencryptedDrops}, {Cause: "spoofed", Count: unencryptedDrops * 7}},
-		Peers: []agentapi.Peer{{Node: other, TxBytes: sentBytes}, {Node: "elsewhere"}}, Ways: []agentapi.Way{{Node: other, MTU: 1400}},
+		Node: node, Ready: true, GuardDrops: []agentapi.DropCount{{Cause: "leaves-in-clear", Count: unencryptedDrops}, {Cause: "spoofed", Count: unencryptedDrops * 7}},
+		Peers: []agentapi.Peer{{Node: other, TxBytes: sentBytes}, {Node: "elsewhere"}}, TunnelPaths: []agentapi.TunnelPath{{Node: other, MTU: 1400}},
 	}}
 }
 
@@ -112,7 +112,7 @@ func TestTunnelCheckComparesAgentCounters(t *testing.T) {
 	before := []Agent{agentWithCounters("n1", 5, 100), agentWithCounters("n2", 0, 100)}
 	rekeyed, old := agentWithCounters("n1", 5, 0), agentWithCounters("n1", 5, 1000)
 	rekeyed.Report.Keys.Generation++
-	old.Report.Guard = nil
+	old.Report.GuardDrops = nil
 	for _, tt := range []struct {
 		name     string
 		nodes    []string
@@ -129,7 +129,7 @@ func TestTunnelCheckComparesAgentCounters(t *testing.T) {
 		{"agents without drop counters", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this client"},
 	} {
 		r := checkTunnel(before, tt.after, tt.nodes, 1000)
-		if text := fmt.Sprintf("%s %v", r.Says, r.Failures); r.Outcome != tt.want || !strings.Contains(text, tt.wantText) {
+		if text := fmt.Sprintf("%s %v", r.Summary, r.Failures); r.Outcome != tt.want || !strings.Contains(text, tt.wantText) {
 			t.Errorf("%s: got %s, %s; want %s, %s", tt.name, r.Outcome, text, tt.want, tt.wantText)
 		}
 	}

@@ -14,46 +14,46 @@ const maxNodesNamed = 5
 // unavailableInFamily returns a check for each reason why connections are omitted in the IP family of like. During a
 // conversion to dual stack, pods, nodes and Services get the second family at different times. The checks that report
 // such a difference are named Start, so that they appear with every selection of checks.
-func (p Place) unavailableInFamily(like netip.Addr) (all []Check) {
+func (t Topology) unavailableInFamily(like netip.Addr) (all []Check) {
 	family := phrase.Family(like)
 	var withoutPodIP, withoutNodeIP []string
-	for _, n := range p.Nodes {
+	for _, n := range t.Nodes {
 		if !hasAddressOfSameFamily(n.Open.Addresses, like) {
 			withoutPodIP = append(withoutPodIP, n.Name)
 		} else if !hasAddressOfSameFamily(n.Addresses, like) {
 			withoutNodeIP = append(withoutNodeIP, n.Name)
 		}
 	}
-	if len(withoutPodIP) == len(p.Nodes) {
-		return []Check{{Name: Pods, Title: "pod → pod over " + family, NotRun: "pods have no " + family + " addresses"}}
+	if len(withoutPodIP) == len(t.Nodes) {
+		return []Check{{Name: Pods, Title: "pod → pod over " + family, SkipReason: "pods have no " + family + " addresses"}}
 	}
 	if len(withoutPodIP) > 0 {
 		reason := fmt.Sprintf("no usable %s pod CIDR on %s; see kith status", family, phrase.List(withoutPodIP, maxNodesNamed))
-		all = append(all, Check{Name: Start, Title: family + " on some nodes", NotRun: reason})
+		all = append(all, Check{Name: Start, Title: family + " on some nodes", SkipReason: reason})
 	}
 	if len(withoutNodeIP) > 0 {
 		reason := fmt.Sprintf("no %s InternalIP on %s; see the kubelet's --node-ip", family, phrase.List(withoutNodeIP, maxNodesNamed))
-		all = append(all, Check{Name: Start, Title: "pod → node over " + family + " on some nodes", NotRun: reason})
+		all = append(all, Check{Name: Start, Title: "pod → node over " + family + " on some nodes", SkipReason: reason})
 	}
-	if !hasAddressOfSameFamily(p.Service, like) {
-		all = append(all, Check{Name: Start, Title: "pod → Service over " + family, NotRun: "the cluster has no " + family + " Service range"})
+	if !hasAddressOfSameFamily(t.ServiceIPs, like) {
+		all = append(all, Check{Name: Start, Title: "pod → Service over " + family, SkipReason: "the cluster has no " + family + " Service range"})
 	}
 	return all
 }
 
 // unusedPodCIDRs returns a failure for each pod CIDR in whose IP family the node's test pods have no IP, although other
 // pods or the Service have one. That is a fault, such as a CIDR that the agent rejects, and not a stage of a conversion.
-func (p Place) unusedPodCIDRs() (all []Failure) {
-	inUse := slices.Clone(p.Service)
-	for _, n := range p.Nodes {
+func (t Topology) unusedPodCIDRs() (all []Failure) {
+	inUse := slices.Clone(t.ServiceIPs)
+	for _, n := range t.Nodes {
 		inUse = slices.Concat(inUse, n.Open.Addresses, n.Closed.Addresses)
 	}
-	for _, n := range p.Nodes {
+	for _, n := range t.Nodes {
 		assigned := inSharedFamilies(n.Open.Addresses, n.Closed.Addresses)
 		for _, text := range n.podCIDRs {
 			cidr, err := netip.ParsePrefix(text)
 			if err == nil && hasAddressOfSameFamily(inUse, cidr.Addr()) && !hasAddressOfSameFamily(assigned, cidr.Addr()) {
-				all = append(all, Failure{From: n.Name, Seen: "a test pod got no IP from the pod CIDR " + text})
+				all = append(all, Failure{From: n.Name, Observed: "a test pod got no IP from the pod CIDR " + text})
 			}
 		}
 	}
@@ -83,10 +83,10 @@ func hasAddressOfSameFamily(all []netip.Addr, like netip.Addr) bool {
 }
 
 // haveSameFamilies reports whether two nodes have the same IP families, both for their pods and for their own IPs.
-func (p Place) haveSameFamilies(a, b string) bool {
+func (t Topology) haveSameFamilies(a, b string) bool {
 	type families struct{ pods4, pods6, node4, node6 bool }
 	byNode := map[string]families{}
-	for _, n := range p.Nodes {
+	for _, n := range t.Nodes {
 		byNode[n.Name] = families{
 			pods4: slices.ContainsFunc(n.Open.Addresses, netip.Addr.Is4), pods6: slices.ContainsFunc(n.Open.Addresses, netip.Addr.Is6),
 			node4: slices.ContainsFunc(n.Addresses, netip.Addr.Is4), node6: slices.ContainsFunc(n.Addresses, netip.Addr.Is6),

@@ -11,12 +11,12 @@ import (
 )
 
 // plannedPairs returns the distinct clients and destinations of each check's connections to IPs that start with prefix.
-func plannedPairs(p Place, prefix string) map[string]string {
-	cut, kept := Held(p)
+func plannedPairs(p Topology, prefix string) map[string]string {
+	cut, kept := EstablishedChecks(p)
 	pairs := map[string][]string{}
-	for _, c := range slices.Concat(Checks(p), UnderPolicy(p), []Check{cut, kept}) {
-		for _, w := range c.Ways {
-			if to, err := netip.ParseAddrPort(w.Question.Address); err == nil && strings.HasPrefix(to.Addr().String(), prefix) {
+	for _, c := range slices.Concat(Checks(p), PolicyChecks(p), []Check{cut, kept}) {
+		for _, w := range c.Connections {
+			if to, err := netip.ParseAddrPort(w.Request.Address); err == nil && strings.HasPrefix(to.Addr().String(), prefix) {
 				pairs[c.Name] = append(pairs[c.Name], w.From+">"+strings.TrimPrefix(w.To, "Service "))
 			}
 		}
@@ -34,25 +34,25 @@ func TestEachStageOfDualStackConversionTestsOnlySharedFamilies(t *testing.T) {
 	dropPodFamily := func(n *Node) { n.Open.Addresses, n.Closed.Addresses = n.Open.Addresses[:1], n.Closed.Addresses[:1] }
 	for _, tt := range []struct {
 		name   string
-		change func(*Place)
+		change func(*Topology)
 		pairs  map[string]string // in the new family
 		notRun string            // NEW is the new family
 	}{
 		{
-			"no node is converted", func(p *Place) { dropPodFamily(&p.Nodes[0]); dropPodFamily(&p.Nodes[1]) },
+			"no node is converted", func(p *Topology) { dropPodFamily(&p.Nodes[0]); dropPodFamily(&p.Nodes[1]) },
 			map[string]string{}, "pods have no NEW addresses",
 		},
 		{
-			"one node is converted", func(p *Place) { dropPodFamily(&p.Nodes[0]) },
+			"one node is converted", func(p *Topology) { dropPodFamily(&p.Nodes[0]) },
 			map[string]string{Pods: "n2>n2", MTU: "n2>n2", ClusterIP: "n2>open", Hairpin: "n2>near", NodePort: "n2>n2", HostPort: "n2>n2"},
 			"no usable NEW pod CIDR on n1; see kith status",
 		},
 		{
-			"Services are single-stack", func(p *Place) { p.Service, p.Near = p.Service[:1], p.Near[:1] },
+			"Services are single-stack", func(p *Topology) { p.ServiceIPs, p.LocalServiceIPs = p.ServiceIPs[:1], p.LocalServiceIPs[:1] },
 			map[string]string{Pods: allPairs, MTU: allPairs, HostPort: allPairs, Policy: ring}, "the cluster has no NEW Service range",
 		},
 		{
-			"one node has a single IP", func(p *Place) { p.Nodes[0].Addresses = p.Nodes[0].Addresses[:1] },
+			"one node has a single IP", func(p *Topology) { p.Nodes[0].Addresses = p.Nodes[0].Addresses[:1] },
 			map[string]string{Pods: allPairs, MTU: allPairs, ClusterIP: "n1>open n2>open", Hairpin: "n1>near n2>near", NodePort: "n2>n2", HostPort: "n2>n2", Policy: ring},
 			"no NEW InternalIP on n1; see the kubelet's --node-ip",
 		},
@@ -69,7 +69,7 @@ func TestEachStageOfDualStackConversionTestsOnlySharedFamilies(t *testing.T) {
 				}
 				var got []string
 				for _, c := range p.unavailableChecks() {
-					got = append(got, c.NotRun)
+					got = append(got, c.SkipReason)
 				}
 				if want := strings.ReplaceAll(tt.notRun, "NEW", family); !slices.Equal(got, []string{want}) {
 					t.Errorf("%s: got the reasons %q, want %q", name, got, want)
@@ -90,7 +90,7 @@ func TestPodsWithoutASharedFamilyAreStillTested(t *testing.T) {
 func TestPodWithoutAnIPFromItsNodesPodCIDRIsAFailure(t *testing.T) {
 	const v4, v6 = "10.0.0.0/24", "fd00::/64"
 	for name, tt := range map[string]struct {
-		others   Place
+		others   Topology
 		podCIDRs []string
 		failures int
 	}{

@@ -42,11 +42,11 @@ func (c Cluster) createNamespace(ctx context.Context) (*corev1.Namespace, error)
 	// Do not cancel this request: an interrupted one could still create the namespace, and it would then be leaked.
 	uncancelable, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
-	made, err := c.Core.Namespaces().Create(uncancelable, n, metav1.CreateOptions{})
+	created, err := c.Core.Namespaces().Create(uncancelable, n, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("create namespace %s: %w", n.Name, err)
 	}
-	return made, nil
+	return created, nil
 }
 
 // keepAlive updates the namespace's heartbeat annotation until ctx is done.

@@ -35,19 +35,19 @@ func isolationPolicy() *networkingv1.NetworkPolicy {
 
 // ringConnections returns connections from each node to the next one in a ring, so that every node is tested as both
 // client and server. pickPods chooses the client and the server pod for a pair of nodes.
-func (p Place) ringConnections(port int, kind echo.Kind, pickPods func(from, to Node) (client, server Pod)) []Way {
-	var ways []Way
-	for i, from := range p.Nodes {
-		to := p.Nodes[(i+1)%len(p.Nodes)]
+func (t Topology) ringConnections(port int, kind echo.Kind, pickPods func(from, to Node) (client, server Pod)) []Connection {
+	var connections []Connection
+	for i, from := range t.Nodes {
+		to := t.Nodes[(i+1)%len(t.Nodes)]
 		client, server := pickPods(from, to)
 		for _, a := range destinationsFor(client, server.Addresses) {
-			ways = append(ways, Way{
-				From: from.Name, To: to.Name, Target: p.whyTarget(server.Name, port, "tcp"), Pod: client.Name,
-				Question: p.newRequest(echo.Question{Kind: kind, Network: "tcp"}, a.String(), port),
+			connections = append(connections, Connection{
+				From: from.Name, To: to.Name, Target: t.whyTarget(server.Name, port, "tcp"), Pod: client.Name,
+				Request: t.newRequest(echo.Request{Kind: kind, Network: "tcp"}, a.String(), port),
 			})
 		}
 	}
-	return ways
+	return connections
 }
 
 // ingressClientAndServer picks the pods of a connection whose server is isolated, so that the policy's ingress rules
@@ -55,48 +55,50 @@ func (p Place) ringConnections(port int, kind echo.Kind, pickPods func(from, to 
 func ingressClientAndServer(from, to Node) (client, server Pod) { return from.Open, to.Closed }
 func egressClientAndServer(from, to Node) (client, server Pod)  { return from.Closed, to.Open }
 
-// UnderPolicy returns the checks of new connections that run while the test policy is in force.
-func UnderPolicy(p Place) []Check {
+// PolicyChecks returns the checks of new connections that run while the test policy is in force.
+func PolicyChecks(t Topology) []Check {
 	return []Check{
-		{Name: Policy, Title: "policy denies ingress", Ways: p.ringConnections(echo.Port, echo.Deny, ingressClientAndServer)},
-		{Name: Policy, Title: "policy denies egress", Ways: p.ringConnections(echo.Port, echo.Deny, egressClientAndServer)},
-		{Name: Policy, Title: "policy allows matching traffic", Ways: slices.Concat(p.ringConnections(echo.OtherPort, echo.Ask, ingressClientAndServer), p.ringConnections(echo.OtherPort, echo.Ask, egressClientAndServer))},
+		{Name: Policy, Title: "policy denies ingress", Connections: t.ringConnections(echo.Port, echo.ExpectBlocked, ingressClientAndServer)},
+		{Name: Policy, Title: "policy denies egress", Connections: t.ringConnections(echo.Port, echo.ExpectBlocked, egressClientAndServer)},
+		{Name: Policy, Title: "policy allows matching traffic", Connections: slices.Concat(t.ringConnections(echo.OtherPort, echo.ExpectResponse, ingressClientAndServer), t.ringConnections(echo.OtherPort, echo.ExpectResponse, egressClientAndServer))},
 	}
 }
 
-// Held returns two checks of connections that are established before the test policy is created. The policy must break
+// EstablishedChecks returns two checks of connections that are established before the test policy is created. The policy must break
 // the connections of mustBreak, and must not affect those of mustSurvive.
-func Held(p Place) (mustBreak, mustSurvive Check) {
-	both := func(port int) []Way {
-		return slices.Concat(p.ringConnections(port, echo.Hold, ingressClientAndServer), p.ringConnections(port, echo.Hold, egressClientAndServer))
+func EstablishedChecks(t Topology) (mustBreak, mustSurvive Check) {
+	both := func(port int) []Connection {
+		return slices.Concat(t.ringConnections(port, echo.HoldOpen, ingressClientAndServer), t.ringConnections(port, echo.HoldOpen, egressClientAndServer))
 	}
-	return Check{Name: Policy, Title: "policy cuts open connections", Ways: both(echo.Port)},
-		Check{Name: Policy, Title: "policy keeps allowed connections open", Ways: both(echo.OtherPort)}
+	return Check{Name: Policy, Title: "policy cuts open connections", Connections: both(echo.Port)},
+		Check{Name: Policy, Title: "policy keeps allowed connections open", Connections: both(echo.OtherPort)}
 }
 
 // runPolicyChecks opens connections, creates the policy, and checks its effect on both the open connections and new
 // ones.
 func (t *Test) runPolicyChecks(ctx context.Context) error {
-	mustBreak, mustSurvive := Held(t.topology)
-	h := establishedConnections{latestReplies: make([]echo.Reply, len(mustBreak.Ways)+len(mustSurvive.Ways)), changed: make(chan struct{}, 1)}
-	for i := range h.latestReplies {
-		h.latestReplies[i].Silent = true
+	mustBreak, mustSurvive := EstablishedChecks(t.topology)
+	established := establishedConnections{latestReplies: make([]echo.Reply, len(mustBreak.Connections)+len(mustSurvive.Connections)), changed: make(chan struct{}, 1)}
+	for i := range established.latestReplies {
+		established.latestReplies[i].Unresponsive = true
 	}
 	clientsCtx, stopClients := context.WithCancel(ctx)
 	var clients sync.WaitGroup
-	clients.Go(func() { t.sendRequests(clientsCtx, slices.Concat(mustBreak.Ways, mustSurvive.Ways), h.recordReply) })
+	clients.Go(func() {
+		t.sendRequests(clientsCtx, slices.Concat(mustBreak.Connections, mustSurvive.Connections), established.recordReply)
+	})
 	defer clients.Wait()
 	defer stopClients()
-	opened := h.waitUntil(ctx, 2*t.topology.Patience, func(_ int, r echo.Reply) bool { return !r.Silent || r.Error != "" })
+	opened := established.waitUntil(ctx, 2*t.topology.Timeout, func(_ int, r echo.Reply) bool { return !r.Unresponsive || r.Error != "" })
 	if _, err := t.cluster.Networking.NetworkPolicies(t.topology.Namespace).Create(ctx, isolationPolicy(), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a NetworkPolicy: %w", err)
 	}
-	t.runChecks(ctx, UnderPolicy(t.topology))
-	n := len(mustBreak.Ways)
+	t.runChecks(ctx, PolicyChecks(t.topology))
+	n := len(mustBreak.Connections)
 	// Wait for the denied connections to break first, because that shows that every node has applied the policy. Only
 	// then is it meaningful to check that the allowed connections still work.
-	h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way >= n || r.Silent })
-	latest := h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way < n || !r.Silent || opened[way].Silent })
+	established.waitUntil(ctx, t.topology.Timeout, func(index int, r echo.Reply) bool { return index >= n || r.Unresponsive })
+	latest := established.waitUntil(ctx, t.topology.Timeout, func(index int, r echo.Reply) bool { return index < n || !r.Unresponsive || opened[index].Unresponsive })
 	latest = t.topology.evaluateEstablishedConnections(opened, latest, n)
 	t.reportChecks(ctx, []Check{mustBreak, mustSurvive}, [][]echo.Reply{latest[:n], latest[n:]})
 	return nil
@@ -105,15 +107,15 @@ func (t *Test) runPolicyChecks(ctx context.Context) error {
 // evaluateEstablishedConnections compares the state of the established connections before and after the policy was
 // created. The first deniedCount connections must have broken, and the others must still work. Each result has an Error
 // if its connection behaved otherwise.
-func (p Place) evaluateEstablishedConnections(before, after []echo.Reply, deniedCount int) []echo.Reply {
+func (t Topology) evaluateEstablishedConnections(before, after []echo.Reply, deniedCount int) []echo.Reply {
 	all := make([]echo.Reply, len(after))
 	for i := range after {
 		switch {
-		case before[i].Silent:
+		case before[i].Unresponsive:
 			all[i].Error = "failed to connect before the policy was created: " + before[i].Error
-		case i < deniedCount && !after[i].Silent:
-			all[i].Error = fmt.Sprintf("is still open %s after the policy was created", p.Patience)
-		case i >= deniedCount && after[i].Silent:
+		case i < deniedCount && !after[i].Unresponsive:
+			all[i].Error = fmt.Sprintf("is still open %s after the policy was created", t.Timeout)
+		case i >= deniedCount && after[i].Unresponsive:
 			all[i].Error = "was cut although the policy allows it"
 		}
 	}
@@ -127,29 +129,29 @@ type establishedConnections struct {
 	changed       chan struct{}
 }
 
-func (h *establishedConnections) recordReply(index int, r echo.Reply) {
-	h.mu.Lock()
-	h.latestReplies[index] = r
-	h.mu.Unlock()
-	task.Wake(h.changed)
+func (established *establishedConnections) recordReply(index int, r echo.Reply) {
+	established.mu.Lock()
+	established.latestReplies[index] = r
+	established.mu.Unlock()
+	task.Wake(established.changed)
 }
 
 // waitUntil waits until isDone is true for every connection, or for at most limit. It returns the latest replies.
-func (h *establishedConnections) waitUntil(ctx context.Context, limit time.Duration, isDone func(index int, r echo.Reply) bool) []echo.Reply {
+func (established *establishedConnections) waitUntil(ctx context.Context, limit time.Duration, isDone func(index int, r echo.Reply) bool) []echo.Reply {
 	end := time.After(limit)
 	for {
-		h.mu.Lock()
-		latest := slices.Clone(h.latestReplies)
-		h.mu.Unlock()
-		bad := false
+		established.mu.Lock()
+		latest := slices.Clone(established.latestReplies)
+		established.mu.Unlock()
+		pending := false
 		for index, r := range latest {
-			bad = bad || !isDone(index, r)
+			pending = pending || !isDone(index, r)
 		}
-		if !bad {
+		if !pending {
 			return latest
 		}
 		select {
-		case <-h.changed:
+		case <-established.changed:
 		case <-end:
 			return latest
 		case <-ctx.Done():

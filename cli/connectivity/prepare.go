@@ -32,7 +32,7 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 		return nil, err
 	}
 	if c.Reports != nil {
-		if agents, err = c.Reports(ctx, Place{Nodes: nodes}.nodeNames()); err != nil {
+		if agents, err = c.Reports(ctx, Topology{Nodes: nodes}.nodeNames()); err != nil {
 			return nil, err
 		}
 	}
@@ -41,18 +41,18 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 		return nil, err
 	}
 	t.agentsBefore, t.uid = agents, own.UID
-	t.topology = Place{Namespace: own.Name, Nodes: nodes, Outside: o.Outside, Patience: o.Patience, HostPort: 20000 + rand.IntN(10000)}
+	t.topology = Topology{Namespace: own.Name, Nodes: nodes, ExternalHosts: o.ExternalHosts, Timeout: o.Timeout, HostPort: 20000 + rand.IntN(10000)}
 	heartbeatCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	t.stopHeartbeat = stop
 	go c.keepAlive(heartbeatCtx, own.Name)
 	removed, err := c.deleteAbandonedNamespaces(ctx, own)
 	if len(removed) > 0 {
-		o.Say("deleted namespaces left by an earlier test: " + strings.Join(removed, ", "))
+		o.OnProgress("deleted namespaces left by an earlier test: " + strings.Join(removed, ", "))
 	}
 	if err != nil {
 		return t, err
 	}
-	o.Say(fmt.Sprintf("starting %s in namespace %s", phrase.Count(2*len(nodes), "pod"), own.Name))
+	o.OnProgress(fmt.Sprintf("starting %s in namespace %s", phrase.Count(2*len(nodes), "pod"), own.Name))
 	if err := t.createObjects(ctx); err != nil {
 		return t, err
 	}
@@ -81,7 +81,7 @@ func (c Cluster) selectNodes(ctx context.Context, chosen []string, agents []Agen
 			reason = fmt.Sprintf("at most %d nodes are tested unless --node selects them", maxNodes)
 		}
 		if reason != "" {
-			skipped = append(skipped, Failure{From: n.Name, Seen: reason})
+			skipped = append(skipped, Failure{From: n.Name, Observed: reason})
 			continue
 		}
 		nodes = append(nodes, Node{Name: n.Name, Addresses: internalIPs(n), podCIDRs: n.Spec.PodCIDRs})
@@ -139,13 +139,13 @@ func (t *Test) createObjects(ctx context.Context) error {
 	for _, s := range []struct {
 		service   *corev1.Service
 		addresses *[]netip.Addr
-	}{{newNodePortService(), &t.topology.Service}, {newLocalService(), &t.topology.Near}} {
-		made, err := core.Services(namespace).Create(ctx, s.service, metav1.CreateOptions{})
+	}{{newNodePortService(), &t.topology.ServiceIPs}, {newLocalService(), &t.topology.LocalServiceIPs}} {
+		created, err := core.Services(namespace).Create(ctx, s.service, metav1.CreateOptions{})
 		if err != nil {
 			return fmt.Errorf("create Service %s: %w", s.service.Name, err)
 		}
-		*s.addresses = parseIPs(made.Spec.ClusterIPs)
-		if port := int(made.Spec.Ports[0].NodePort); port != 0 {
+		*s.addresses = parseIPs(created.Spec.ClusterIPs)
+		if port := int(created.Spec.Ports[0].NodePort); port != 0 {
 			t.topology.NodePort = port
 		}
 	}
@@ -174,7 +174,7 @@ func parseIPs(texts []string) []netip.Addr {
 // awaitPods waits until all pods are ready or have failed. A node whose pods do not start fails the Start check, and is
 // excluded from the other checks.
 func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
-	limited, cancel := context.WithTimeout(ctx, max(podStartTimeout, t.topology.Patience))
+	limited, cancel := context.WithTimeout(ctx, max(podStartTimeout, t.topology.Timeout))
 	defer cancel()
 	podsByName, err := t.watchUntilReadyOrFailed(limited)
 	if ctx.Err() != nil {
@@ -187,7 +187,7 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 	t.topology.Nodes = slices.DeleteFunc(t.topology.Nodes, func(n Node) bool {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
 			if reason := notReadyReason(podsByName[name]); reason != "" {
-				r.Failures = append(r.Failures, Failure{From: n.Name, Seen: reason + t.lastWarningEvent(ctx, name)})
+				r.Failures = append(r.Failures, Failure{From: n.Name, Observed: reason + t.lastWarningEvent(ctx, name)})
 				return true
 			}
 		}
@@ -195,17 +195,17 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 	})
 	t.topology.setPodIPs(podsByName)
 	r.Failures = append(r.Failures, t.topology.unusedPodCIDRs()...)
-	r.Says = phrase.Count(len(t.topology.Nodes), "node")
+	r.Summary = phrase.Count(len(t.topology.Nodes), "node")
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, diagnosticCommand(Start)
+		r.Outcome, r.NextCommand = Failed, diagnosticCommand(Start)
 	}
 	t.addResult(r)
 	if len(skipped) > 0 {
-		t.addResult(Result{Check: Start, Title: "pods on the other nodes", Outcome: NotRun, Says: phrase.Count(len(skipped), "node"), Failures: skipped})
+		t.addResult(Result{Check: Start, Title: "pods on the other nodes", Outcome: NotRun, Summary: phrase.Count(len(skipped), "node"), Failures: skipped})
 	}
 	if len(t.topology.Nodes) == 0 {
 		first := r.Failures[0]
-		return fmt.Errorf("no test pod started: %s: %s", first.From, first.Seen)
+		return fmt.Errorf("no test pod started: %s: %s", first.From, first.Observed)
 	}
 	return nil
 }

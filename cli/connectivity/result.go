@@ -24,32 +24,32 @@ type Result struct {
 	Check   string  `json:"check"`
 	Title   string  `json:"title"`
 	Outcome Outcome `json:"outcome"`
-	// Says is a one-line summary of what was observed.
-	Says     string    `json:"says"`
+	// Summary is a one-line summary of what was observed.
+	Summary  string    `json:"says"`
 	Failures []Failure `json:"failures,omitempty"`
-	// Because is the explanation that `kith why` gives for the first failure. Next is a command to run for further
+	// Explanation is the explanation that `kith why` gives for the first failure. NextCommand is a command to run for further
 	// diagnosis.
-	Because string `json:"because,omitempty"`
-	Next    string `json:"next,omitempty"`
+	Explanation string `json:"because,omitempty"`
+	NextCommand string `json:"next,omitempty"`
 
 	connections int // number of connections tested
 }
 
 // Failure describes one failed connection, or one node that failed a check.
 type Failure struct {
-	From    string `json:"from,omitempty"`
-	To      string `json:"to,omitempty"`
-	Address string `json:"address,omitempty"`
-	Seen    string `json:"seen"`
+	From     string `json:"from,omitempty"`
+	To       string `json:"to,omitempty"`
+	Address  string `json:"address,omitempty"`
+	Observed string `json:"seen"`
 }
 
 // Report holds the results of all checks of a test run.
 type Report struct {
-	Passed  bool          `json:"passed"`
-	Nodes   []string      `json:"nodes"`
-	Began   time.Time     `json:"began"`
-	Took    time.Duration `json:"tookNanoseconds"`
-	Results []Result      `json:"results"`
+	Passed   bool          `json:"passed"`
+	Nodes    []string      `json:"nodes"`
+	Started  time.Time     `json:"began"`
+	Duration time.Duration `json:"tookNanoseconds"`
+	Results  []Result      `json:"results"`
 }
 
 // Count returns the number of checks with outcome o.
@@ -80,25 +80,25 @@ func diagnosticCommand(check string) string {
 
 // evaluateCheck compares the replies with those that the check expects. It returns the result and the first failed
 // connection.
-func evaluateCheck(c Check, replies []echo.Reply) (r Result, first Way) {
-	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: phrase.Count(len(c.Ways), "connection"), connections: len(c.Ways)}
-	if len(c.Ways) == 0 {
-		r.Outcome, r.Says = NotRun, c.NotRun
+func evaluateCheck(c Check, replies []echo.Reply) (r Result, first Connection) {
+	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Summary: phrase.Count(len(c.Connections), "connection"), connections: len(c.Connections)}
+	if len(c.Connections) == 0 {
+		r.Outcome, r.Summary = NotRun, c.SkipReason
 		return r, first
 	}
-	for i, w := range c.Ways {
-		mismatch := w.Wrong(replies[i])
+	for i, conn := range c.Connections {
+		mismatch := conn.Mismatch(replies[i])
 		if mismatch == "" {
 			continue
 		}
 		if len(r.Failures) == 0 {
-			first = w
+			first = conn
 		}
-		r.Failures = append(r.Failures, Failure{From: w.From, To: w.To, Address: w.Question.Address, Seen: mismatch})
+		r.Failures = append(r.Failures, Failure{From: conn.From, To: conn.To, Address: conn.Request.Address, Observed: mismatch})
 	}
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, diagnosticCommand(c.Name)
-		r.Says = fmt.Sprintf("%d of %s failed", len(r.Failures), phrase.Count(len(c.Ways), "connection"))
+		r.Outcome, r.NextCommand = Failed, diagnosticCommand(c.Name)
+		r.Summary = fmt.Sprintf("%d of %s failed", len(r.Failures), phrase.Count(len(c.Connections), "connection"))
 	}
 	return r, first
 }

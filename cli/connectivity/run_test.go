@@ -76,7 +76,7 @@ func newFakeCluster(t *testing.T, objects ...runtime.Object) *fakeCluster {
 func (f *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 	var all []Agent
 	for _, node := range []string{"n1", "n2", "n3"} {
-		r := &agentapi.Report{Node: node, Ready: true, EncryptPodsToNodes: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear"}}}
+		r := &agentapi.Report{Node: node, Ready: true, EncryptPodsToNodes: true, GuardDrops: []agentapi.DropCount{{Cause: "leaves-in-clear"}}}
 		for _, other := range []string{"n1", "n2", "n3"} {
 			if other != node {
 				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: f.bytesSent.Load(), PodsToNodeEncrypted: true})
@@ -90,18 +90,18 @@ func (f *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 // fakeEchoClient simulates the kith-echo client in a pod. It gives every request the expected reply, except that the
 // requests of f.brokenCheck fail.
 func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
-	var questions []echo.Question
-	if err := json.NewDecoder(in).Decode(&questions); err != nil {
+	var requests []echo.Request
+	if err := json.NewDecoder(in).Decode(&requests); err != nil {
 		return err
 	}
-	cut, left := Held(f.test.topology)
-	wanted := slices.Concat(Checks(f.test.topology), []Check{throughputCheck(f.test.topology)}, UnderPolicy(f.test.topology), []Check{cut, left})
+	cut, left := EstablishedChecks(f.test.topology)
+	wanted := slices.Concat(Checks(f.test.topology), []Check{throughputCheck(f.test.topology)}, PolicyChecks(f.test.topology), []Check{cut, left})
 	lines := json.NewEncoder(out)
-	for i, q := range questions {
-		r := echo.Reply{Question: i, Silent: q.Kind == echo.Deny, Took: time.Second, Bytes: 1e6}
+	for i, req := range requests {
+		r := echo.Reply{Index: i, Unresponsive: req.Kind == echo.ExpectBlocked, Duration: time.Second, Bytes: 1e6}
 		for _, c := range wanted {
-			for _, way := range c.Ways {
-				if way.Pod != pod || way.Question != q {
+			for _, way := range c.Connections {
+				if way.Pod != pod || way.Request != req {
 					continue
 				}
 				if c.Name == f.brokenCheck {
@@ -111,18 +111,18 @@ func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 					r.Server = way.Servers[0]
 				}
 				if len(way.Source) > 0 {
-					r.Saw = way.Source[0].String() + ":1"
+					r.ClientAddress = way.Source[0].String() + ":1"
 				}
 			}
 		}
-		f.bytesSent.Add(q.Bytes)
+		f.bytesSent.Add(req.Bytes)
 		_ = lines.Encode(r)
 	}
-	if questions[0].Kind == echo.Hold {
+	if requests[0].Kind == echo.HoldOpen {
 		<-f.policyCreated
-		for i, q := range questions {
-			if strings.HasSuffix(q.Address, ":8080") {
-				_ = lines.Encode(echo.Reply{Question: i, Silent: true})
+		for i, req := range requests {
+			if strings.HasSuffix(req.Address, ":8080") {
+				_ = lines.Encode(echo.Reply{Index: i, Unresponsive: true})
 			}
 		}
 		_, _ = io.Copy(io.Discard, in) // the real client exits when its input is closed
@@ -134,9 +134,9 @@ func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 func (f *fakeCluster) runTest(t *testing.T, ctx context.Context) (r Report, err error) {
 	t.Helper()
 	f.test, err = Prepare(ctx, Cluster{
-		Core: f.CoreV1(), Networking: f.NetworkingV1(), Agents: f.agentReports, Ask: f.fakeEchoClient,
-		Why: func(_ context.Context, from, to string) string { return from + " does not reach " + to },
-	}, Options{Patience: time.Minute, Image: "kith", Say: func(text string) { f.messages = append(f.messages, text) }, Done: func(Result) {}})
+		Core: f.CoreV1(), Networking: f.NetworkingV1(), Agents: f.agentReports, RunClient: f.fakeEchoClient,
+		ExplainFailure: func(_ context.Context, from, to string) string { return from + " does not reach " + to },
+	}, Options{Timeout: time.Minute, Image: "kith", OnProgress: func(text string) { f.messages = append(f.messages, text) }, OnResult: func(Result) {}})
 	if err == nil {
 		r, err = f.test.Run(ctx)
 	}
@@ -243,7 +243,7 @@ func TestOnlyTestedNodesAreAskedForReports(t *testing.T) {
 	f := newFakeCluster(t)
 	var asked []string
 	c := Cluster{
-		Core: f.CoreV1(), Networking: f.NetworkingV1(), Ask: f.fakeEchoClient,
+		Core: f.CoreV1(), Networking: f.NetworkingV1(), RunClient: f.fakeEchoClient,
 		Agents: func(context.Context) ([]Agent, error) { return []Agent{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}, nil },
 		Reports: func(ctx context.Context, nodes []string) ([]Agent, error) {
 			asked = append(asked, nodes...)
@@ -251,7 +251,7 @@ func TestOnlyTestedNodesAreAskedForReports(t *testing.T) {
 		},
 	}
 	var err error
-	f.test, err = Prepare(t.Context(), c, Options{Nodes: []string{"*2"}, Patience: time.Minute, Say: func(string) {}, Done: func(Result) {}})
+	f.test, err = Prepare(t.Context(), c, Options{Nodes: []string{"*2"}, Timeout: time.Minute, OnProgress: func(string) {}, OnResult: func(Result) {}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,19 +23,19 @@ import (
 type Cluster struct {
 	Core       coreclient.CoreV1Interface
 	Networking networkingclient.NetworkingV1Interface
-	// Ask runs the kith-echo client in a pod, with the given standard input and output.
-	Ask func(ctx context.Context, namespace, pod string, questions io.Reader, replies io.Writer) error
+	// RunClient runs the kith-echo client in a pod, with the given standard input and output.
+	RunClient func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error
 	// Agents returns the status report of every agent. If Reports is set, only the node names are needed.
 	Agents func(context.Context) ([]Agent, error)
 	// Reports returns the status reports of the given nodes' agents. If it is nil, the reports come from Agents.
 	Reports func(ctx context.Context, nodes []string) ([]Agent, error)
-	// Why returns a one-line explanation of what blocks a connection, as `kith why` does, or "" if it finds no cause.
-	Why func(ctx context.Context, from, to string) string
-	// NodePaths runs the Nodes check, which connects the given nodes to each other. If it is nil, the check is omitted.
-	NodePaths func(ctx context.Context, nodes []string) (Result, error)
-	// Objects runs the check Firewalls or Gateways on the given nodes. It returns no result if the cluster has no such
+	// ExplainFailure returns a one-line explanation of what blocks a connection, as `kith why` does, or "" if it finds no cause.
+	ExplainFailure func(ctx context.Context, from, to string) string
+	// CheckNodePaths runs the Nodes check, which connects the given nodes to each other. If it is nil, the check is omitted.
+	CheckNodePaths func(ctx context.Context, nodes []string) (Result, error)
+	// CheckObjects runs the check Firewalls or Gateways on the given nodes. It returns no result if the cluster has no such
 	// object. If it is nil, both checks are omitted.
-	Objects func(ctx context.Context, check string, nodes []string) ([]Result, error)
+	CheckObjects func(ctx context.Context, check string, nodes []string) ([]Result, error)
 }
 
 // reportsOf returns the status reports of at least the given nodes.
@@ -58,16 +58,16 @@ type Options struct {
 	// Nodes are names or patterns of the nodes to test. If it is empty, up to 50 nodes are tested.
 	Nodes []string
 	// Only lists the checks to run. If it is empty, all checks run.
-	Only     []string
-	Outside  []string
-	Patience time.Duration
+	Only          []string
+	ExternalHosts []string
+	Timeout       time.Duration
 	// Image is the container image with kith-echo. PullSecrets name its image pull Secrets, which are in PullNamespace.
 	Image         string
 	PullSecrets   []string
 	PullNamespace string
-	// Say receives progress messages, and Done receives each result as soon as it is known.
-	Say  func(string)
-	Done func(Result)
+	// OnProgress receives progress messages, and OnResult receives each result as soon as it is known.
+	OnProgress func(string)
+	OnResult   func(Result)
 }
 
 // selectsAny reports whether at least one of the given checks is to be run.
@@ -79,7 +79,7 @@ func (o Options) selectsAny(checks ...string) bool {
 type Test struct {
 	cluster      Cluster
 	options      Options
-	topology     Place
+	topology     Topology
 	agentsBefore []Agent
 	results      []Result
 
@@ -93,7 +93,7 @@ func (t *Test) Run(ctx context.Context) (Report, error) {
 	if err := t.runAll(ctx); err != nil {
 		return Report{}, err
 	}
-	r := Report{Nodes: t.topology.nodeNames(), Began: start, Took: time.Since(start), Results: t.results}
+	r := Report{Nodes: t.topology.nodeNames(), Started: start, Duration: time.Since(start), Results: t.results}
 	r.Passed = r.Count(Failed) == 0 && r.Count(Passed) > 0
 	return r, ctx.Err()
 }
@@ -114,12 +114,12 @@ func (t *Test) runAll(ctx context.Context) error {
 	}
 	t.runChecks(ctx, first)
 	if t.noPodConnectivity() {
-		t.addResult(Result{Check: Pods, Title: "all other checks", Outcome: NotRun, Says: "no pod-to-pod connectivity"})
+		t.addResult(Result{Check: Pods, Title: "all other checks", Outcome: NotRun, Summary: "no pod-to-pod connectivity"})
 		return nil
 	}
 	t.runChecks(ctx, others)
-	if t.options.selectsAny(Nodes) && t.cluster.NodePaths != nil {
-		r, err := t.cluster.NodePaths(ctx, t.topology.nodeNames())
+	if t.options.selectsAny(Nodes) && t.cluster.CheckNodePaths != nil {
+		r, err := t.cluster.CheckNodePaths(ctx, t.topology.nodeNames())
 		if err != nil {
 			return err
 		}
@@ -169,7 +169,7 @@ func (t *Test) noPodConnectivity() bool {
 	return fails > 0
 }
 
-func (p Place) nodeNames() []string {
+func (p Topology) nodeNames() []string {
 	var all []string
 	for _, n := range p.Nodes {
 		all = append(all, n.Name)
@@ -179,22 +179,22 @@ func (p Place) nodeNames() []string {
 
 func (t *Test) addResult(r Result) {
 	t.results = append(t.results, r)
-	t.options.Done(r)
+	t.options.OnResult(r)
 }
 
 // runChecks tests all connections of the given checks concurrently, and reports the results.
 func (t *Test) runChecks(ctx context.Context, checks []Check) {
-	var ways []Way
+	var connections []Connection
 	for _, c := range checks {
-		ways = append(ways, c.Ways...)
+		connections = append(connections, c.Connections...)
 	}
-	replies := make([]echo.Reply, len(ways))
-	limited, cancel := context.WithTimeout(ctx, t.topology.Patience+execTimeout)
+	replies := make([]echo.Reply, len(connections))
+	limited, cancel := context.WithTimeout(ctx, t.topology.Timeout+execTimeout)
 	defer cancel()
-	t.sendRequests(limited, ways, func(way int, r echo.Reply) { replies[way] = r })
+	t.sendRequests(limited, connections, func(index int, r echo.Reply) { replies[index] = r })
 	each := make([][]echo.Reply, len(checks))
 	for i, c := range checks {
-		each[i], replies = replies[:len(c.Ways)], replies[len(c.Ways):]
+		each[i], replies = replies[:len(c.Connections)], replies[len(c.Connections):]
 	}
 	t.reportChecks(ctx, checks, each)
 }
@@ -208,9 +208,9 @@ func (t *Test) reportChecks(ctx context.Context, checks []Check, replies [][]ech
 		}
 		r, first := evaluateCheck(c, replies[i])
 		// `kith why` traces a new connection, so it cannot explain the failure of one that was established before the
-		// policy (echo.Hold).
-		if r.Outcome == Failed && first.Question.Kind != echo.Hold {
-			r.Because = t.cluster.Why(ctx, t.topology.Namespace+"/"+first.Pod, first.Target)
+		// policy (echo.HoldOpen).
+		if r.Outcome == Failed && first.Request.Kind != echo.HoldOpen {
+			r.Explanation = t.cluster.ExplainFailure(ctx, t.topology.Namespace+"/"+first.Pod, first.Target)
 		}
 		t.addResult(r)
 	}
@@ -218,30 +218,30 @@ func (t *Test) reportChecks(ctx context.Context, checks []Check, replies [][]ech
 
 // sendRequests runs the client in every pod concurrently, and calls onReply for each reply, one call at a time. It
 // returns when all clients have exited.
-func (t *Test) sendRequests(ctx context.Context, ways []Way, onReply func(way int, r echo.Reply)) {
+func (t *Test) sendRequests(ctx context.Context, connections []Connection, onReply func(index int, r echo.Reply)) {
 	byPod := map[string][]int{}
-	for i, w := range ways {
-		byPod[w.Pod] = append(byPod[w.Pod], i)
+	for i, conn := range connections {
+		byPod[conn.Pod] = append(byPod[conn.Pod], i)
 	}
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for pod, indexes := range byPod {
 		all.Go(func() {
-			answered := make([]bool, len(indexes))
+			replied := make([]bool, len(indexes))
 			deliver := func(r echo.Reply) {
 				mu.Lock()
 				defer mu.Unlock()
-				answered[r.Question] = true
-				onReply(indexes[r.Question], r)
+				replied[r.Index] = true
+				onReply(indexes[r.Index], r)
 			}
-			questions := make([]echo.Question, len(indexes))
-			for i, way := range indexes {
-				questions[i] = ways[way].Question
+			requests := make([]echo.Request, len(indexes))
+			for i, index := range indexes {
+				requests[i] = connections[index].Request
 			}
-			err := t.runEchoClient(ctx, pod, questions, deliver)
+			err := t.runEchoClient(ctx, pod, requests, deliver)
 			for i := range indexes {
-				if !answered[i] {
-					deliver(echo.Reply{Question: i, Silent: true, Error: fmt.Sprintf("exec in pod %s failed: %v", pod, err)})
+				if !replied[i] {
+					deliver(echo.Reply{Index: i, Unresponsive: true, Error: fmt.Sprintf("exec in pod %s failed: %v", pod, err)})
 				}
 			}
 		})
@@ -258,8 +258,8 @@ const (
 )
 
 // runEchoClient runs the kith-echo client in one pod, and calls onReply for each reply.
-func (t *Test) runEchoClient(ctx context.Context, pod string, questions []echo.Question, onReply func(echo.Reply)) error {
-	text, err := json.Marshal(questions)
+func (t *Test) runEchoClient(ctx context.Context, pod string, requests []echo.Request, onReply func(echo.Reply)) error {
+	text, err := json.Marshal(requests)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func (t *Test) runEchoClient(ctx context.Context, pod string, questions []echo.Q
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(clientExitGrace, kill) })()
 	go func() {
 		defer kill()
-		err := t.cluster.Ask(running, t.topology.Namespace, pod, io.MultiReader(bytes.NewReader(text), stdin), to)
+		err := t.cluster.RunClient(running, t.topology.Namespace, pod, io.MultiReader(bytes.NewReader(text), stdin), to)
 		to.CloseWithError(err)
 	}()
 	defer func() { _ = from.Close() }()
@@ -280,7 +280,7 @@ func (t *Test) runEchoClient(ctx context.Context, pod string, questions []echo.Q
 		if err := lines.Decode(&r); err != nil {
 			return err
 		}
-		if r.Question < 0 || r.Question >= len(questions) {
+		if r.Index < 0 || r.Index >= len(requests) {
 			return errors.New("unexpected reply from the test pod")
 		}
 		onReply(r)
@@ -290,29 +290,29 @@ func (t *Test) runEchoClient(ctx context.Context, pod string, questions []echo.Q
 // measureThroughput measures one connection between two nodes. The result is informational.
 func (t *Test) measureThroughput(ctx context.Context) {
 	c := throughputCheck(t.topology)
-	limited, cancel := context.WithTimeout(ctx, t.topology.Patience+execTimeout)
+	limited, cancel := context.WithTimeout(ctx, t.topology.Timeout+execTimeout)
 	defer cancel()
-	t.sendRequests(limited, c.Ways, func(way int, r echo.Reply) {
-		w := c.Ways[way]
-		result := Result{Check: c.Name, Title: c.Title, Outcome: Measured, Says: fmt.Sprintf("%s → %s: %s", w.To, w.From, formatRate(r))}
+	t.sendRequests(limited, c.Connections, func(index int, r echo.Reply) {
+		conn := c.Connections[index]
+		result := Result{Check: c.Name, Title: c.Title, Outcome: Measured, Summary: fmt.Sprintf("%s → %s: %s", conn.To, conn.From, formatRate(r))}
 		if r.Error != "" {
 			result.Outcome = NotRun
-			result.Says = r.Error
+			result.Summary = r.Error
 		}
 		t.addResult(result)
 	})
 }
 
 func formatRate(r echo.Reply) string {
-	return fmt.Sprintf("%.0f Mbit/s", float64(r.Bytes)*8/1e6/r.Took.Seconds())
+	return fmt.Sprintf("%.0f Mbit/s", float64(r.Bytes)*8/1e6/r.Duration.Seconds())
 }
 
 func (t *Test) runObjectChecks(ctx context.Context) error {
 	for _, check := range []string{Firewalls, Gateways} {
-		if !t.options.selectsAny(check) || t.cluster.Objects == nil {
+		if !t.options.selectsAny(check) || t.cluster.CheckObjects == nil {
 			continue
 		}
-		results, err := t.cluster.Objects(ctx, check, t.topology.nodeNames())
+		results, err := t.cluster.CheckObjects(ctx, check, t.topology.nodeNames())
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 
 // checkAgentsReady returns the result of the Agents check, with a failure for each node whose agent is not ready.
 func checkAgentsReady(agents []Agent, nodes []Node) Result {
-	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: phrase.Count(len(nodes), "node")}
+	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Summary: phrase.Count(len(nodes), "node")}
 	for _, n := range nodes {
 		a := Agent{Error: "the node no longer runs Kith"}
 		if i := slices.IndexFunc(agents, func(a Agent) bool { return a.Node == n.Name }); i >= 0 {
@@ -19,13 +19,13 @@ func checkAgentsReady(agents []Agent, nodes []Node) Result {
 		}
 		switch {
 		case a.Report == nil:
-			r.Failures = append(r.Failures, Failure{From: n.Name, Seen: a.Error})
+			r.Failures = append(r.Failures, Failure{From: n.Name, Observed: a.Error})
 		case !a.Report.Ready:
-			r.Failures = append(r.Failures, Failure{From: n.Name, Seen: strings.Join(a.Report.Reasons, "; ")})
+			r.Failures = append(r.Failures, Failure{From: n.Name, Observed: strings.Join(a.Report.Reasons, "; ")})
 		}
 	}
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, diagnosticCommand(Agents)
+		r.Outcome, r.NextCommand = Failed, diagnosticCommand(Agents)
 	}
 	return r
 }
@@ -40,30 +40,30 @@ func unencryptedDropCauses() []string { return []string{"leaves-in-clear", "come
 func checkTunnel(before, after []Agent, nodes []string, minBytes int64) Result {
 	r := Result{Check: Tunnel, Title: "pod-to-pod traffic is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
-		r.Outcome, r.Says = NotRun, "only one node, so there is no traffic between nodes"
+		r.Outcome, r.Summary = NotRun, "only one node, so there is no traffic between nodes"
 		return r
 	}
 	known, mtu := 0, 0
 	for _, current := range after {
 		i := slices.IndexFunc(before, func(a Agent) bool { return a.Node == current.Node })
-		if !slices.Contains(nodes, current.Node) || i < 0 || before[i].Report == nil || current.Report == nil || current.Report.Guard == nil {
+		if !slices.Contains(nodes, current.Node) || i < 0 || before[i].Report == nil || current.Report == nil || current.Report.GuardDrops == nil {
 			continue
 		}
 		known++
 		r.Failures = append(r.Failures, tunnelBypassFailures(before[i].Report, current.Report)...)
 		r.Failures = append(r.Failures, tunnelShortfallFailures(before[i].Report, current.Report, nodes, minBytes)...)
-		for _, w := range current.Report.Ways {
-			if w.MTU > 0 && (mtu == 0 || w.MTU < mtu) {
-				mtu = w.MTU
+		for _, path := range current.Report.TunnelPaths {
+			if path.MTU > 0 && (mtu == 0 || path.MTU < mtu) {
+				mtu = path.MTU
 			}
 		}
 	}
-	r.Says = fmt.Sprintf("verified on %d of %s, MTU %d", known, phrase.Count(len(nodes), "node"), mtu)
+	r.Summary = fmt.Sprintf("verified on %d of %s, MTU %d", known, phrase.Count(len(nodes), "node"), mtu)
 	switch {
 	case len(r.Failures) > 0:
-		r.Outcome, r.Next = Failed, diagnosticCommand(Tunnel)
+		r.Outcome, r.NextCommand = Failed, diagnosticCommand(Tunnel)
 	case known == 0:
-		r.Outcome, r.Says = NotRun, "no agent reported drop counters: the agents are not responding, or are older than this client"
+		r.Outcome, r.Summary = NotRun, "no agent reported drop counters: the agents are not responding, or are older than this client"
 	}
 	return r
 }
@@ -74,14 +74,14 @@ func tunnelBypassFailures(before, after *agentapi.Report) []Failure {
 	var all []Failure
 	for _, cause := range unencryptedDropCauses() {
 		if n := dropCount(after, cause) - dropCount(before, cause); n > 0 && after.Started.Equal(before.Started) {
-			all = append(all, Failure{From: after.Node, Seen: fmt.Sprintf("%d packets dropped: %s", n, cause)})
+			all = append(all, Failure{From: after.Node, Observed: fmt.Sprintf("%d packets dropped: %s", n, cause)})
 		}
 	}
 	return all
 }
 
 func dropCount(r *agentapi.Report, cause string) int64 {
-	for _, d := range r.Guard {
+	for _, d := range r.GuardDrops {
 		if d.Cause == cause {
 			return int64(d.Count)
 		}
@@ -99,7 +99,7 @@ func tunnelShortfallFailures(before, after *agentapi.Report, nodes []string, wan
 			continue
 		}
 		if sent := p.TxBytes - before.Peers[i].TxBytes; sent < want {
-			all = append(all, Failure{From: after.Node, To: p.Node, Seen: fmt.Sprintf("only %d of %d bytes went through the tunnel", max(0, sent), want)})
+			all = append(all, Failure{From: after.Node, To: p.Node, Observed: fmt.Sprintf("only %d of %d bytes went through the tunnel", max(0, sent), want)})
 		}
 	}
 	return all
@@ -128,21 +128,21 @@ func checkPodsToNodes(agents []Agent, nodes []string, haveSameFamilies func(a, b
 			case !haveSameFamilies(a.Node, p.Node):
 				mixed++
 			default:
-				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Seen: "the pods' route to its IP is outside the tunnel"})
+				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Observed: "the pods' route to its IP is outside the tunnel"})
 			}
 		}
 	}
 	pairs := len(nodes) * (len(nodes) - 1)
-	r.Says = fmt.Sprintf("verified %d of %d routes", verified, pairs)
+	r.Summary = fmt.Sprintf("verified %d of %d routes", verified, pairs)
 	switch {
 	case len(r.Failures) > 0:
-		r.Outcome, r.Next = Failed, diagnosticCommand(PodsToNodes)
+		r.Outcome, r.NextCommand = Failed, diagnosticCommand(PodsToNodes)
 	case disabled > 0:
-		r.Outcome, r.Says = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: encryptPodsToNodes is off, or an agent is older", disabled, pairs)
+		r.Outcome, r.Summary = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: encryptPodsToNodes is off, or an agent is older", disabled, pairs)
 	case mixed > 0:
-		r.Outcome, r.Says = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: the two nodes have different IP families", mixed, pairs)
+		r.Outcome, r.Summary = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: the two nodes have different IP families", mixed, pairs)
 	case verified < pairs:
-		r.Outcome, r.Says = NotRun, r.Says+": no agent reported the others"
+		r.Outcome, r.Summary = NotRun, r.Summary+": no agent reported the others"
 	}
 	return r
 }
@@ -159,12 +159,12 @@ func checkNodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
 		applies = applies || a.Report.EncryptNodes
 		for _, p := range a.Report.Peers {
 			if routes++; !p.NodeTrafficEncrypted {
-				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Seen: "the route to its IP is outside the tunnel"})
+				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Observed: "the route to its IP is outside the tunnel"})
 			}
 		}
 	}
-	if r.Says = "verified the routes to " + phrase.Count(routes, "peer"); len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, diagnosticCommand(NodeTraffic)
+	if r.Summary = "verified the routes to " + phrase.Count(routes, "peer"); len(r.Failures) > 0 {
+		r.Outcome, r.NextCommand = Failed, diagnosticCommand(NodeTraffic)
 	}
 	return r, applies && routes > 0
 }

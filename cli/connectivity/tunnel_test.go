@@ -32,8 +32,8 @@ func TestPodsToNodesPassesOnlyIfEveryRouteIsVerified(t *testing.T) {
 		}
 		haveSameFamilies := func(_, _ string) bool { return tt.name != "conversion to dual stack" }
 		got := checkPodsToNodes([]Agent{{Node: "n1", Report: tt.first}, {Node: "n2", Report: tt.second}}, []string{"n1", "n2"}, haveSameFamilies)
-		if got.Outcome != tt.want || !strings.Contains(got.Says, tt.says) {
-			t.Errorf("%s: got %s with %q, want %s with %q", tt.name, got.Outcome, got.Says, tt.want, tt.says)
+		if got.Outcome != tt.want || !strings.Contains(got.Summary, tt.says) {
+			t.Errorf("%s: got %s with %q, want %s with %q", tt.name, got.Outcome, got.Summary, tt.want, tt.says)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func parseAdminPeers(peer field) (out []policy.Peer) {
 		return ipBlockPeers(parseNetworks(f.items()...), nil)
 	case "domainNames":
 		for _, item := range f.items() {
-			name := policy.MakeDomain(item.scalarText())
+			name := policy.NormalizeDomain(item.scalarText())
 			if !domainName.MatchString(strings.TrimPrefix(string(name), "*.")) {
 				item.reject(item.withVariableHint("is not a domain name of two or more labels"))
 			}

@@ -215,7 +215,7 @@ func restrictToIPVersion(r parsedRule, version field) parsedRule {
 		version.reject("must be 4 or 6")
 	case r.AllPeers:
 		return r.withPeers(ipBlockPeers([]netip.Prefix{family}, nil))
-	case r.isForAPIServer || slices.ContainsFunc(r.Peers, policy.Peer.OfPods):
+	case r.isForAPIServer || slices.ContainsFunc(r.Peers, policy.Peer.SelectsPods):
 		version.markUnsupported("only networks can be limited to an IP family")
 	}
 	return r.filterPeers(func(p policy.Peer) bool { return p.Block != nil && p.Block.CIDR.Overlaps(family) })

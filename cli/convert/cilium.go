@@ -140,7 +140,7 @@ func (p *parser) parseCiliumRule(f field, d policy.Direction, action policy.Acti
 		r.Ports = append(r.Ports, parseCiliumPorts(item.withOwnOmittedFlag())...)
 	}
 	r.checkDNSServers()
-	if r.NamesDomains() { // only pods have named ports
+	if r.HasDomainPeer() { // only pods have named ports
 		r.Ports = slices.DeleteFunc(r.Ports, isNamedPort)
 	}
 	// A rule with only ports matches all peers, but an empty rule matches nothing.

@@ -126,7 +126,7 @@ func (in *input) convertPolicies(o Options) []string {
 		p.parsePolicy(s)
 	}
 	slices.SortStableFunc(in.policies, func(a, b *inputObject) int {
-		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.tieBreaker(), b.tieBreaker()))
+		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.sortKey(), b.sortKey()))
 	})
 	assignTiers(in, o)
 	if includesPolicyFamily(in.policies, familyCilium) {
@@ -158,7 +158,7 @@ func render(sources []*inputObject) []byte {
 	var problems []error
 	for _, s := range sources {
 		if s.Status != NotConvertible && len(s.output) > 0 {
-			text, err := suggestcmd.Manifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
+			text, err := suggestcmd.RenderManifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
 			out, problems = append(append(out, "---\n"...), text...), append(problems, err)
 		}
 	}
@@ -170,7 +170,7 @@ func render(sources []*inputObject) []byte {
 		return append(render(sources[:len(sources)/2]), render(sources[len(sources)/2:])...)
 	}
 	reason := err.Error()
-	if mistake, ok := errors.AsType[*manifest.Mistake](err); ok {
+	if mistake, ok := errors.AsType[*manifest.ValidationError](err); ok {
 		// Omit the line number, which refers to text that is never printed.
 		reason = mistake.Field + ": " + mistake.Problem
 	}

@@ -98,7 +98,7 @@ func clusterWith(t *testing.T, manifests string) policy.Cluster {
 		t.Fatalf("%s: %v", manifests, err)
 	}
 	for _, p := range found.Cluster.Pods {
-		found.Cluster.Answers = append(found.Cluster.Answers, policy.Answer{Pod: p.Key(), Name: "a.b.example.org", Address: addressOf("net")})
+		found.Cluster.DNSAnswers = append(found.Cluster.DNSAnswers, policy.DNSAnswer{Pod: p.Key(), Name: "a.b.example.org", Address: addressOf("net")})
 	}
 	found.Cluster.APIServer = []netip.AddrPort{netip.AddrPortFrom(addressOf("api"), 6443)}
 	return found.Cluster

@@ -25,7 +25,7 @@ var (
 // fqdnPeers converts an item of Cilium's toFQDNs. In its patterns, * matches within one label.
 func (p *parser) fqdnPeers(r *ciliumRule, selector field) []policy.Peer {
 	key, f := selector.oneOf("matchName", "matchPattern")
-	pattern := string(policy.MakeDomain(strings.TrimSpace(f.scalarText())))
+	pattern := string(policy.NormalizeDomain(strings.TrimSpace(f.scalarText())))
 	// suffix is the whole pattern if it has no wildcard, and otherwise the labels that follow the last wildcard.
 	suffix, wildcard := pattern, strings.LastIndex(pattern, "*")
 	if wildcard >= 0 && key == "matchPattern" {
@@ -72,7 +72,7 @@ func (r *ciliumRule) checkDNSServers() {
 		if p.Block != nil {
 			return !isInside(p.Block.CIDR, linkLocalNetworks())
 		}
-		return p.OfPods() && !podSelector{p.Namespaces, p.Pods}.mayOverlap(clusterDNSPods())
+		return p.SelectsPods() && !podSelector{p.Namespaces, p.Pods}.mayOverlap(clusterDNSPods())
 	}
 	for _, ports := range r.origin.lookup("toPorts").items() {
 		if dns := ports.lookup("rules").lookup("dns"); dns.present() && slices.ContainsFunc(r.Peers, mayBeUntrusted) {

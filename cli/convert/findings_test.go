@@ -29,7 +29,7 @@ func (tt conversionCase) check(t *testing.T, o Options) {
 	t.Helper()
 	r, c := convertAndApply(t, tt.policies, o)
 	var explanation strings.Builder
-	r.Explain(&explanation)
+	r.PrintReports(&explanation)
 	context := fmt.Sprintf("%s\n%s%s", tt.policies, &explanation, r.Manifests)
 	if r.Status != tt.status || !strings.Contains(explanation.String(), tt.explains) {
 		t.Errorf("got %s, want %s and %q\n%s", r.Status, tt.status, tt.explains, context)

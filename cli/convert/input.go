@@ -181,7 +181,7 @@ func (in *input) isRedefinition(s *inputObject) bool {
 	if s.namespaceAssumed || first.namespaceAssumed {
 		problem += "; if they belong to different namespaces, render the manifests first, or convert each namespace with -n"
 	}
-	in.conflicts = append(in.conflicts, &manifest.Mistake{File: s.object.File, Line: s.object.LineOffset + s.object.Node.Line, Object: s.kindAndName(), Problem: problem})
+	in.conflicts = append(in.conflicts, &manifest.ValidationError{File: s.object.File, Line: s.object.LineOffset + s.object.Node.Line, Object: s.kindAndName(), Problem: problem})
 	return true
 }
 

@@ -26,7 +26,7 @@ func subjectOf(p policy.Policy) podSelector {
 func (a *tierAssigner) collectIsolators() {
 	for _, p := range a.native {
 		for _, d := range bothDirections() {
-			if p.Tier == policy.NetworkPolicy && p.In(d) != nil {
+			if p.Tier == policy.NetworkPolicy && p.RulesFor(d) != nil {
 				a.isolators[d] = append(a.isolators[d], isolator{podSelector: subjectOf(p), namespaceNames: []string{p.Namespace}})
 			}
 		}

@@ -148,7 +148,7 @@ func ipBlockPeers(cidrs, except []netip.Prefix) (out []policy.Peer) {
 	for _, cidr := range cidrs {
 		holes := slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(cidr) })
 		if !isInside(cidr, holes) {
-			out = append(out, policy.Peer{Block: &policy.Block{CIDR: cidr, Except: holes}})
+			out = append(out, policy.Peer{Block: &policy.IPBlock{CIDR: cidr, Except: holes}})
 		}
 	}
 	return out

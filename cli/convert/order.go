@@ -7,14 +7,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// tieBreaker returns the text by which Calico 3.32 sorts policies of the same order (PolKVLess in felix/calc).
-func (s *inputObject) tieBreaker() string {
+// sortKey returns the text by which Calico 3.32 sorts policies of the same order (PolKVLess in felix/calc).
+func (s *inputObject) sortKey() string {
 	return s.name + "/" + s.namespace + "/" + s.object.Kind
 }
 
-// tieBreakers returns the text by which each version of Calico sorts policies of the same order. Recent versions keep a
+// sortKeysByVersion returns the text by which each version of Calico sorts policies of the same order. Recent versions keep a
 // name as written, and older ones always start it with the namespace and the tier.
-func (s *inputObject) tieBreakers() [2]string {
+func (s *inputObject) sortKeysByVersion() [2]string {
 	written := s.root().lookup("metadata").lookup("name").scalarText()
 	return [2]string{written + "/" + s.namespace + "/" + s.object.Kind, policy.Name{Namespace: s.namespace, Name: "default." + s.name}.String()}
 }
@@ -32,7 +32,7 @@ func (a *tierAssigner) rejectAmbiguousOrder() {
 			if first == second || !s.mayShareSubjects(t) {
 				continue
 			}
-			x, y := first.tieBreakers(), second.tieBreakers()
+			x, y := first.sortKeysByVersion(), second.sortKeysByVersion()
 			if x[0] < y[0] && x[1] < y[1] && first.namespaceAssumed == second.namespaceAssumed {
 				continue
 			}

@@ -97,13 +97,13 @@ func (o Options) mayShareTraffic(r, q parsedRule) bool {
 	}
 	return anyPair(r.Peers, q.Peers, func(a, b policy.Peer) bool {
 		switch {
-		case a.OfPods() && b.OfPods() && (r.origin.input.namespaceAssumed || q.origin.input.namespaceAssumed):
+		case a.SelectsPods() && b.SelectsPods() && (r.origin.input.namespaceAssumed || q.origin.input.namespaceAssumed):
 			return !areDisjoint(a.Pods, b.Pods)
-		case a.OfPods() && b.OfPods():
+		case a.SelectsPods() && b.SelectsPods():
 			return podSelector{a.Namespaces, a.Pods}.mayOverlap(podSelector{b.Namespaces, b.Pods})
 		case a.Block != nil && b.Block != nil:
 			return a.Block.CIDR.Overlaps(b.Block.CIDR)
-		case a.Block != nil && b.OfPods(), b.Block != nil && a.OfPods():
+		case a.Block != nil && b.SelectsPods(), b.Block != nil && a.SelectsPods():
 			return o.podsInBlocks([]policy.Peer{a, b}) != noPods
 		}
 		return true

@@ -57,8 +57,8 @@ type Result struct {
 	Manifests []byte   `json:"-"` // YAML for all policies that could be converted
 }
 
-// Explain writes the reports, the notes, and the number of policies with each status.
-func (r Result) Explain(w io.Writer) {
+// PrintReports writes the reports, the notes, and the number of policies with each status.
+func (r Result) PrintReports(w io.Writer) {
 	counts := map[Status]int{}
 	for _, report := range r.Reports {
 		counts[report.Status]++

@@ -128,11 +128,11 @@ func (a *tierAssigner) splitRules(i int) (admin []parsedRule, remaining remainin
 		}
 		switch {
 		case accepts:
-			if r.NamesDomains() && !a.AdminAccept {
+			if r.HasDomainPeer() && !a.AdminAccept {
 				r.origin.warn("cluster-wide domain names are allowed even if they resolve to a pod or a node")
 			}
 			admin = append(admin, expressible)
-		case a.AdminAccept && r.NamesDomains():
+		case a.AdminAccept && r.HasDomainPeer():
 			admin = append(admin, expressible.filterPeers(hasDomains))
 			rest = remainingRules{[]parsedRule{r.filterPeers(func(p policy.Peer) bool { return !hasDomains(p) })}, true}
 		default:
@@ -180,7 +180,7 @@ func (r parsedRule) withExplicitNetworks() parsedRule {
 // splitIngressPeers divides a rule into one that selects pods and one for its networks. If the networks contain the
 // whole pod range, the first rule selects all pods.
 func (a *tierAssigner) splitIngressPeers(r parsedRule) (pods, networks parsedRule, coverage podCoverage) {
-	pods, networks = r.filterPeers(policy.Peer.OfPods), r.filterPeers(func(p policy.Peer) bool { return !p.OfPods() })
+	pods, networks = r.filterPeers(policy.Peer.SelectsPods), r.filterPeers(func(p policy.Peer) bool { return !p.SelectsPods() })
 	switch {
 	case r.AllPeers:
 		networks, coverage = r, everyPod
@@ -221,7 +221,7 @@ func (a *tierAssigner) denyRule(s ruleSection, r parsedRule) parsedRule {
 // select its pods.
 func (a *tierAssigner) nativePolicyMayAllow(s ruleSection) bool {
 	return slices.ContainsFunc(a.native, func(p policy.Policy) bool {
-		rules := p.In(s.direction)
+		rules := p.RulesFor(s.direction)
 		return p.Tier == policy.NetworkPolicy && rules != nil && len(*rules) > 0 && s.subject.mayOverlap(subjectOf(p))
 	})
 }

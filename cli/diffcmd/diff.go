@@ -40,7 +40,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	}
 	for _, field := range after.UnknownChanges {
 		r.hasUnknownChanges = true
-		r.giveUp("the effect of a placeholder in " + field + "; substitute it in both versions")
+		r.markInconclusive("the effect of a placeholder in " + field + "; substitute it in both versions")
 	}
 	if before.LacksObjects || after.LacksObjects { // the omissions name them
 		r.hasUnknownChanges, r.inconclusive = true, true
@@ -51,13 +51,13 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 			printNotes(w, []string{o.Old, o.New}, [2][]string{before.Omissions, after.Omissions})
 			return DiffReport{}, problem
 		}
-		r.giveUp("any connection, because " + problem.Error())
+		r.markInconclusive("any connection, because " + problem.Error())
 	}
 	r.omissions = append(r.omissions, slices.Compact(slices.Sorted(slices.Values(slices.Concat(before.Omissions, after.Omissions))))...)
 	if r.result.TooComplex {
-		r.giveUp("pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
+		r.markInconclusive("pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
 	}
-	r.findings = lint.Introduced(before.Lint, after.Lint)
+	r.findings = lint.NewFindings(before.Lint, after.Lint)
 	r.compareServices(before, after)
 	r.compareGateways(before, after)
 	r.compareFirewalls(oldFirewalls, newFirewalls, after.Cluster.APIServer)
@@ -68,15 +68,15 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	if err != nil {
 		return DiffReport{}, err
 	}
-	seen := diff.Judge(before.Cluster, after.Cluster, traffic.Records)
-	r.lineUsage = r.result.Uses(seen)
+	flows := diff.EvaluateRecords(before.Cluster, after.Cluster, traffic.Records)
+	r.lineUsage = r.result.LineUsage(flows)
 	for _, gap := range traffic.Gaps {
 		r.flowGaps = append(r.flowGaps, gap.String())
 	}
-	if len(seen) == 0 {
+	if len(flows) == 0 {
 		r.flowGaps = append(r.flowGaps, o.Flows+" contains no connections")
 	}
-	if n := r.result.Unmatched(seen); n > 0 {
+	if n := r.result.UnmatchedCount(flows); n > 0 {
 		r.flowGaps = append(r.flowGaps, fmt.Sprintf("connections of pods that are not in the input were not counted: %d", n))
 	}
 	return r, nil
@@ -88,7 +88,7 @@ func otherNotes(m manifest.Manifests) []string {
 }
 
 func isEmpty(m manifest.Manifests) bool {
-	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited)+len(m.NodeFirewalls)+len(m.EgressGateways) == 0
+	return len(m.Endpoints)+len(m.HostNetworkEndpoints)+len(m.Cluster.Policies)+len(m.Cluster.Audited)+len(m.NodeFirewalls)+len(m.EgressGateways) == 0
 }
 
 func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Manifests, err error) {

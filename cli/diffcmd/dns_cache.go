@@ -14,20 +14,20 @@ import (
 // names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded,
 // and every client in a cluster with the cache may use names.
 // hadDNS reports whether a pod could query the cache at an IP before the change.
-func (e evaluation) lostDNS(hadDNS func(pod flow.Party, cache netip.Addr) bool) (unknown []Connection) {
-	isSettled := map[string]bool{}
+func (e evaluation) lostDNS(hadDNS func(pod flow.Endpoint, cache netip.Addr) bool) (unknown []Connection) {
+	isDone := map[string]bool{}
 	for _, x := range e.traffic.Records {
 		if x.Destination.Port == policy.DNSPort && x.Destination.QualifiedPodName() != "" && x.Verdict == flow.Allowed {
-			isSettled[output.EndpointName(x.Source)] = true
+			isDone[output.EndpointName(x.Source)] = true
 		}
 	}
 	for _, x := range slices.Backward(e.traffic.Records) {
 		client := output.EndpointName(x.Source)
 		mayUseName := e.hasDNSCache || x.Destination.Domain != "" || x.ServiceName != "" && !x.Destination.APIServer
-		if !mayUseName || x.End != flow.Egress || x.Verdict != flow.Allowed || x.Source.QualifiedPodName() == "" || isSettled[client] {
+		if !mayUseName || x.Direction != flow.Egress || x.Verdict != flow.Allowed || x.Source.QualifiedPodName() == "" || isDone[client] {
 			continue
 		}
-		isSettled[client] = true
+		isDone[client] = true
 		isLost := func(cache netip.Addr) bool {
 			return hadDNS(x.Source, cache) && !mayQueryCache(e.after, x.Source, cache)
 		}
@@ -48,7 +48,7 @@ func usualCacheIPs() []netip.Addr {
 }
 
 // mayQueryCache reports whether the policies let a recorded pod query NodeLocal DNSCache at an IP.
-func mayQueryCache(c policy.Cluster, client flow.Party, cache netip.Addr) bool {
+func mayQueryCache(c policy.Cluster, client flow.Endpoint, cache netip.Addr) bool {
 	pod := identity.Pod{Namespace: client.Namespace, Name: client.Pod, Labels: client.Labels, Addresses: []netip.Addr{client.Address}}
 	c.DNS, c.Pods = new(c.ClusterDNS()), []identity.Pod{pod}
 	query := policy.Flow{Source: client.Address, Destination: cache, Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}

@@ -19,14 +19,14 @@ import (
 	"github.com/kithnet/kith/policy/lint"
 )
 
-// Proposal is a change to the cluster's policies.
-type Proposal struct {
+// PolicyChange is a change to the cluster's policies.
+type PolicyChange struct {
 	Apply  manifest.Source // policies to apply; none if it has no paths
 	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
 }
 
 // readPolicies reads p.Apply. It refuses NodeFirewalls, whose effect a report without denials would hide.
-func (p Proposal) readPolicies() (manifest.Manifests, error) {
+func (p PolicyChange) readPolicies() (manifest.Manifests, error) {
 	p.Apply.NodeFirewalls, p.Apply.Lint = true, true
 	applied, err := manifest.Read(p.Apply)
 	if err == nil && len(applied.NodeFirewalls) > 0 {
@@ -36,34 +36,34 @@ func (p Proposal) readPolicies() (manifest.Manifests, error) {
 }
 
 // DryRun evaluates a policy change against recorded flows. It needs access only to the namespaces of the changed
-// NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in Report.Notes instead of
+// NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in DryRunReport.Notes instead of
 // printing them, so that both the CLI and the web UI can show them.
-func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.FlowSource) (Report, error) {
+func DryRun(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
 	var applied manifest.Manifests
 	var err error
 	if len(p.Apply.Paths) > 0 {
 		settings, _ := k.AgentSettings(ctx) // a user who may not read them gets the default limit
 		p.Apply.MaxElements = settings.ElementLimit()
 		if applied, err = p.readPolicies(); err != nil {
-			return Report{}, err
+			return DryRunReport{}, err
 		}
 	}
 	changed := p.changedPolicies(applied)
 	flows.Namespaces = namespacesOf(changed)
 	snapshot, err := k.Snapshot(ctx, flows.Namespaces...)
 	if i := slices.IndexFunc(p.Delete, func(name string) bool { return !strings.Contains(name, "/") }); i >= 0 && apierrors.IsForbidden(err) {
-		return Report{}, fmt.Errorf("--delete %[1]s names a ClusterNetworkPolicy, which needs access to the whole cluster: for a NetworkPolicy, use NS/%[1]s", p.Delete[i])
+		return DryRunReport{}, fmt.Errorf("--delete %[1]s names a ClusterNetworkPolicy, which needs access to the whole cluster: for a NetworkPolicy, use NS/%[1]s", p.Delete[i])
 	}
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	found, serviceNotes, err := p.readWithServices(ctx, k, snapshot, flows.Namespaces)
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	after, notes, err := p.applyTo(found, applied)
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	before := found.Cluster
 	affected, limitNotes := domainLimitEffects(before, after)
@@ -72,7 +72,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	flows.Pods = selectedPods(before, after, slices.Concat(changed, affected))
 	traffic, err := flows.Read(ctx, k)
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	before.Namespaces = traffic.WithPeerNamespaces(snapshot, before.Namespaces)
 	after.Namespaces = before.Namespaces
@@ -93,10 +93,10 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 }
 
 // readWithServices parses a snapshot together with the cluster's Services. It returns a note if RBAC forbids those.
-func (p Proposal) readWithServices(ctx context.Context, k *cluster.Client, s cluster.Snapshot, namespaces []string) (found manifest.Manifests, notes []string, err error) {
-	live := manifest.Live(s.Manifests())
+func (p PolicyChange) readWithServices(ctx context.Context, k *cluster.Client, s cluster.Snapshot, namespaces []string) (found manifest.Manifests, notes []string, err error) {
+	live := manifest.LiveSource(s.Manifests())
 	live.PodCIDRs, live.Lint = p.Apply.PodCIDRs, true
-	live.Listed, err = k.ListPermitted(ctx, cluster.Services, namespaces)
+	live.LiveLists, err = k.ListPermitted(ctx, cluster.Services, namespaces)
 	if apierrors.IsForbidden(err) {
 		notes = []string{fmt.Sprintf("not checked: whether a verdict depends on the node that receives an outside client (%v)", err)}
 	} else if err != nil && !apierrors.IsNotFound(err) {
@@ -107,7 +107,7 @@ func (p Proposal) readWithServices(ctx context.Context, k *cluster.Client, s clu
 }
 
 // changedPolicies returns the names of the policies that the proposal applies or deletes.
-func (p Proposal) changedPolicies(applied manifest.Manifests) (names []policy.Name) {
+func (p PolicyChange) changedPolicies(applied manifest.Manifests) (names []policy.Name) {
 	for _, one := range applied.Cluster.AllEnforced().Policies {
 		names = append(names, one.Key())
 	}
@@ -150,9 +150,9 @@ func selectedPods(before, after policy.Cluster, changed []policy.Name) []identit
 }
 
 // applyTo returns the cluster after the change, and warnings about it.
-func (p Proposal) applyTo(found, applied manifest.Manifests) (after policy.Cluster, notes []string, err error) {
+func (p PolicyChange) applyTo(found, applied manifest.Manifests) (after policy.Cluster, notes []string, err error) {
 	for _, existing := range found.Cluster.Policies {
-		if reason := found.Refused[existing.Key()]; reason != "" {
+		if reason := found.InvalidPolicies[existing.Key()]; reason != "" {
 			notes = append(notes, fmt.Sprintf("%s is not enforced as it is written: %s", existing.Key(), reason))
 		}
 	}
@@ -165,12 +165,12 @@ func (p Proposal) applyTo(found, applied manifest.Manifests) (after policy.Clust
 		after.Policies = slices.Delete(after.Policies, n, n+1)
 	}
 	if len(p.Apply.Paths) == 0 {
-		return after.SetAside(time.Now()), notes, nil
+		return after.SeparateUnenforced(time.Now()), notes, nil
 	}
 	if len(p.changedPolicies(applied)) == 0 {
 		return after, nil, errors.New("the files contain no NetworkPolicy or ClusterNetworkPolicy")
 	}
-	if len(applied.Ends)+len(applied.Hosts) > 0 {
+	if len(applied.Endpoints)+len(applied.HostNetworkEndpoints) > 0 {
 		notes = append(notes, "only policies are read from the files; pods, namespaces and nodes come from the cluster")
 	}
 	notes = append(notes, applied.Omissions...)
@@ -190,13 +190,13 @@ func applyPolicies(to, applied policy.Cluster) policy.Cluster {
 		}
 		to.Policies = append(to.Policies, p)
 	}
-	return to.SetAside(time.Now())
+	return to.SeparateUnenforced(time.Now())
 }
 
 // auditNotes returns a note for each policy that is not enforced, because of audit mode or its enforcement window.
 func auditNotes(c policy.Cluster) (notes []string) {
 	for _, p := range c.Audited {
-		if window := p.Term.Says(time.Now()); window != "" {
+		if window := p.Window.Describe(time.Now()); window != "" {
 			notes = append(notes, p.Key().String()+": "+window+": not currently enforced")
 			continue
 		}

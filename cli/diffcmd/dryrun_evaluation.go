@@ -26,8 +26,8 @@ type evaluation struct {
 	hasDNSCache   bool                    // the nodes run NodeLocal DNSCache
 }
 
-func (e evaluation) report() Report {
-	r := Report{Denied: []Connection{}, Allowed: []Connection{}, Coverage: e.traffic.Coverage, Unchecked: e.unchecked}
+func (e evaluation) report() DryRunReport {
+	r := DryRunReport{Denied: []Connection{}, Allowed: []Connection{}, Coverage: e.traffic.Coverage, Unchecked: e.unchecked}
 	records := slices.DeleteFunc(slices.Clone(e.traffic.Records), func(x flow.Record) bool { return x.Summary != nil && x.Summary.Scan })
 	if scans := len(e.traffic.Records) - len(records); scans > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("not evaluated: %d series of denied or unanswered attempts on many ports or peers", scans))
@@ -35,37 +35,37 @@ func (e evaluation) report() Report {
 	if records = slices.DeleteFunc(records, isFailedWithUnknownPod); len(records) > 0 {
 		r.Since = &records[0].Time
 	}
-	seen := diff.Judge(e.before, e.after, records)
-	affected := slices.DeleteFunc(slices.Clone(seen), func(s *diff.Seen) bool {
-		r.Seen += s.Count
+	flows := diff.EvaluateRecords(e.before, e.after, records)
+	affected := slices.DeleteFunc(slices.Clone(flows), func(s *diff.RecordedFlow) bool {
+		r.RecordedCount += s.Count
 		return !e.isAffected(s)
 	})
 	for _, s := range affected {
 		r.add(s)
 	}
-	hadDNS := func(pod flow.Party, cache netip.Addr) bool { return mayQueryCache(e.before, pod, cache) }
+	hadDNS := func(pod flow.Endpoint, cache netip.Addr) bool { return mayQueryCache(e.before, pod, cache) }
 	r.Unknown = append(r.Unknown, e.lostDNS(hadDNS)...)
-	result := diff.Between(e.before, e.after)
-	r.Changes = DiffReport{result: result, lineUsage: result.Uses(affected)}.changes()
-	r.weighGaps(changeKinds{
+	result := diff.CompareExisting(e.before, e.after)
+	r.Changes = DiffReport{result: result, lineUsage: result.LineUsage(affected)}.changes()
+	r.classifyGaps(changeKinds{
 		widensAccess:  result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() == "+" }),
 		narrowsEgress: result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() != "+" && c.Direction == policy.Egress.String() }),
 	})
 	for i := range r.Changes {
-		r.Changes[i].Incomplete = r.Seen == 0 || len(r.Missing) > 0
+		r.Changes[i].Incomplete = r.RecordedCount == 0 || len(r.Missing) > 0
 	}
-	if r.Seen > 0 {
-		r.UnusedRules = e.unusedRules(seen)
+	if r.RecordedCount > 0 {
+		r.UnusedRules = e.unusedRules(flows)
 	}
 	return r
 }
 
 // add lists an affected connection.
-func (r *Report) add(s *diff.Seen) {
+func (r *DryRunReport) add(s *diff.RecordedFlow) {
 	switch {
-	case s.Doubt != "":
+	case s.Uncertainty != "":
 		r.Unknown = mergeConnection(r.Unknown, s)
-	case s.Before:
+	case s.AllowedBefore:
 		r.Denied = mergeConnection(r.Denied, s)
 	default:
 		r.Allowed = mergeConnection(r.Allowed, s)
@@ -75,9 +75,9 @@ func (r *Report) add(s *diff.Seen) {
 // changeKinds describes a change as far as that decides which gaps in the records matter.
 type changeKinds struct{ widensAccess, narrowsEgress bool }
 
-// weighGaps marks the gaps that do not matter as minor, and lists the others as missing. A missing denial matters only if
+// classifyGaps marks the gaps that do not matter as minor, and lists the others as missing. A missing denial matters only if
 // the change could turn it into an allowed connection, and a pod's startup only if the change restricts egress.
-func (r *Report) weighGaps(change changeKinds) {
+func (r *DryRunReport) classifyGaps(change changeKinds) {
 	for i, g := range r.Coverage.Gaps {
 		r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !change.widensAccess || g.OnlyStartup && !change.narrowsEgress
 		if !r.Coverage.Gaps[i].Minor {
@@ -87,28 +87,28 @@ func (r *Report) weighGaps(change changeKinds) {
 }
 
 // isAffected reports whether the change alters the verdict of s, or may do so.
-func (e evaluation) isAffected(s *diff.Seen) bool {
+func (e evaluation) isAffected(s *diff.RecordedFlow) bool {
 	switch {
-	case s.Past || s.Unaffected:
+	case s.CannotRecur || s.Unaffected:
 		return false
-	case s.Doubt == "" && s.Before && len(e.unchecked) > 0 && s.AlwaysDenied():
+	case s.Uncertainty == "" && s.AllowedBefore && len(e.unchecked) > 0 && s.AlwaysDenied():
 		return false // the connection has never worked, probably because of a policy that the user may not read
 	}
-	return s.Doubt != "" || s.Before != s.After
+	return s.Uncertainty != "" || s.AllowedBefore != s.AllowedAfter
 }
 
 // isFailedWithUnknownPod reports whether r is a denied or unanswered connection with a pod that could not be
 // identified, usually because it had just been deleted. No change can break such a connection.
 func isFailedWithUnknownPod(r flow.Record) bool {
-	isUnidentified := func(p flow.Party) bool { return p.Summary != nil && p.Summary.Unidentified }
-	return (isUnidentified(r.Source) || isUnidentified(r.Destination)) && (r.Verdict == flow.Denied || r.Ending != nil && !r.Answered)
+	isUnidentified := func(p flow.Endpoint) bool { return p.Summary != nil && p.Summary.Unidentified }
+	return (isUnidentified(r.Source) || isUnidentified(r.Destination)) && (r.Verdict == flow.Denied || r.FinalStats != nil && !r.Answered)
 }
 
 // mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
-func mergeConnection(all []Connection, s *diff.Seen) []Connection {
+func mergeConnection(all []Connection, s *diff.RecordedFlow) []Connection {
 	c := Connection{
 		From: output.EndpointName(s.Source), To: cmp.Or(s.Destination.Domain, output.EndpointName(s.Destination)), Port: s.Destination.Port, Protocol: s.Protocol,
-		Count: s.Count, Last: s.Last, Causes: changeCauses(s.Turns), Uncertainty: s.Doubt, FromHistory: s.Source.Summary != nil, LongLived: s.LongLived,
+		Count: s.Count, Last: s.Last, Causes: changeCauses(s.DecisionChanges), Uncertainty: s.Uncertainty, FromHistory: s.Source.Summary != nil, LongLived: s.LongLived,
 	}
 	if s.Destination.APIServer {
 		c.To = "API server"
@@ -131,19 +131,19 @@ func mergeConnection(all []Connection, s *diff.Seen) []Connection {
 
 // unusedRules returns the rules that match no recorded connection after the change. It examines the changed policies
 // and the other NetworkPolicies of their namespaces, including those in audit mode.
-func (e evaluation) unusedRules(seen []*diff.Seen) (unused []UnusedRule) {
+func (e evaluation) unusedRules(flows []*diff.RecordedFlow) (unused []UnusedRule) {
 	c := e.after.AllEnforced()
 	c.Policies = slices.DeleteFunc(c.Policies, func(p policy.Policy) bool {
 		return !slices.ContainsFunc(e.changed, func(n policy.Name) bool { return n == p.Key() || n.Namespace != "" && n.Namespace == p.Namespace })
 	})
 	slices.SortFunc(c.Policies, policy.Policy.Compare)
-	used, dns := diff.UsedRules(c, seen), c.ClusterDNS()
+	used, dns := diff.UsedRules(c, flows), c.ClusterDNS()
 	for _, p := range c.Policies {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if p.In(d) == nil {
+			if p.RulesFor(d) == nil {
 				continue
 			}
-			for i, rule := range *p.In(d) {
+			for i, rule := range *p.RulesFor(d) {
 				mayServeCache := d == policy.Egress && dns.IsMatchedBy(p, rule, identity.UDP) // its queries are not recorded
 				if !used[diff.RuleRef{Policy: p.Key(), Direction: d, Index: i}] && !mayServeCache && !e.mayMatchOwnNode(p, rule) {
 					unused = append(unused, UnusedRule{Policy: p.Key().String(), Direction: d.String(), Index: i, Summary: summarizeRule(rule, d)})

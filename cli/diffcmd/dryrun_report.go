@@ -15,17 +15,17 @@ import (
 	"github.com/kithnet/kith/policy/lint"
 )
 
-// Report describes the effect that a policy change would have on recorded connections.
-type Report struct {
+// DryRunReport describes the effect that a policy change would have on recorded connections.
+type DryRunReport struct {
 	// number of recorded connections; a lower bound with a traffic history
-	Seen    uint64       `json:"seen"`
-	Since   *time.Time   `json:"since,omitempty"` // time of the oldest record
-	Denied  []Connection `json:"denied"`          // connections that would become denied
-	Allowed []Connection `json:"allowed"`         // connections that would become allowed
-	Changes []Change     `json:"changes"`         // all changes, with or without recorded traffic
-	Unknown []Connection `json:"unsure,omitempty"`
-	Missing []string     `json:"missing,omitempty"` // the gaps in Coverage that are not minor, as text
-	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
+	RecordedCount uint64       `json:"seen"`
+	Since         *time.Time   `json:"since,omitempty"` // time of the oldest record
+	Denied        []Connection `json:"denied"`          // connections that would become denied
+	Allowed       []Connection `json:"allowed"`         // connections that would become allowed
+	Changes       []Change     `json:"changes"`         // all changes, with or without recorded traffic
+	Unknown       []Connection `json:"unsure,omitempty"`
+	Missing       []string     `json:"missing,omitempty"` // the gaps in Coverage that are not minor, as text
+	Notes         []string     `json:"notes,omitempty"`   // warnings about the policies
 	// Warnings are those of lint. They do not change the exit code.
 	Warnings []lint.Finding `json:"warnings,omitempty"`
 
@@ -66,7 +66,7 @@ func (u UnusedRule) String() string {
 }
 
 // Print writes the effects on recorded connections, the unused rules and the coverage, without the report's notes.
-func (r Report) Print(w io.Writer) {
+func (r DryRunReport) Print(w io.Writer) {
 	r.printEffects(w)
 	fmt.Fprintln(w, r.Summary())
 	fmt.Fprint(w, kinds.OmittedLine("", r.OmittedKinds))
@@ -78,7 +78,7 @@ func (r Report) Print(w io.Writer) {
 }
 
 // PrintDetails is like Print, but also lists all changes and all gaps.
-func (r Report) PrintDetails(w io.Writer) {
+func (r DryRunReport) PrintDetails(w io.Writer) {
 	r.printEffects(w)
 	if len(r.Changes) > 0 {
 		fmt.Fprintln(w, "All changes, including those without recorded traffic:")
@@ -96,7 +96,7 @@ func printLines(w io.Writer, lines []string) {
 	}
 }
 
-func (r Report) printEffects(w io.Writer) {
+func (r DryRunReport) printEffects(w io.Writer) {
 	for _, some := range []struct {
 		title string
 		all   []Connection
@@ -123,9 +123,9 @@ func (r Report) printEffects(w io.Writer) {
 }
 
 // Summary counts the affected connections.
-func (r Report) Summary() string {
+func (r DryRunReport) Summary() string {
 	switch {
-	case r.Seen == 0:
+	case r.RecordedCount == 0:
 		return "No connections were recorded, so usage is unknown."
 	case len(r.Denied)+len(r.Allowed)+len(r.Unknown) == 0:
 		return "No recorded connection is affected."
@@ -137,7 +137,7 @@ func (r Report) Summary() string {
 	if r.Coverage.Uses(cluster.FromHistory) {
 		return "Recorded connections " + effects
 	}
-	return fmt.Sprintf("Connections since %s: %d. Of those, pairs %s", r.Since.UTC().Format(time.RFC3339), r.Seen, effects)
+	return fmt.Sprintf("Connections since %s: %d. Of those, pairs %s", r.Since.UTC().Format(time.RFC3339), r.RecordedCount, effects)
 }
 
 func (c Connection) String() string {

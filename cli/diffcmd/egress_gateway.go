@@ -50,7 +50,7 @@ func (r *DiffReport) compareGateways(before, after manifest.Manifests) {
 		after.Cluster.Policies, newByName = asPolicies(newRules, bit)
 		lines, complete := diff.CompareExternal(before.Cluster, after.Cluster)
 		if !complete {
-			r.giveUp("EgressGateways, because their selectors are too complex; compare fewer at a time")
+			r.markInconclusive("EgressGateways, because their selectors are too complex; compare fewer at a time")
 			return
 		}
 		for _, l := range lines {
@@ -61,7 +61,7 @@ func (r *DiffReport) compareGateways(before, after manifest.Manifests) {
 			c := newChange(diff.Line{Allowed: now.route != routeDropped, Direction: l.Direction, Ports: l.Ports}, []string{l.Subject}, l.Peers)
 			c.EgressGateway, c.BySelector = true, true
 			c.Partial = l.Partial
-			c.Causes = []changeCause{{Direction: c.Direction, Before: routes.describe(was), Now: routes.describe(now)}}
+			c.Causes = []changeCause{{Direction: c.Direction, Before: routes.describe(was), After: routes.describe(now)}}
 			r.gatewayChanges = append(r.gatewayChanges, c)
 		}
 	}
@@ -120,7 +120,7 @@ func asPolicies(rules []gatewayRule, bit int) (policies []policy.Policy, byName 
 			rule.Action = policy.Deny
 		}
 		for _, cidr := range from.destinations {
-			rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: cidr}})
+			rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.IPBlock{CIDR: cidr}})
 		}
 		p := policy.Policy{Tier: policy.Admin, Priority: int32(i), Name: fmt.Sprint(i), Egress: &policy.Rules{rule}}
 		// Package manifest returns only valid objects.

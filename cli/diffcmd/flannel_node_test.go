@@ -18,7 +18,7 @@ import (
 func TestDryRunEvaluatesTrafficOfFlannelNode(t *testing.T) {
 	closed := policy.Policy{Namespace: "data", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}}
 	office := policy.Policy{Namespace: "data", Name: "office", Subject: labels.Everything(), Ingress: &policy.Rules{
-		{AllPorts: true, Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}}},
+		{AllPorts: true, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}}},
 	}}
 	for name, c := range map[string]struct {
 		client, server          string
@@ -43,9 +43,9 @@ func TestDryRunEvaluatesTrafficOfFlannelNode(t *testing.T) {
 		after := before
 		after.Policies = []policy.Policy{closed, office}
 		record := flow.Record{
-			Time: time.Now(), Node: "two", End: flow.Ingress, Verdict: c.verdict, Protocol: "TCP",
-			Source:      flow.Party{Address: netip.MustParseAddr(c.client)},
-			Destination: flow.Party{Address: netip.MustParseAddr(c.server), Port: 5432, Who: &flow.Who{Namespace: "data", Pod: "db-0"}},
+			Time: time.Now(), Node: "two", Direction: flow.Ingress, Verdict: c.verdict, Protocol: "TCP",
+			Source:      flow.Endpoint{Address: netip.MustParseAddr(c.client)},
+			Destination: flow.Endpoint{Address: netip.MustParseAddr(c.server), Port: 5432, Owner: &flow.Owner{Namespace: "data", Pod: "db-0"}},
 		}
 		r := evaluation{before: before, after: after, traffic: cluster.Traffic{Records: []flow.Record{record}}}.report()
 		if len(r.Denied) != c.wantDenied || len(r.Unknown) != c.wantUnknown || len(r.Allowed) != 0 {

@@ -14,28 +14,28 @@ import (
 // hostNetwork pod.
 func hostNetworkChanges(before, after manifest.Manifests) (out []Change) {
 	const host, pod = "it uses hostNetwork, so no policy selects it and peers see its node's IP", "it is on the pod network, where policies apply"
-	all := []diff.Range{{Protocol: identity.TCP, Last: 65535}, {Protocol: identity.UDP, Last: 65535}, {Protocol: identity.SCTP, Last: 65535}, {}}
-	add := func(e matrix.End, was, now string) {
+	all := []diff.PortRange{{Protocol: identity.TCP, Last: 65535}, {Protocol: identity.UDP, Last: 65535}, {Protocol: identity.SCTP, Last: 65535}, {}}
+	add := func(e matrix.Endpoint, was, now string) {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			c := newChange(diff.Line{Allowed: now == host, Direction: d, Ports: all}, []string{e.Name}, []string{"anywhere"})
 			c.Causes, c.Partial = []changeCause{{d.String(), was, now}}, now == pod
 			out = append(out, c)
 		}
 	}
-	has := func(ends []matrix.End, e matrix.End) bool {
-		return slices.ContainsFunc(ends, func(other matrix.End) bool { return other.Name == e.Name })
+	has := func(endpoints []matrix.Endpoint, e matrix.Endpoint) bool {
+		return slices.ContainsFunc(endpoints, func(other matrix.Endpoint) bool { return other.Name == e.Name })
 	}
-	for _, e := range after.Hosts {
+	for _, e := range after.HostNetworkEndpoints {
 		switch {
-		case has(before.Hosts, e):
-		case has(before.Ends, e):
+		case has(before.HostNetworkEndpoints, e):
+		case has(before.Endpoints, e):
 			add(e, pod, host)
 		default:
 			add(e, diff.Cause{Absent: true}.String(), host)
 		}
 	}
-	for _, e := range before.Hosts {
-		if has(after.Ends, e) {
+	for _, e := range before.HostNetworkEndpoints {
+		if has(after.Endpoints, e) {
 			add(e, host, pod)
 		}
 	}

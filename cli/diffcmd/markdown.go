@@ -14,25 +14,25 @@ import (
 // for the headings and the counts of omitted lines.
 const markdownBudget = 64_000
 
-// maxAllowancesInRow keeps one row from using up markdownBudget.
-const maxAllowancesInRow = 30
+// maxStillAllowedInRow keeps one row from using up markdownBudget.
+const maxStillAllowedInRow = 30
 
 // printMarkdown prints a comment for a pull request. If the rows do not all fit, those that allow traffic have priority.
 func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
-	var remarks strings.Builder
+	var footnotes strings.Builder
 	if len(r.findings) > 0 {
-		fmt.Fprintf(&remarks, "\n**%s**\n%s", lintreport.Introduction(r.findings), lintreport.Markdown(r.findings, markdownBudget/4))
+		fmt.Fprintf(&footnotes, "\n**%s**\n%s", lintreport.NewFindingsHeading(r.findings), lintreport.Markdown(r.findings, markdownBudget/4))
 	}
-	var omittedRemarks, omittedRows int
-	for _, text := range r.remarks(all) {
+	var omittedFootnotes, omittedRows int
+	for _, text := range r.footnotes(all) {
 		paragraph := "\n" + output.EscapeMarkdown(text) + "\n"
-		if remarks.Len()+len(paragraph) > markdownBudget/2 {
-			omittedRemarks++
+		if footnotes.Len()+len(paragraph) > markdownBudget/2 {
+			omittedFootnotes++
 			continue
 		}
-		remarks.WriteString(paragraph)
+		footnotes.WriteString(paragraph)
 	}
-	rows, space := make([]string, len(all)), markdownBudget-remarks.Len()
+	rows, space := make([]string, len(all)), markdownBudget-footnotes.Len()
 	for _, sign := range []string{"+", "-"} {
 		for i, c := range all {
 			if c.Sign() != sign {
@@ -57,20 +57,20 @@ func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
 	if omittedRows > 0 {
 		fmt.Fprintf(w, "\n**Rows omitted for length: %d.** `-o text` prints all of them.\n", omittedRows)
 	}
-	fmt.Fprint(w, remarks.String())
-	if omittedRemarks > 0 {
-		fmt.Fprintf(w, "\n**Not compared, and omitted for length: %d more.** `-o text` prints all of them.\n", omittedRemarks)
+	fmt.Fprint(w, footnotes.String())
+	if omittedFootnotes > 0 {
+		fmt.Fprintf(w, "\n**Not compared, and omitted for length: %d more.** `-o text` prints all of them.\n", omittedFootnotes)
 	}
 }
 
 func (r DiffReport) markdownRow(c Change) string {
 	var now, before []string
 	for _, cause := range c.Causes {
-		now, before = append(now, cause.Now), append(before, cause.Before)
+		now, before = append(now, cause.After), append(before, cause.Before)
 	}
 	ports, kept := c.portText(), c.stillAllowedTexts()
-	if omitted := len(kept) - maxAllowancesInRow; omitted > 0 {
-		kept = append(kept[:maxAllowancesInRow], fmt.Sprintf("and %d more, which -o text prints", omitted))
+	if omitted := len(kept) - maxStillAllowedInRow; omitted > 0 {
+		kept = append(kept[:maxStillAllowedInRow], fmt.Sprintf("and %d more, which -o text prints", omitted))
 	}
 	switch {
 	case len(kept) > 0 && c.Partial:

@@ -24,7 +24,7 @@ func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiSe
 	}
 	changes, complete := nodefirewall.Compare(before, after, network, time.Now())
 	if !complete {
-		r.giveUp("some combinations of Node labels, because the NodeFirewalls' selectors or destinations are too complex; compare fewer at a time")
+		r.markInconclusive("some combinations of Node labels, because the NodeFirewalls' selectors or destinations are too complex; compare fewer at a time")
 	}
 	for _, c := range changes {
 		r.firewallChanges = append(r.firewallChanges, newFirewallChange(c))
@@ -34,7 +34,7 @@ func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiSe
 func newFirewallChange(from nodefirewall.Change) Change {
 	line := diff.Line{Allowed: from.Allowed, Direction: policy.Ingress}
 	for _, p := range from.Ports {
-		line.Ports = append(line.Ports, diff.Range{Protocol: p.Protocol, First: p.First, Last: p.Last})
+		line.Ports = append(line.Ports, diff.PortRange{Protocol: p.Protocol, First: p.First, Last: p.Last})
 	}
 	c := newChange(line, []string{from.Nodes.String()}, []string{describeAddresses(from.From, "every outside", "host")})
 	c.Ports = strings.Replace(c.Ports, "ICMP and others", "protocols without ports", 1) // ping is always allowed
@@ -51,7 +51,7 @@ func newFirewallChange(from nodefirewall.Change) Change {
 		}
 		return "NodeFirewall " + strings.Join(names, ", ")
 	}
-	c.Causes = []changeCause{{Direction: c.Direction, Before: describe(from.Before), Now: describe(from.After)}}
+	c.Causes = []changeCause{{Direction: c.Direction, Before: describe(from.Before), After: describe(from.After)}}
 	return c
 }
 
@@ -71,9 +71,9 @@ func describeAddresses(cidrs []netip.Prefix, every, noun string) string {
 	for _, cidr := range cidrs {
 		b.RemovePrefix(cidr)
 	}
-	others, _ := b.IPSet() // the CIDRs are valid
+	peers, _ := b.IPSet() // the CIDRs are valid
 	all, prefix := every+" "+noun, ""
-	if rest := others.Prefixes(); len(rest) == 0 {
+	if rest := peers.Prefixes(); len(rest) == 0 {
 		return all
 	} else if len(rest) < len(cidrs) {
 		prefix, cidrs = all+" except ", rest
@@ -99,7 +99,7 @@ func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Obj
 			notes = append(notes, fmt.Sprintf("NodeFirewall %s is in audit mode (not enforced)", f.Name))
 		case !f.AwaitsConfirmation():
 		case f.HasLostList() && confirmed >= 0:
-			if f.Management.Kept = other.NodeFirewalls[confirmed].Restriction(); f.AwaitsConfirmation() {
+			if f.Management.LastConfirmed = other.NodeFirewalls[confirmed].Restriction(); f.AwaitsConfirmation() {
 				notes = append(notes, fmt.Sprintf("NodeFirewall %s lacks the annotation %s, so %s", f.Name, annotation, f.UnconfirmedEffect()))
 			}
 		case confirmedInFiles && !f.HasLostList():

@@ -15,21 +15,21 @@ import (
 
 // OwnNodeDenials reports the recorded connections from pods to their own node that the cluster's NetworkPolicies deny.
 // It sets flows.Pods itself.
-func OwnNodeDenials(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.FlowSource) (Report, error) {
+func OwnNodeDenials(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
 	snapshot, err := k.Snapshot(ctx)
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	found, _, err := p.readWithServices(ctx, k, snapshot, nil)
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	e := withoutEgressIsolation(found.Cluster)
 	e.hasDNSCache = found.HasDNSCache()
 	flows.Pods = selectedPods(e.before, e.after, e.changed)
 	traffic, err := flows.Read(ctx, k)
 	if err != nil {
-		return Report{}, err
+		return DryRunReport{}, err
 	}
 	return e.ownNodeReport(traffic), nil
 }
@@ -50,28 +50,28 @@ func withoutEgressIsolation(c policy.Cluster) evaluation {
 func isolatesEgress(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.Egress != nil }
 
 // ownNodeReport is like report, but only for the connections to a pod's own node.
-func (e evaluation) ownNodeReport(traffic cluster.Traffic) Report {
+func (e evaluation) ownNodeReport(traffic cluster.Traffic) DryRunReport {
 	e.traffic = traffic
-	r := Report{Denied: []Connection{}, Allowed: []Connection{}, Changes: []Change{}, Coverage: traffic.Coverage}
+	r := DryRunReport{Denied: []Connection{}, Allowed: []Connection{}, Changes: []Change{}, Coverage: traffic.Coverage}
 	var toNode []flow.Record
-	for x := range flow.Once(e.traffic.Records) {
-		if r.Seen += max(x.Count, 1); r.Since == nil {
+	for x := range flow.Deduplicate(e.traffic.Records) {
+		if r.RecordedCount += max(x.Count, 1); r.Since == nil {
 			r.Since = &x.Time
 		}
 		if e.mayHaveReachedOwnNode(x) {
 			toNode = append(toNode, x)
 		}
 	}
-	for _, s := range diff.Judge(e.before, e.after, toNode) {
+	for _, s := range diff.EvaluateRecords(e.before, e.after, toNode) {
 		if s.Destination.Address.IsLoopback() && s.Destination.Summary != nil {
-			s.Doubt, s.Turns = "the node redirects it; if it is DNS, a rule must allow port 53 of the address that the pod dials", nil
+			s.Uncertainty, s.DecisionChanges = "the node redirects it; if it is DNS, a rule must allow port 53 of the address that the pod dials", nil
 		}
 		if e.isAffected(s) {
 			r.add(s)
 		}
 	}
-	r.Unknown = append(r.Unknown, e.lostDNS(func(flow.Party, netip.Addr) bool { return true })...)
-	r.weighGaps(changeKinds{narrowsEgress: true})
+	r.Unknown = append(r.Unknown, e.lostDNS(func(flow.Endpoint, netip.Addr) bool { return true })...)
+	r.classifyGaps(changeKinds{narrowsEgress: true})
 	return r
 }
 
@@ -79,15 +79,15 @@ func (e evaluation) ownNodeReport(traffic cluster.Traffic) Report {
 // pod's node. A traffic history lacks the pod's node, and no record shows that an unlisted IP is a node's.
 func (e evaluation) mayHaveReachedOwnNode(x flow.Record) bool {
 	from, to := x.Source, x.Destination
-	if x.End != flow.Egress || x.Verdict != flow.Allowed || x.Implied || from.QualifiedPodName() == "" || to.QualifiedPodName() != "" {
+	if x.Direction != flow.Egress || x.Verdict != flow.Allowed || x.Derived || from.QualifiedPodName() == "" || to.QualifiedPodName() != "" {
 		return false
 	}
 	isolatedSince, isIsolated := e.egressIsolatedSince(from.Namespace)
-	isSecondary := slices.ContainsFunc(e.after.Nodes, func(n policy.Node) bool { return slices.Contains(n.Secondary, to.Address) })
+	isSecondary := slices.ContainsFunc(e.after.Nodes, func(n policy.Node) bool { return slices.Contains(n.SecondaryIPs, to.Address) })
 	switch {
 	case !isIsolated || x.Summary != nil && x.Summary.Scan || to.Summary != nil && to.Summary.Unidentified:
 		return false
-	case to.Who != nil || isSecondary || to.APIServer || to.Address.IsLinkLocalUnicast() || to.Address.IsLoopback():
+	case to.Owner != nil || isSecondary || to.APIServer || to.Address.IsLinkLocalUnicast() || to.Address.IsLoopback():
 		return true // also on another node, because the pod may move
 	case x.Summary != nil:
 		return x.Time.Add(history.RefreshInterval).After(isolatedSince)

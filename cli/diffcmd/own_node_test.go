@@ -16,7 +16,7 @@ import (
 
 func TestOwnNodeReportListsOnlyWhatThePoliciesDeny(t *testing.T) {
 	isolatedAt := time.Date(2026, 3, 4, 0, 0, 0, 0, time.UTC)
-	resolver := policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.1/32")}}}, AllPorts: true}
+	resolver := policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("172.18.0.1/32")}}}, AllPorts: true}
 	denyAll := policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}
 	c := policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
@@ -29,9 +29,9 @@ func TestOwnNodeReportListsOnlyWhatThePoliciesDeny(t *testing.T) {
 	connection := func(to string, change func(*flow.Record)) flow.Record {
 		server := netip.MustParseAddrPort(to)
 		r := flow.Record{
-			Time: isolatedAt.Add(time.Hour), End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP",
-			Source:      flow.Party{Address: netip.MustParseAddr("10.244.1.2"), Who: &flow.Who{Namespace: "shop", Pod: "web"}},
-			Destination: flow.Party{Address: server.Addr(), Port: server.Port()},
+			Time: isolatedAt.Add(time.Hour), Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP",
+			Source:      flow.Endpoint{Address: netip.MustParseAddr("10.244.1.2"), Owner: &flow.Owner{Namespace: "shop", Pod: "web"}},
+			Destination: flow.Endpoint{Address: server.Addr(), Port: server.Port()},
 		}
 		change(&r)
 		return r
@@ -41,17 +41,17 @@ func TestOwnNodeReportListsOnlyWhatThePoliciesDeny(t *testing.T) {
 		record          flow.Record
 		denied, unknown int
 	}{
-		"kubelet":                  {connection("172.18.0.2:10250", func(r *flow.Record) { r.Destination.Who = &flow.Who{Node: "a"} }), 1, 0},
+		"kubelet":                  {connection("172.18.0.2:10250", func(r *flow.Record) { r.Destination.Owner = &flow.Owner{Node: "a"} }), 1, 0},
 		"floating IP":              {connection("172.18.0.99:6443", unchanged), 1, 0},
 		"before the isolation":     {connection("203.0.113.7:443", func(r *flow.Record) { r.Time = isolatedAt.Add(-time.Hour) }), 0, 0},
 		"already denied":           {connection("203.0.113.7:443", func(r *flow.Record) { r.Verdict = flow.Denied }), 0, 0},
 		"allowed resolver":         {connection("172.18.0.1:53", unchanged), 0, 0},
-		"resolver in a history":    {connection("127.0.0.11:41234", func(r *flow.Record) { r.Destination.Summary = &flow.PartySummary{} }), 0, 1},
+		"resolver in a history":    {connection("127.0.0.11:41234", func(r *flow.Record) { r.Destination.Summary = &flow.EndpointSummary{} }), 0, 1},
 		"names without a DNS rule": {connection("172.18.0.1:443", func(r *flow.Record) { r.Destination.Domain = "example.com" }), 0, 1},
 	} {
 		r := withoutEgressIsolation(c).ownNodeReport(cluster.Traffic{Records: []flow.Record{tt.record}})
-		if len(r.Denied) != tt.denied || len(r.Unknown) != tt.unknown || len(r.Allowed) > 0 || r.Seen != 1 {
-			t.Errorf("%s: got denied %v, unknown %v and allowed %v of %d, want %d denied and %d unknown of 1", name, r.Denied, r.Unknown, r.Allowed, r.Seen, tt.denied, tt.unknown)
+		if len(r.Denied) != tt.denied || len(r.Unknown) != tt.unknown || len(r.Allowed) > 0 || r.RecordedCount != 1 {
+			t.Errorf("%s: got denied %v, unknown %v and allowed %v of %d, want %d denied and %d unknown of 1", name, r.Denied, r.Unknown, r.Allowed, r.RecordedCount, tt.denied, tt.unknown)
 		}
 	}
 }
@@ -62,7 +62,7 @@ func clusterWithDNS(policies ...policy.Policy) policy.Cluster {
 	return policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "kube-system"}},
 		Nodes: []policy.Node{{
-			Name: "a", Addresses: kithtest.Addrs("172.18.0.2"), Secondary: kithtest.Addrs("172.18.0.99"), PodCIDRs: kithtest.Prefixes("10.244.1.0/24"),
+			Name: "a", Addresses: kithtest.Addrs("172.18.0.2"), SecondaryIPs: kithtest.Addrs("172.18.0.99"), PodCIDRs: kithtest.Prefixes("10.244.1.0/24"),
 		}},
 		Pods:     []identity.Pod{{Namespace: "kube-system", Name: "coredns", Labels: map[string]string{"k8s-app": "kube-dns"}, Addresses: kithtest.Addrs("10.244.1.9")}},
 		Policies: policies,
@@ -74,15 +74,15 @@ func egressOfShop(rules ...policy.Rule) policy.Policy {
 }
 
 func toBlock(cidr string, except ...string) policy.Rule {
-	return policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr), Except: kithtest.Prefixes(except...)}}}, AllPorts: true}
+	return policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr), Except: kithtest.Prefixes(except...)}}}, AllPorts: true}
 }
 
 func recordOfWeb(to, domain string) flow.Record {
 	server := netip.MustParseAddrPort(to)
 	return flow.Record{
-		Time: policyCreation.Add(time.Hour), End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP",
-		Source:      flow.Party{Address: netip.MustParseAddr("10.244.1.2"), Who: &flow.Who{Namespace: "shop", Pod: "web"}},
-		Destination: flow.Party{Address: server.Addr(), Port: server.Port(), Domain: domain},
+		Time: policyCreation.Add(time.Hour), Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP",
+		Source:      flow.Endpoint{Address: netip.MustParseAddr("10.244.1.2"), Owner: &flow.Owner{Namespace: "shop", Pod: "web"}},
+		Destination: flow.Endpoint{Address: server.Addr(), Port: server.Port(), Domain: domain},
 	}
 }
 
@@ -120,9 +120,9 @@ func TestOwnNodeReportMissesNoLoss(t *testing.T) {
 	}
 }
 
-func TestOwnNodeReportDoubtsEveryClientWhereTheCacheRuns(t *testing.T) {
+func TestOwnNodeReportIsUncertainOfEveryClientWhereTheCacheRuns(t *testing.T) {
 	web, coreDNS := recordOfWeb("172.18.0.2:6443", ""), recordOfWeb("172.18.0.2:6443", "")
-	coreDNS.Source = flow.Party{Address: netip.MustParseAddr("10.244.1.9"), Who: &flow.Who{Namespace: "kube-system", Pod: "coredns", Labels: map[string]string{"k8s-app": "kube-dns"}}}
+	coreDNS.Source = flow.Endpoint{Address: netip.MustParseAddr("10.244.1.9"), Owner: &flow.Owner{Namespace: "kube-system", Pod: "coredns", Labels: map[string]string{"k8s-app": "kube-dns"}}}
 	egressOfSystem := egressOfShop(toBlock("172.18.0.2/32"))
 	egressOfSystem.Namespace = "kube-system"
 	e := withoutEgressIsolation(clusterWithDNS(egressOfShop(toBlock("172.18.0.2/32")), egressOfSystem))

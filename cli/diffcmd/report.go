@@ -25,15 +25,15 @@ type DiffReport struct {
 	gatewayChanges     []Change
 	findings           []lint.Finding // those that only the new version has
 	inconclusive       bool
-	hasUnknownChanges  bool       // input that was not compared hides the effect of a change
-	omissions          []string   // input that was not compared
-	flowGaps           []string   // reasons why the counts in lineUsage may be too low
-	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
+	hasUnknownChanges  bool         // input that was not compared hides the effect of a change
+	omissions          []string     // input that was not compared
+	flowGaps           []string     // reasons why the counts in lineUsage may be too low
+	lineUsage          []diff.Usage // recorded traffic for each of result.Lines; nil without flow records
 }
 
 // Change is one entry of a report: a set of connections whose verdict changes.
 type Change struct {
-	Now       string   `json:"now"` // the new verdict: allow or deny
+	Verdict   string   `json:"now"` // the new verdict: allow or deny
 	Subjects  []string `json:"subjects"`
 	Direction string   `json:"direction"`
 	// Peers are the other ends of the connections. It is empty for a subject that reaches itself through a Service.
@@ -55,7 +55,7 @@ type Change struct {
 	// Partial is true if only some of the described connections change, because other rules decide the rest.
 	Partial bool `json:"partial,omitempty"`
 	// StillAllowed lists what a first policy allows, or the exceptions to a Partial change that denies.
-	StillAllowed []allowance `json:"stillAllowed,omitempty"`
+	StillAllowed []allowedTraffic `json:"stillAllowed,omitempty"`
 	// Service is set if the change affects only the connections through that Service. Ranges has the new target port.
 	Service *changedService `json:"service,omitempty"`
 	// NodeFirewall is true if Subjects are nodes, and Peers describes the outside hosts in CIDRs.
@@ -77,10 +77,10 @@ type portRange struct {
 type changeCause struct {
 	Direction string `json:"direction"`
 	Before    string `json:"before"`
-	Now       string `json:"now"`
+	After     string `json:"now"`
 }
 
-func (c changeCause) String() string { return c.Direction + ": " + c.Now + "; before: " + c.Before }
+func (c changeCause) String() string { return c.Direction + ": " + c.After + "; before: " + c.Before }
 
 // Changed reports whether any connection is affected.
 func (r DiffReport) Changed() bool {
@@ -91,18 +91,18 @@ func (r DiffReport) Changed() bool {
 // effect of a change: in a placeholder, an invalid old object, or something uncompared that may hold a policy.
 func (r DiffReport) Inconclusive() bool { return r.inconclusive }
 
-// giveUp records what could not be compared, and makes the report inconclusive.
-func (r *DiffReport) giveUp(omission string) {
+// markInconclusive records what could not be compared, and makes the report inconclusive.
+func (r *DiffReport) markInconclusive(omission string) {
 	r.inconclusive = true
 	r.omissions = append(r.omissions, omission)
 }
 
 func (r DiffReport) changes() []Change {
-	names := r.result.Names()
+	names := r.result.NameIndex()
 	out := []Change{}
 	for i, l := range r.result.Lines {
-		subjects, others := names.Of(l)
-		c := newChange(l, subjects, others)
+		subjects, peers := names.Abbreviate(l)
+		c := newChange(l, subjects, peers)
 		if r.lineUsage != nil {
 			c.Count, c.Incomplete = &r.lineUsage[i].Count, len(r.flowGaps) > 0
 		}
@@ -126,7 +126,7 @@ func withoutRepeats(all []Change) (out []Change) {
 	}
 	similar := map[string][]Change{}
 	for _, c := range all {
-		key := fmt.Sprintln(c.Now, c.Direction, c.PeerRelation, c.Family, c.portText(), c.Causes, c.stillAllowedTexts())
+		key := fmt.Sprintln(c.Verdict, c.Direction, c.PeerRelation, c.Family, c.portText(), c.Causes, c.stillAllowedTexts())
 		includes := func(earlier Change) bool {
 			return isSubset(c.Subjects, earlier.Subjects) && isSubset(c.Peers, earlier.Peers)
 		}
@@ -139,22 +139,22 @@ func withoutRepeats(all []Change) (out []Change) {
 }
 
 func newSelectorChange(s diff.SelectorLine) Change {
-	c := newChange(diff.Line{Allowed: s.New.Allowed, Direction: s.Direction, Ports: s.Ports, Turns: []diff.Turn{s.Turn}}, []string{s.Subject}, s.Peers)
+	c := newChange(diff.Line{Allowed: s.New.Allowed, Direction: s.Direction, Ports: s.Ports, DecisionChanges: []diff.DecisionChange{s.DecisionChange}}, []string{s.Subject}, s.Peers)
 	c.BySelector = true
 	c.PortNames = s.PortNames
 	c.Partial = s.Partial
 	if len(s.PortNames) > 0 {
 		c.Ports = fmt.Sprintf("the port named %s (%s)", strings.Join(s.PortNames, " and "), strings.TrimPrefix(c.Ports, "all "))
 	}
-	c.StillAllowed = allowances(s.StillAllowed)
+	c.StillAllowed = stillAllowedTraffic(s.StillAllowed)
 	return c
 }
 
-func newChange(l diff.Line, subjects, others []string) Change {
+func newChange(l diff.Line, subjects, peers []string) Change {
 	c := Change{
-		Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Peers: others,
-		PeerRelation: peerRelation(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: changeCauses(l.Turns),
-		StillAllowed: allowances(l.StillAllowed),
+		Verdict: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Peers: peers,
+		PeerRelation: peerRelation(l.PeerRelation), Family: l.Family, Ports: diff.FormatPorts(l.Ports), Causes: changeCauses(l.DecisionChanges),
+		StillAllowed: stillAllowedTraffic(l.StillAllowed),
 	}
 	for _, p := range l.Ports {
 		protocol := p.Protocol.String()
@@ -180,8 +180,8 @@ func (c Change) portText() string {
 	return text
 }
 
-func changeCauses(turns []diff.Turn) (out []changeCause) {
-	for _, t := range turns {
+func changeCauses(decisions []diff.DecisionChange) (out []changeCause) {
+	for _, t := range decisions {
 		out = append(out, changeCause{t.Direction.String(), t.Old.String(), t.New.String()})
 	}
 	return out
@@ -189,7 +189,7 @@ func changeCauses(turns []diff.Turn) (out []changeCause) {
 
 // peerRelation describes how a change's peer relates to the pod whose policy changed, such as "own node". It returns ""
 // for an unrelated peer.
-func peerRelation(p diff.Place) string {
+func peerRelation(p diff.PeerRelation) string {
 	return [...]string{"", "own node", "node before the change", "node after the change", "itself"}[p]
 }
 
@@ -239,25 +239,25 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 			Missing      []string       `json:"missing,omitempty"`
 			Findings     []lint.Finding `json:"findings,omitempty"`
 			Inconclusive bool           `json:"inconclusive,omitempty"`
-		}{all, r.result.Gone, r.result.Fresh, r.omissions, r.flowGaps, r.findings, r.inconclusive})
+		}{all, r.result.Removed, r.result.Added, r.omissions, r.flowGaps, r.findings, r.inconclusive})
 	case format == "markdown":
 		r.printMarkdown(w, withoutRepeats(all))
 	default:
 		all = withoutRepeats(all)
 		printChanges(w, all)
 		fmt.Fprintln(w, r.summary(all))
-		for _, text := range r.remarks(all) {
+		for _, text := range r.footnotes(all) {
 			fmt.Fprintln(w, "\n"+text)
 		}
 		if len(r.findings) > 0 {
-			fmt.Fprintf(w, "\n%s\n\n%s", lintreport.Introduction(r.findings), strings.TrimSuffix(lintreport.Text(r.findings), "\n"))
+			fmt.Fprintf(w, "\n%s\n\n%s", lintreport.NewFindingsHeading(r.findings), strings.TrimSuffix(lintreport.Text(r.findings), "\n"))
 		}
 	}
 	return nil
 }
 
-// remarks returns the paragraphs that follow the changes.
-func (r DiffReport) remarks(all []Change) (out []string) {
+// footnotes returns the paragraphs that follow the changes.
+func (r DiffReport) footnotes(all []Change) (out []string) {
 	if slices.ContainsFunc(all, func(c Change) bool { return c.BySelector && !c.EgressGateway && !c.NodeFirewall }) {
 		out = append(out, "Changes listed by selector also apply to pods that are not in the input. The peer's own policies may still deny the traffic.")
 	}
@@ -271,11 +271,11 @@ func (r DiffReport) remarks(all []Change) (out []string) {
 }
 
 func (r DiffReport) notCompared() (out []string) {
-	if len(r.result.Gone) > 0 {
-		out = append(out, "removed from the pod network: "+output.Abbreviate(r.result.Gone))
+	if len(r.result.Removed) > 0 {
+		out = append(out, "removed from the pod network: "+output.Abbreviate(r.result.Removed))
 	}
-	if len(r.result.Fresh) > 0 {
-		out = append(out, "new nodes and replicas: "+output.Abbreviate(r.result.Fresh))
+	if len(r.result.Added) > 0 {
+		out = append(out, "new nodes and replicas: "+output.Abbreviate(r.result.Added))
 	}
 	return append(out, r.omissions...)
 }
@@ -283,7 +283,7 @@ func (r DiffReport) notCompared() (out []string) {
 func (r DiffReport) summary(all []Change) string {
 	opens := 0
 	for _, c := range all {
-		if c.Now == output.Verdict(true).String() {
+		if c.Verdict == output.Verdict(true).String() {
 			opens++
 		}
 	}
@@ -300,7 +300,7 @@ func (r DiffReport) summary(all []Change) string {
 
 // Sign is + for a change that allows traffic and - for one that denies it.
 func (c Change) Sign() string {
-	if c.Now == output.Verdict(true).String() {
+	if c.Verdict == output.Verdict(true).String() {
 		return "+"
 	}
 	return "-"

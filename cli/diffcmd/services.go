@@ -98,7 +98,7 @@ func (r *DiffReport) compareServicePort(name string, before, after forwardedPort
 		compared[replicaKey] = true
 		result := diff.CompareBackends(before.cluster, after.cluster, was, now)
 		if result.TooComplex {
-			r.giveUp(what + " for pods that are not in the input, because the selectors are too complex")
+			r.markInconclusive(what + " for pods that are not in the input, because the selectors are too complex")
 		}
 		for _, c := range (DiffReport{result: result}).changes() {
 			c.Service = &changedService{Name: name, Port: after.Number, OldTargetPort: was.Port, OldPod: was.Pod.Key().String()}

@@ -7,9 +7,9 @@ import (
 	"github.com/kithnet/kith/policy/diff"
 )
 
-// allowance is traffic that stays allowed beside a Change that denies. Its fields mean the same as those of a Change by
+// allowedTraffic is traffic that stays allowed beside a Change that denies. Its fields mean the same as those of a Change by
 // selector.
-type allowance struct {
+type allowedTraffic struct {
 	Subject   string      `json:"subject"`
 	Peers     []string    `json:"others"`
 	Ports     string      `json:"ports"`
@@ -19,10 +19,10 @@ type allowance struct {
 	Reason    string      `json:"reason"`
 }
 
-func allowances(lines []diff.SelectorLine) (all []allowance) {
+func stillAllowedTraffic(lines []diff.SelectorLine) (all []allowedTraffic) {
 	for _, l := range lines {
 		c := newSelectorChange(l)
-		all = append(all, allowance{
+		all = append(all, allowedTraffic{
 			Subject: l.Subject, Peers: c.Peers, Ports: c.Ports, Ranges: c.Ranges, PortNames: c.PortNames, Partial: c.Partial, Reason: l.New.String(),
 		})
 	}

@@ -40,10 +40,10 @@ func (v View) newFilter(ctx context.Context, r lookup.Resolver) (f *filter, err 
 	if err := f.addPlainFields(ctx, r, q.Filter); err != nil {
 		return nil, err
 	}
-	if f.agentQuery.From, err = f.addOneEnd(ctx, r, "--from", q.From); err != nil {
+	if f.agentQuery.From, err = f.addEndpointNames(ctx, r, "--from", q.From); err != nil {
 		return nil, err
 	}
-	if f.agentQuery.To, err = f.addOneEnd(ctx, r, "--to", q.To); err != nil {
+	if f.agentQuery.To, err = f.addEndpointNames(ctx, r, "--to", q.To); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(f.addPod(ctx, r, q.Pod), f.addWorkload(ctx, r, q.Workload), f.addLabels(ctx, r, v.Labels, q.Namespace)); err != nil {
@@ -68,7 +68,7 @@ func (f *filter) matches(r flow.Record) bool {
 
 // addPlainFields adds the fields of q that every agent evaluates exactly.
 func (f *filter) addPlainFields(ctx context.Context, r lookup.Resolver, q flow.Filter) error {
-	if n, err := names.Parse(q.Namespace, endSyntax()); q.Namespace != "" && (err != nil || n.Kind != names.Namespace) {
+	if n, err := names.Parse(q.Namespace, endpointSyntax()); q.Namespace != "" && (err != nil || n.Kind != names.Namespace) {
 		return fmt.Errorf("-n %s: not the name of a namespace", q.Namespace)
 	}
 	for _, field := range []flow.Filter{{Namespace: q.Namespace}, {Policy: q.Policy}, {Port: q.Port}, {Protocol: q.Protocol}} {
@@ -90,24 +90,24 @@ func (f *filter) addPlainFields(ctx context.Context, r lookup.Resolver, q flow.F
 	return nil
 }
 
-func endSyntax() names.Syntax { return names.Syntax{Word: names.Namespace} }
+func endpointSyntax() names.Syntax { return names.Syntax{Unqualified: names.Namespace} }
 
-// addOneEnd adds the names of --from or --to, one of which must match. It returns the selectors for the agents.
-func (f *filter) addOneEnd(ctx context.Context, r lookup.Resolver, flag string, texts []string) (selectors []string, err error) {
+// addEndpointNames adds the names of --from or --to, one of which must match. It returns the selectors for the agents.
+func (f *filter) addEndpointNames(ctx context.Context, r lookup.Resolver, flag string, texts []string) (selectors []string, err error) {
 	var alternatives []flow.Matcher
 	agentsCanFilter := true
 	for _, text := range texts {
-		n, err := parseName(ctx, r, text, endSyntax())
+		n, err := parseName(ctx, r, text, endpointSyntax())
 		if err != nil {
 			return nil, fmt.Errorf("%s %w", flag, err)
 		}
-		end := f.resolve(ctx, r, flag, n, flow.Filter{From: []string{text}})
+		matcher := f.resolve(ctx, r, flag, n, flow.Filter{From: []string{text}})
 		if flag == "--from" {
-			alternatives = append(alternatives, end.matchesSource)
+			alternatives = append(alternatives, matcher.matchesSource)
 		} else {
-			alternatives = append(alternatives, end.matchesDestination)
+			alternatives = append(alternatives, matcher.matchesDestination)
 		}
-		wider := end.agentSelectors()
+		wider := matcher.agentSelectors()
 		f.isExact = f.isExact && slices.Equal(wider, []string{text})
 		selectors, agentsCanFilter = append(selectors, wider...), agentsCanFilter && wider != nil
 	}
@@ -127,7 +127,7 @@ func (f *filter) addOneEnd(ctx context.Context, r lookup.Resolver, flag string, 
 func parseName(ctx context.Context, r lookup.Resolver, text string, s names.Syntax) (names.Name, error) {
 	n, err := r.Parse(ctx, text, s, names.Catalog{})
 	if n.Kind != names.Labels && strings.Contains(text, "/") {
-		n = n.In(r.Namespace)
+		n = n.WithDefaultNamespace(r.Namespace)
 	}
 	return n, err
 }
@@ -136,16 +136,16 @@ func (f *filter) addPod(ctx context.Context, r lookup.Resolver, text string) err
 	if text == "" {
 		return nil
 	}
-	n, err := parseName(ctx, r, text, names.Syntax{Word: names.Pod})
+	n, err := parseName(ctx, r, text, names.Syntax{Unqualified: names.Pod})
 	if err != nil {
 		return fmt.Errorf("--pod %w", err)
 	}
-	end := f.resolve(ctx, r, "--pod", n, flow.Filter{Pod: text})
+	matcher := f.resolve(ctx, r, "--pod", n, flow.Filter{Pod: text})
 	if n.Kind == names.Pod && (text == n.Name || text == n.Namespace+"/"+n.Name) {
-		f.conditions, f.agentQuery.Pod = append(f.conditions, end.matchesEither), text
+		f.conditions, f.agentQuery.Pod = append(f.conditions, matcher.matchesEither), text
 		return nil
 	}
-	f.addEitherEnd(end)
+	f.addEitherEndpoint(matcher)
 	return nil
 }
 
@@ -154,14 +154,14 @@ func (f *filter) addWorkload(ctx context.Context, r lookup.Resolver, text string
 	if text == "" {
 		return nil
 	}
-	n, err := r.Parse(ctx, text, names.Syntax{Word: names.Workload, Qualified: names.Workload}, names.Catalog{})
+	n, err := r.Parse(ctx, text, names.Syntax{Unqualified: names.Workload, Qualified: names.Workload}, names.Catalog{})
 	if err != nil {
 		return fmt.Errorf("--workload %w", err)
 	}
 	if n.Namespace != strings.ToLower(n.Namespace) {
 		n.Namespace, n.Name = "", text
 	}
-	f.addEitherEnd(f.resolve(ctx, r, "--workload", n, flow.Filter{Workload: text}))
+	f.addEitherEndpoint(f.resolve(ctx, r, "--workload", n, flow.Filter{Workload: text}))
 	return nil
 }
 
@@ -173,43 +173,43 @@ func (f *filter) addLabels(ctx context.Context, r lookup.Resolver, text, namespa
 	if err != nil {
 		return fmt.Errorf("-l %s: %w", text, err)
 	}
-	f.addEitherEnd(f.resolve(ctx, r, "-l", n.In(namespace), flow.Filter{}))
+	f.addEitherEndpoint(f.resolve(ctx, r, "-l", n.WithDefaultNamespace(namespace), flow.Filter{}))
 	return nil
 }
 
-// addEitherEnd adds a name that the source or the destination must match, and that agents cannot evaluate.
-func (f *filter) addEitherEnd(end namedEnd) {
-	f.conditions, f.isExact = append(f.conditions, end.matchesEither), false
-	if end.Kind.IsWorkload() || end.Kind == names.Pod {
-		f.agentQuery.Pod = cmp.Or(f.agentQuery.Pod, end.podPattern())
+// addEitherEndpoint adds a name that the source or the destination must match, and that agents cannot evaluate.
+func (f *filter) addEitherEndpoint(matcher endpointMatcher) {
+	f.conditions, f.isExact = append(f.conditions, matcher.matchesEither), false
+	if matcher.Kind.IsWorkload() || matcher.Kind == names.Pod {
+		f.agentQuery.Pod = cmp.Or(f.agentQuery.Pod, matcher.podPattern())
 	}
 }
 
 // resolve looks up a name. literal is the agents' filter for the name's text.
-func (f *filter) resolve(ctx context.Context, r lookup.Resolver, flag string, n names.Name, literal flow.Filter) namedEnd {
-	end := namedEnd{Name: n}
+func (f *filter) resolve(ctx context.Context, r lookup.Resolver, flag string, n names.Name, literal flow.Filter) endpointMatcher {
+	matcher := endpointMatcher{Name: n}
 	if flag != "-l" {
-		end.literal, _ = flow.Query{Filter: literal}.Matcher() // nil for a form that agents do not accept
+		matcher.literal, _ = flow.Query{Filter: literal}.Matcher() // nil for a form that agents do not accept
 	}
 	u := unconfirmedName{flag: flag + " " + n.Text, isService: n.Kind == names.Service}
 	if u.isService {
-		end.services, u.problem = r.Services(ctx, n)
+		matcher.services, u.problem = r.Services(ctx, n)
 	} else {
 		u.problem = r.Check(ctx, n)
 	}
 	if lookup.MeansAPIServer(n) {
 		// The API server exists, even if the user may not read its Service in namespace default.
-		return end
+		return matcher
 	}
-	u.matches, u.searches = end.matchesEither, []flow.Query{{}}
-	if wider := end.agentSelectors(); wider != nil && flag != "--workload" {
+	u.matches, u.searches = matcher.matchesEither, []flow.Query{{}}
+	if wider := matcher.agentSelectors(); wider != nil && flag != "--workload" {
 		u.searches = []flow.Query{{Filter: flow.Filter{From: wider}}, {Filter: flow.Filter{To: wider}}}
 	} else if n.Kind.IsWorkload() {
-		u.searches = []flow.Query{{Filter: flow.Filter{Pod: end.podPattern()}}}
+		u.searches = []flow.Query{{Filter: flow.Filter{Pod: matcher.podPattern()}}}
 	}
 	f.addUnconfirmed(u)
 	if n.Kind == names.Pod {
 		f.podFlags = append(f.podFlags, u.flag)
 	}
-	return end
+	return matcher
 }

@@ -55,18 +55,18 @@ func shopResolver(t *testing.T, otherStatus int) lookup.Resolver {
 
 // shopRecords returns records whose Node is a label for the tests.
 func shopRecords() (all []flow.Record) {
-	pod := func(namespace, name string, labels map[string]string) flow.Party {
-		return flow.Party{Address: netip.MustParseAddr("10.244.1.1"), Who: &flow.Who{Namespace: namespace, Pod: name, Labels: labels, Workload: flow.Workload(name, labels)}}
+	pod := func(namespace, name string, labels map[string]string) flow.Endpoint {
+		return flow.Endpoint{Address: netip.MustParseAddr("10.244.1.1"), Owner: &flow.Owner{Namespace: namespace, Pod: name, Labels: labels, Workload: flow.InferWorkload(name, labels)}}
 	}
-	web := func(namespace, name, hash string) flow.Party {
+	web := func(namespace, name, hash string) flow.Endpoint {
 		return pod(namespace, name+"-"+hash+"-x", map[string]string{"app": name, "pod-template-hash": hash})
 	}
 	db := pod("shop", "db-0", map[string]string{"app": "db"})
 	for i, r := range []flow.Record{
 		{Node: "old", Source: web("shop", "web", "5d9"), Destination: db},
-		{Node: "new", Source: web("shop", "web", "77c"), Destination: flow.Party{Address: netip.MustParseAddr("10.96.0.5"), Port: 5432}},
-		{Node: "admin", Source: web("shop", "web-admin", "1f"), Destination: flow.Party{Address: netip.MustParseAddr("203.0.113.7"), Domain: "api.example.com"}},
-		{Node: "other", Source: web("deleted", "web", "5d9"), Destination: flow.Party{Address: netip.MustParseAddr("fd00::1"), Who: &flow.Who{Node: "n1"}}},
+		{Node: "new", Source: web("shop", "web", "77c"), Destination: flow.Endpoint{Address: netip.MustParseAddr("10.96.0.5"), Port: 5432}},
+		{Node: "admin", Source: web("shop", "web-admin", "1f"), Destination: flow.Endpoint{Address: netip.MustParseAddr("203.0.113.7"), Domain: "api.example.com"}},
+		{Node: "other", Source: web("deleted", "web", "5d9"), Destination: flow.Endpoint{Address: netip.MustParseAddr("fd00::1"), Owner: &flow.Owner{Node: "n1"}}},
 		{Node: "svc", Source: pod("svc", "cache", nil), Destination: pod("shop", "gone", nil)},
 	} {
 		r.Time = time.Unix(int64(i+1), 0)
@@ -76,7 +76,7 @@ func shopRecords() (all []flow.Record) {
 }
 
 // releasedAgent answers a query as every release does: it rejects unknown fields and the newer forms of names.
-func releasedAgent(q flow.Query, take func(flow.Record) error) error {
+func releasedAgent(q flow.Query, onRecord func(flow.Record) error) error {
 	var fields map[string]any
 	text, _ := json.Marshal(q)
 	_ = json.Unmarshal(text, &fields)
@@ -94,7 +94,7 @@ func releasedAgent(q flow.Query, take func(flow.Record) error) error {
 	if err != nil {
 		return err
 	}
-	return each(q.Newest(slices.DeleteFunc(shopRecords(), func(r flow.Record) bool { return !matches(&r) })), take)
+	return each(q.Newest(slices.DeleteFunc(shopRecords(), func(r flow.Record) bool { return !matches(&r) })), onRecord)
 }
 
 func from(names ...string) View { return View{Query: flow.Query{Filter: flow.Filter{From: names}}} }

@@ -28,8 +28,8 @@ func (v View) newHiddenRecordMatcher(ctx context.Context, k *cluster.Client) fun
 		return func(flow.Record) bool { return false }
 	}
 	cache := map[string]bool{}
-	deleted := func(p flow.Party) bool {
-		if p.Who == nil || !testNamespacePattern.MatchString(p.Namespace) {
+	deleted := func(p flow.Endpoint) bool {
+		if p.Owner == nil || !testNamespacePattern.MatchString(p.Namespace) {
 			return false
 		}
 		if _, known := cache[p.Namespace]; !known {

@@ -34,7 +34,7 @@ func TestOnlyDeletedTestNamespacesAreHidden(t *testing.T) {
 		t.Fatal(err)
 	}
 	for namespace, want := range map[string]bool{"kith-test-b2c4d": true, "kith-test-going": true, "kith-test-alive": false, "kith-test-other": false, "shop": false} {
-		r := flow.Record{Destination: flow.Party{Who: &flow.Who{Namespace: namespace}}}
+		r := flow.Record{Destination: flow.Endpoint{Owner: &flow.Owner{Namespace: namespace}}}
 		if got := (View{}).newHiddenRecordMatcher(t.Context(), k)(r); got != want {
 			t.Errorf("%s: hidden %t, want %t", namespace, got, want)
 		}

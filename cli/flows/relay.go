@@ -39,7 +39,7 @@ func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Write
 			mu.Lock()
 			_, _ = fmt.Fprintln(out)
 			mu.Unlock()
-			task.Sleep(ctx, cluster.Heartbeat)
+			task.Sleep(ctx, cluster.HeartbeatInterval)
 		}
 	})
 	err := stream.Read(ctx, socket, q, func(r flow.Record) error {

@@ -31,7 +31,7 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		if source.Only == cluster.FromHistory {
 			return false, fmt.Errorf("the traffic history cannot be filtered by %s", flags)
 		}
-		if complete, err = v.Cluster(ctx, k); apierrors.IsForbidden(err) {
+		if complete, err = v.ShowCluster(ctx, k); apierrors.IsForbidden(err) {
 			err = fmt.Errorf("the traffic history cannot be filtered by %s, and you may not query the agents: %w", flags, err)
 		} else if err == nil {
 			fmt.Fprintln(v.Err, agentsAsSource)
@@ -40,7 +40,7 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 	}
 	if source.Only == cluster.FromAgents {
 		fmt.Fprintln(v.Err, agentsAsSource)
-		return v.Cluster(ctx, k)
+		return v.ShowCluster(ctx, k)
 	}
 	stored, scope, historyErr := v.readHistory(ctx, k, source.Namespace)
 	if historyErr != nil && !errors.Is(historyErr, cluster.ErrNoHistory) {
@@ -58,7 +58,7 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		return false, cluster.ExplainNoHistory(historyErr, agentsErr)
 	case historyErr != nil:
 		fmt.Fprintln(v.Err, agentsAsSource)
-		return v.Cluster(ctx, k)
+		return v.ShowCluster(ctx, k)
 	}
 	unread := v.restoreServicePorts(ctx, k, stored.Records)
 	stored.Records = slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return !v.filter.matches(r) })
@@ -67,7 +67,7 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 	if useAgents {
 		collector := v
 		collector.collect = func(r flow.Record) { recent = append(recent, r) }
-		if complete, err = collector.Cluster(ctx, k); err != nil {
+		if complete, err = collector.ShowCluster(ctx, k); err != nil {
 			return false, err
 		}
 		// Drop the history's entries that were last recorded before --since. Such an entry may have been used later,

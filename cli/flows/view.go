@@ -47,11 +47,13 @@ func (v *View) Resolve(ctx context.Context, r lookup.Resolver) (err error) {
 	return nil
 }
 
-// Local shows the records of the agent on this node. It streams them, because it may run within the agent's memory
+// ShowLocal shows the records of the agent on this node. It streams them, because it may run within the agent's memory
 // limit.
-func (v View) Local(ctx context.Context, socket string) error {
+func (v View) ShowLocal(ctx context.Context, socket string) error {
 	found := false
-	err := v.streamSelected(func(q flow.Query, take func(flow.Record) error) error { return stream.Read(ctx, socket, q, take) },
+	err := v.streamSelected(func(q flow.Query, onRecord func(flow.Record) error) error {
+		return stream.Read(ctx, socket, q, onRecord)
+	},
 		func(r flow.Record) error {
 			found = found || isConnection(r)
 			return v.print(r)
@@ -74,7 +76,7 @@ func HasLocalRecord(ctx context.Context, socket, namespace string) (found bool) 
 
 // streamSelected passes the selected records to take. If agents cannot evaluate the filter, they cannot apply --last
 // either, so it then requests the past records separately.
-func (v View) streamSelected(read func(flow.Query, func(flow.Record) error) error, take func(flow.Record) error) error {
+func (v View) streamSelected(read func(flow.Query, func(flow.Record) error) error, onRecord func(flow.Record) error) error {
 	q := v.filter.agentQuery
 	if !v.filter.isExact && v.Query.Last > 0 {
 		var past []flow.Record
@@ -87,26 +89,26 @@ func (v View) streamSelected(read func(flow.Query, func(flow.Record) error) erro
 		if v.Query.Follow {
 			past = slices.DeleteFunc(past, func(r flow.Record) bool { return !r.Time.Before(start) })
 		}
-		if err := each(v.Query.Newest(past), take); err != nil || !v.Query.Follow {
+		if err := each(v.Query.Newest(past), onRecord); err != nil || !v.Query.Follow {
 			return err
 		}
 		q.Follow, q.Since = true, start
 	}
-	return read(q, v.ifSelected(take))
+	return read(q, v.ifSelected(onRecord))
 }
 
-func (v View) ifSelected(take func(flow.Record) error) func(flow.Record) error {
+func (v View) ifSelected(onRecord func(flow.Record) error) func(flow.Record) error {
 	return func(r flow.Record) error {
 		if !v.filter.matches(r) {
 			return nil
 		}
-		return take(r)
+		return onRecord(r)
 	}
 }
 
-func each(records []flow.Record, take func(flow.Record) error) error {
+func each(records []flow.Record, onRecord func(flow.Record) error) error {
 	for _, r := range records {
-		if err := take(r); err != nil {
+		if err := onRecord(r); err != nil {
 			return err
 		}
 	}
@@ -137,12 +139,12 @@ func (v View) follow(ctx context.Context, k *cluster.Client, agents []cluster.Ag
 		return err
 	}
 	hidden := v.newHiddenRecordMatcher(ctx, k)
-	return v.streamSelected(func(q flow.Query, take func(flow.Record) error) error {
+	return v.streamSelected(func(q flow.Query, onRecord func(flow.Record) error) error {
 		if q.Follow {
-			return k.Follow(ctx, agents, q, cluster.Follower{OnRecord: take, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
+			return k.Follow(ctx, agents, q, cluster.Follower{OnRecord: onRecord, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
 		}
 		past, _ := k.AllRecords(ctx, agents, q) // Follow reports the agents that do not respond
-		return each(past, take)
+		return each(past, onRecord)
 	}, func(r flow.Record) error {
 		if hidden(r) {
 			return nil
@@ -169,8 +171,8 @@ func (v View) readSelected(ctx context.Context, k *cluster.Client, agents []clus
 	return all, failed
 }
 
-// Cluster shows the records of the selected nodes, and reports whether all of them responded.
-func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, err error) {
+// ShowCluster shows the records of the selected nodes, and reports whether all of them responded.
+func (v View) ShowCluster(ctx context.Context, k *cluster.Client) (complete bool, err error) {
 	agents, err := k.Agents(ctx)
 	if apierrors.IsForbidden(err) && v.collect == nil && v.Totals == nil {
 		return false, fmt.Errorf("%w; with access to one namespace, use kith flows top -n NAMESPACE, or see the pods' PolicyDenied Events", err)
@@ -265,7 +267,7 @@ func (v View) print(r flow.Record) error {
 
 // PrintTop prints the limit largest totals, or all of them if limit is 0.
 func PrintTop(out, notes io.Writer, t *flow.Totals, limit int, format output.Format) error {
-	all := t.Most(limit)
+	all := t.Top(limit)
 	if format == "json" {
 		return json.NewEncoder(out).Encode(all)
 	}

@@ -26,8 +26,8 @@ func (c Change) String() string {
 		if value != nil {
 			return configvalues.Format(value)
 		}
-		if standard, known := Defaults()[c.Key]; known {
-			return configvalues.Format(standard) + " (default)"
+		if defaultValue, known := Defaults()[c.Key]; known {
+			return configvalues.Format(defaultValue) + " (default)"
 		}
 		return "not set"
 	}
@@ -64,7 +64,7 @@ func UndoArguments(changes []Change) string {
 		if !isScalar {
 			text = configvalues.Format(value)
 		}
-		args = append(args, output.ShellWord(c.Key+"="+text))
+		args = append(args, output.ShellQuote(c.Key+"="+text))
 	}
 	return strings.Join(args, " ")
 }
@@ -88,14 +88,14 @@ func CheckOmittedKeys(file string, changes []Change) error {
 
 // CheckStateDirKept returns an error if a configuration moves the state directory of running agents. An agent that
 // starts with an empty directory loses its keys and its records of running pods.
-func (c Current) CheckStateDirKept(config string) error {
+func (c Installation) CheckStateDirKept(config string) error {
 	values, err := ParseValues(config)
 	if err != nil {
 		return err
 	}
 	dir, _ := values["stateDir"].(string)
-	standard, _ := Defaults()["stateDir"].(string)
-	if dir = cmp.Or(dir, standard); c.stateDir == "" || dir == c.stateDir {
+	defaultValue, _ := Defaults()["stateDir"].(string)
+	if dir = cmp.Or(dir, defaultValue); c.stateDir == "" || dir == c.stateDir {
 		return nil
 	}
 	return fmt.Errorf("stateDir would change from %s to %s, which cuts off every running pod, so nothing was changed\n"+
@@ -106,7 +106,7 @@ func (c Current) CheckStateDirKept(config string) error {
 var ErrSettingsReplaced = errors.New("another tool has changed the installation meanwhile")
 
 // checkHasSettings returns an error unless the installation has the image and the configuration that were applied.
-func (c Current) checkHasSettings(applied Settings) error {
+func (c Installation) checkHasSettings(applied Settings) error {
 	var lines []string
 	if c.Image.Name != applied.Image.Name {
 		lines = append(lines, fmt.Sprintf("image: %s -> %s", applied.Image.Name, output.OneLine(c.Image.Name)))

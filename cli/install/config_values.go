@@ -83,11 +83,11 @@ func CheckConfig(name string, text []byte) (string, error) {
 // Set parses text as the value of key. The items of a list are separated by commas, with optional brackets and quotes.
 // A list is not parsed as YAML, because the parser rejects [::/0] and reads [fd00::, fd01::] as mappings.
 func (v Values) Set(key, text string) error {
-	standard, known := Defaults()[key]
+	defaultValue, known := Defaults()[key]
 	if !known {
 		return unknownKeyError(key)
 	}
-	_, isList := standard.([]Value)
+	_, isList := defaultValue.([]Value)
 	if !isList {
 		v[key] = configvalues.Normalize(key, text)
 		return nil

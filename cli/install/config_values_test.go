@@ -137,7 +137,7 @@ func TestChangedStateDirIsRefusedOnlyWithAgents(t *testing.T) {
 		mounted, config string
 		wantRefused     bool
 	}{{"", "stateDir: /a", false}, {"/a", "stateDir: /a", false}, {"/a", "", true}, {"/var/lib/kith", "stateDir: /a", true}, {"/var/lib/kith", "", false}} {
-		if err := (Current{stateDir: tt.mounted}).CheckStateDirKept(tt.config); (err != nil) != tt.wantRefused {
+		if err := (Installation{stateDir: tt.mounted}).CheckStateDirKept(tt.config); (err != nil) != tt.wantRefused {
 			t.Errorf("%+v: got error %v", tt, err)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/internal/config/configvalues"
 )
 
-// Current describes the installation of Kith that a cluster has now.
-type Current struct {
+// Installation describes the installation of Kith that a cluster has now.
+type Installation struct {
 	Settings
 	// Installed is true if the agents' DaemonSet exists. If it is false, Settings has only Config and
 	// Migration, which come from the ConfigMap or from the settings that an uninstallation has saved.
@@ -26,11 +26,11 @@ type Current struct {
 	Migrating bool
 	// Unfinished is true if a change was stopped before it reached all nodes.
 	Unfinished bool
-	// Lost is true if agents have run on the Nodes, but their DaemonSet and configuration are gone, as after the deletion
+	// ConfigLost is true if agents have run on the Nodes, but their DaemonSet and configuration are gone, as after the deletion
 	// of the namespace. RecordedConfig then finds the configuration.
-	Lost bool
-	// Inferred is the part of a missing configuration that the Nodes' annotations reveal.
-	Inferred string
+	ConfigLost bool
+	// InferredConfig is the part of a missing configuration that the Nodes' annotations reveal.
+	InferredConfig string
 	// helmRelease describes the Helm release that owns the DaemonSet. It is empty if Helm does not manage it.
 	helmRelease string
 	// version is the version label of the agent pods, which release v0.1.0 does not set. A rollback with kubectl apply
@@ -45,7 +45,7 @@ type Current struct {
 }
 
 // Read finds the installation and its settings.
-func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
+func Read(ctx context.Context, k *cluster.Client) (c Installation, err error) {
 	set, err := k.Locate(ctx)
 	if err == nil {
 		c.readDaemonSet(set)
@@ -54,15 +54,15 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 	if err != nil && !errors.Is(err, cluster.ErrNotInstalled) {
 		return c, err
 	}
-	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
+	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return c, c.inferConfig(ctx, k)
 	} else if err != nil {
-		return c, fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSet, err)
+		return c, fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSetName, err)
 	}
 	c.configFile = new(file.Data[configKey])
 	if c.Config, c.Migration, err = splitConfig(*c.configFile); err != nil {
-		return c, fmt.Errorf("read ConfigMap %[1]s/%[2]s: %[3]w: correct it with kubectl -n %[1]s edit configmap %[2]s", k.Namespace, cluster.DaemonSet, err)
+		return c, fmt.Errorf("read ConfigMap %[1]s/%[2]s: %[3]w: correct it with kubectl -n %[1]s edit configmap %[2]s", k.Namespace, cluster.DaemonSetName, err)
 	}
 	return c, nil
 }
@@ -70,7 +70,7 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 // inferConfig sets Config when the agents' ConfigMap is missing, so that a new configuration cannot turn node
 // encryption off by omission. After kith uninstall, it uses the saved settings. Otherwise it infers encryptNodes from
 // the Nodes' annotations.
-func (c *Current) inferConfig(ctx context.Context, k *cluster.Client) error {
+func (c *Installation) inferConfig(ctx context.Context, k *cluster.Client) error {
 	if !c.Installed {
 		saved, err := Installer{Client: k}.SavedSettings(ctx)
 		if saved.Config != DefaultConfig {
@@ -81,17 +81,17 @@ func (c *Current) inferConfig(ctx context.Context, k *cluster.Client) error {
 		}
 	}
 	nodes, err := k.LinuxNodes(ctx)
-	c.Lost = !c.Installed && slices.ContainsFunc(nodes, hasRunAgent)
+	c.ConfigLost = !c.Installed && slices.ContainsFunc(nodes, hasRunAgent)
 	if NodeTrafficOf(nodes).Encrypted {
-		c.Inferred = Values{"encryptNodes": "true"}.String()
+		c.InferredConfig = Values{"encryptNodes": "true"}.String()
 	}
 	if c.Installed {
-		c.Config = c.Inferred
+		c.Config = c.InferredConfig
 	}
 	return err
 }
 
-func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
+func (c *Installation) readDaemonSet(set *appsv1.DaemonSet) {
 	pod := set.Spec.Template
 	c.Installed = true
 	c.Unfinished = Unfinished(set)
@@ -116,7 +116,7 @@ func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-func (c *Current) readStandby(ctx context.Context, k *cluster.Client) error {
+func (c *Installation) readStandby(ctx context.Context, k *cluster.Client) error {
 	set, err := k.API.AppsV1().DaemonSets(k.Namespace).Get(ctx, wireGuardDaemonSet, metav1.GetOptions{})
 	if err != nil {
 		return cluster.RequestError("get", cluster.DaemonSets.In(k.Namespace), ignoreNotFound(err))
@@ -127,27 +127,27 @@ func (c *Current) readStandby(ctx context.Context, k *cluster.Client) error {
 }
 
 // CheckNotHelmManaged returns an error if Helm manages the installation. The error message ends with the given advice.
-func (c Current) CheckNotHelmManaged(advice string) error {
+func (c Installation) CheckNotHelmManaged(advice string) error {
 	if c.helmRelease == "" {
 		return nil
 	}
 	return fmt.Errorf("the installation belongs to %s: %s", c.helmRelease, advice)
 }
 
-// configCopyHint tells the operator where a deleted configuration survives.
-const configCopyHint = "A node with a running agent has a copy in the kubelet's directory, as pods/*/volumes/kubernetes.io~configmap/config/" + configKey
+// configCopyAdvice tells the operator where a deleted configuration survives.
+const configCopyAdvice = "A node with a running agent has a copy in the kubelet's directory, as pods/*/volumes/kubernetes.io~configmap/config/" + configKey
 
 // CheckConfigKnown returns an error if agents are installed but their ConfigMap is missing. Config may then differ from
 // the configuration that the agents use.
-func (c Current) CheckConfigKnown() error {
+func (c Installation) CheckConfigKnown() error {
 	if c.Installed && c.configFile == nil {
-		return fmt.Errorf("the agents' ConfigMap %s is missing: restore their configuration with kith install --config FILE\n%s", cluster.DaemonSet, configCopyHint)
+		return fmt.Errorf("the agents' ConfigMap %s is missing: restore their configuration with kith install --config FILE\n%s", cluster.DaemonSetName, configCopyAdvice)
 	}
 	return nil
 }
 
 // CheckSameManifests returns an error if the installation's manifests are of another version than those in this CLI.
-func (c Current) CheckSameManifests() error {
+func (c Installation) CheckSameManifests() error {
 	objects, err := Render(Settings{})
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ func (c Current) CheckSameManifests() error {
 }
 
 // Warnings describes the effects of a new installation on settings that do not appear in the list of changes.
-func (c Current) Warnings() []string {
+func (c Installation) Warnings() []string {
 	if !c.Installed {
 		var kept []string
 		for _, change := range Changes("", c.Config) {
@@ -174,7 +174,7 @@ func (c Current) Warnings() []string {
 	}
 	warnings := ownershipWarnings(c.daemonSets[0])
 	if c.configFile == nil {
-		warnings = append(warnings, "the agents' ConfigMap is missing, so the list of changes may be incomplete. "+configCopyHint)
+		warnings = append(warnings, "the agents' ConfigMap is missing, so the list of changes may be incomplete. "+configCopyAdvice)
 	}
 	if c.Unfinished {
 		warnings = append(warnings, "an earlier change is unfinished, so some nodes may have other settings. This command gives all nodes the same ones")

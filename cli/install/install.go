@@ -33,8 +33,8 @@ const (
 type Installer struct {
 	*cluster.Client
 	Out io.Writer
-	// Wait is the timeout of each step that waits for pods.
-	Wait time.Duration
+	// StepTimeout is the timeout of each step that waits for pods.
+	StepTimeout time.Duration
 	// AllAtOnce makes Install replace the agents of all nodes together, instead of in verified batches.
 	AllAtOnce bool
 	// SkipPreflight makes Install replace pods without checking that admission accepts the new ones.
@@ -51,7 +51,7 @@ func (i Installer) Printf(format string, args ...any) { fmt.Fprintf(i.Out, forma
 
 // Retry repeats a request while the API server is unavailable.
 func (i Installer) Retry(ctx context.Context, request func() error) error {
-	return cluster.Poll(ctx, i.Wait, func() error { return cluster.PermanentIfRejected(request()) })
+	return cluster.Poll(ctx, i.StepTimeout, func() error { return cluster.PermanentIfRejected(request()) })
 }
 
 func (i Installer) resourceClient(u *unstructured.Unstructured) dynamic.ResourceInterface {
@@ -61,7 +61,7 @@ func (i Installer) resourceClient(u *unstructured.Unstructured) dynamic.Resource
 
 // Install applies the objects. If Kith is installed, it then updates the reachable nodes in verified batches, and
 // returns a *StoppedError if one of them fails. Only Verify shows that the whole cluster works.
-func (i *Installer) Install(ctx context.Context, current Current, s Settings) error {
+func (i *Installer) Install(ctx context.Context, current Installation, s Settings) error {
 	i.changes = Changes(current.Config, s.Config)
 	objects, err := Render(s)
 	if err != nil {
@@ -74,8 +74,8 @@ func (i *Installer) Install(ctx context.Context, current Current, s Settings) er
 	if err := current.CheckStateDirKept(s.Config); err != nil {
 		return err
 	}
-	r := &rollout{Installer: *i, daemonSets: []string{cluster.DaemonSet}}
-	r.mixedProbes = slices.ContainsFunc(i.changes, func(c Change) bool { return c.Key == "probe.port" })
+	r := &rollout{Installer: *i, daemonSets: []string{cluster.DaemonSetName}}
+	r.probePortChanges = slices.ContainsFunc(i.changes, func(c Change) bool { return c.Key == "probe.port" })
 	for _, u := range objects {
 		if u.GetKind() != "DaemonSet" {
 			continue
@@ -104,10 +104,10 @@ func (i *Installer) Install(ctx context.Context, current Current, s Settings) er
 }
 
 func isAgentDaemonSet(u *unstructured.Unstructured) bool {
-	return u.GetKind() == "DaemonSet" && u.GetName() == cluster.DaemonSet
+	return u.GetKind() == "DaemonSet" && u.GetName() == cluster.DaemonSetName
 }
 
-func (i Installer) applyAll(ctx context.Context, current Current, s Settings, objects []*unstructured.Unstructured) error {
+func (i Installer) applyAll(ctx context.Context, current Installation, s Settings, objects []*unstructured.Unstructured) error {
 	for _, u := range objects {
 		err := i.Retry(ctx, func() error { return i.apply(ctx, current, u) })
 		if isForbiddenFlowSchema(u, err) {
@@ -128,7 +128,7 @@ func isForbiddenFlowSchema(u *unstructured.Unstructured, err error) bool {
 	return u.GetKind() == "FlowSchema" && apierrors.IsForbidden(err)
 }
 
-func (i Installer) apply(ctx context.Context, current Current, u *unstructured.Unstructured) error {
+func (i Installer) apply(ctx context.Context, current Installation, u *unstructured.Unstructured) error {
 	client := i.resourceClient(u)
 	live, err := client.Get(ctx, u.GetName(), metav1.GetOptions{})
 	switch {
@@ -158,7 +158,7 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 //
 // A CRD that Kith installed is recognized by an Argo CD annotation that the upstream CRD lacks. Release v0.1.0 did not
 // set that annotation, so with that release the CRD is assumed to be Kith's.
-func (c Current) shouldKeepCRD(live, shipped *unstructured.Unstructured) bool {
+func (c Installation) shouldKeepCRD(live, shipped *unstructured.Unstructured) bool {
 	const bundle, marker = "policy.networking.k8s.io/bundle-version", "argocd.argoproj.io/sync-options"
 	have, want := live.GetAnnotations(), shipped.GetAnnotations()
 	return have[marker] != want[marker] && (!c.Installed || c.version != "") || isNewerVersion(have[bundle], want[bundle])
@@ -171,7 +171,7 @@ func isNewerVersion(a, b string) bool {
 }
 
 // DaemonSets returns the names of the DaemonSets that run on each node.
-func DaemonSets() []string { return []string{cluster.DaemonSet, wireGuardDaemonSet} }
+func DaemonSets() []string { return []string{cluster.DaemonSetName, wireGuardDaemonSet} }
 
 func ignoreNotFound(err error) error {
 	if apierrors.IsNotFound(err) {

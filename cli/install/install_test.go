@@ -41,7 +41,7 @@ func TestOnlyFlowSchemaMayBeForbidden(t *testing.T) {
 		var out strings.Builder
 		i := installerWithout(t, resource, &out)
 		for step, err := range map[string]error{
-			"warning: skipped FlowSchema kith":    i.Install(t.Context(), Current{}, Settings{}),
+			"warning: skipped FlowSchema kith":    i.Install(t.Context(), Installation{}, Settings{}),
 			"warning: FlowSchema kith may remain": i.deleteObjects(t.Context()),
 		} {
 			if (err == nil) != optional || strings.Contains(out.String(), step) != optional {

@@ -14,8 +14,8 @@ func TestAgentWithoutImageGetsImportAdvice(t *testing.T) {
 	} {
 		pod := &corev1.Pod{}
 		pod.Status.InitContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason}}}}
-		if gap, _ := kubeletGap(cluster.Agent{Node: "n1", Pod: pod}, &corev1.Node{}, nil); gap.Advice != want {
-			t.Errorf("%s: got the advice %q, want %q", reason, gap.Advice, want)
+		if check, _ := kubeletCheck(cluster.Agent{Node: "n1", Pod: pod}, &corev1.Node{}, nil); check.Advice != want {
+			t.Errorf("%s: got the advice %q, want %q", reason, check.Advice, want)
 		}
 	}
 }

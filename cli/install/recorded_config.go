@@ -26,7 +26,7 @@ func (i Installer) RecordedConfig(ctx context.Context, image nodepod.Image) (str
 	}
 	nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return !hasRunAgent(n) || !canRunPods(&n) })
 	i.Printf("Reading the configuration of the earlier installation from the nodes.")
-	runner, err := nodepod.NewWithProgress(ctx, i.Client, image, i.Wait, i.Out)
+	runner, err := nodepod.NewRunner(ctx, i.Client, image, i.StepTimeout, i.Out)
 	if err != nil {
 		return "", err
 	}
@@ -40,7 +40,7 @@ func (i Installer) RecordedConfig(ctx context.Context, image nodepod.Image) (str
 		})
 	}
 	_ = group.Wait() // the errors are in errs
-	if err := runner.Clear(ctx); err != nil {
+	if err := runner.DeletePods(ctx); err != nil {
 		return "", err
 	}
 	if cmp.Or(records...) != "" {

@@ -120,7 +120,7 @@ func renderDaemonSet(u *unstructured.Unstructured, s Settings, cfg config.Config
 		set.Spec.Template.Annotations[checksum] = fmt.Sprintf("%x", sha256.Sum256([]byte(shipped+text)))
 	}
 	pod := &set.Spec.Template.Spec
-	if set.Name == cluster.DaemonSet && cfg.Flows.Export != config.ExportOff {
+	if set.Name == cluster.DaemonSetName && cfg.Flows.Export != config.ExportOff {
 		if err := addFlowExport(pod); err != nil {
 			return err
 		}

@@ -72,7 +72,7 @@ func TestNewerOrForeignCRDIsKept(t *testing.T) {
 		{"argocd.argoproj.io/sync-options", "", true},
 	} {
 		live := shipped.DeepCopy()
-		if err := unstructured.SetNestedField(live.Object, tt.value, "metadata", "annotations", tt.annotation); err != nil || (Current{}).shouldKeepCRD(live, shipped) != tt.keep {
+		if err := unstructured.SetNestedField(live.Object, tt.value, "metadata", "annotations", tt.annotation); err != nil || (Installation{}).shouldKeepCRD(live, shipped) != tt.keep {
 			t.Errorf("%s=%q: got error %v or the wrong decision, want keep=%t", tt.annotation, tt.value, err, tt.keep)
 		}
 	}

@@ -68,14 +68,14 @@ func decodeCheckpoint(text string) (*checkpoint, error) {
 	if c.Version != checkpointVersion {
 		return nil, fmt.Errorf("it has format version %d: use the CLI that wrote it", c.Version)
 	}
-	if _, ok := c.Templates[cluster.DaemonSet]; !ok {
+	if _, ok := c.Templates[cluster.DaemonSetName]; !ok {
 		return nil, errors.New("it has no pod template")
 	}
 	return c, nil
 }
 
 // readCheckpoint returns the checkpoint of an unfinished change, or nil if there is none.
-func (i Installer) readCheckpoint(ctx context.Context, current Current) (*checkpoint, error) {
+func (i Installer) readCheckpoint(ctx context.Context, current Installation) (*checkpoint, error) {
 	if !current.Unfinished {
 		return nil, nil // a leftover checkpoint is outdated, because another tool has changed the DaemonSet since
 	}
@@ -95,7 +95,7 @@ func (i Installer) readCheckpoint(ctx context.Context, current Current) (*checkp
 
 // saveCheckpoint stores the current installation. The agents' DaemonSet owns the ConfigMap, so that deleting Kith in
 // any way deletes it too.
-func (i Installer) saveCheckpoint(ctx context.Context, current Current) (*checkpoint, error) {
+func (i Installer) saveCheckpoint(ctx context.Context, current Installation) (*checkpoint, error) {
 	c := &checkpoint{Version: checkpointVersion, Config: current.configFile, Templates: map[string]corev1.PodTemplateSpec{}, Agents: map[string]string{}}
 	for _, set := range current.daemonSets {
 		c.Templates[set.Name] = set.Spec.Template
@@ -117,7 +117,7 @@ func (i Installer) saveCheckpoint(ctx context.Context, current Current) (*checkp
 		err = i.deleteCheckpoint(ctx)
 	}
 	if err == nil {
-		owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "DaemonSet", Name: cluster.DaemonSet, UID: current.daemonSets[0].UID}
+		owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "DaemonSet", Name: cluster.DaemonSetName, UID: current.daemonSets[0].UID}
 		_, err = i.API.CoreV1().ConfigMaps(Namespace).Create(ctx, &corev1.ConfigMap{
 			ObjectMeta: metav1.ObjectMeta{Name: checkpointConfigMap, OwnerReferences: []metav1.OwnerReference{owner}},
 			Data:       map[string]string{checkpointKey: string(text)},
@@ -143,10 +143,10 @@ func (i Installer) restore(ctx context.Context, c *checkpoint) error {
 		// strings always encode
 		patch, _ := json.Marshal(map[string]any{"data": map[string]string{configKey: *c.Config}})
 		if err := i.Retry(ctx, func() error {
-			_, err := i.API.CoreV1().ConfigMaps(Namespace).Patch(ctx, cluster.DaemonSet, types.MergePatchType, patch, options)
+			_, err := i.API.CoreV1().ConfigMaps(Namespace).Patch(ctx, cluster.DaemonSetName, types.MergePatchType, patch, options)
 			return err
 		}); err != nil {
-			return fmt.Errorf("restore ConfigMap %s/%s: %w", Namespace, cluster.DaemonSet, err)
+			return fmt.Errorf("restore ConfigMap %s/%s: %w", Namespace, cluster.DaemonSetName, err)
 		}
 	}
 	for name, template := range c.Templates {
@@ -165,7 +165,7 @@ func (i Installer) restore(ctx context.Context, c *checkpoint) error {
 }
 
 // checkRollbackImage applies CheckKindsSupported to the checkpoint's image, if any agent runs another one.
-func (i Installer) checkRollbackImage(ctx context.Context, current Current, saved *checkpoint) error {
+func (i Installer) checkRollbackImage(ctx context.Context, current Installation, saved *checkpoint) error {
 	imageOf := func(pod corev1.PodSpec) string {
 		for _, c := range pod.Containers {
 			if c.Name == cluster.AgentContainer {
@@ -175,7 +175,7 @@ func (i Installer) checkRollbackImage(ctx context.Context, current Current, save
 		return ""
 	}
 	image := current.Image
-	image.Name = imageOf(saved.Templates[cluster.DaemonSet].Spec)
+	image.Name = imageOf(saved.Templates[cluster.DaemonSetName].Spec)
 	agents, err := i.Agents(ctx)
 	agents = slices.DeleteFunc(agents, func(a cluster.Agent) bool { return a.Pod == nil || imageOf(a.Pod.Spec) == image.Name })
 	if err != nil || len(agents) == 0 {
@@ -185,7 +185,7 @@ func (i Installer) checkRollbackImage(ctx context.Context, current Current, save
 }
 
 // Rollback returns the nodes that an unfinished change has reached to the installation as it was before.
-func (i Installer) Rollback(ctx context.Context, current Current) error {
+func (i Installer) Rollback(ctx context.Context, current Installation) error {
 	saved, err := i.readCheckpoint(ctx, current)
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func (i Installer) Rollback(ctx context.Context, current Current) error {
 	if _, hadStandby := saved.Templates[wireGuardDaemonSet]; hadStandby {
 		r.daemonSets = []string{wireGuardDaemonSet}
 	}
-	r.daemonSets = append(r.daemonSets, cluster.DaemonSet)
+	r.daemonSets = append(r.daemonSets, cluster.DaemonSetName)
 	if err := r.run(ctx); err != nil {
 		return err
 	}

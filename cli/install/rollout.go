@@ -45,8 +45,8 @@ type rollout struct {
 	resumed bool
 	// rollingBack is true if the DaemonSets are those of the checkpoint. Batches are then not verified.
 	rollingBack bool
-	// mixedProbes is true if probe.port changes, so that updated nodes cannot probe the others.
-	mixedProbes bool
+	// probePortChanges is true if probe.port changes, so that updated nodes cannot probe the others.
+	probePortChanges bool
 
 	// revisions holds the hash of each DaemonSet's current ControllerRevision.
 	revisions map[string]string
@@ -76,7 +76,7 @@ func (e *StoppedError) Error() string {
 func (e *StoppedError) Unwrap() error { return e.cause }
 
 // begin stores a checkpoint, unless an unfinished change has one, and stops the controller's rolling updates.
-func (r *rollout) begin(ctx context.Context, current Current) (err error) {
+func (r *rollout) begin(ctx context.Context, current Installation) (err error) {
 	if r.checkpoint, err = r.readCheckpoint(ctx, current); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (r *rollout) begin(ctx context.Context, current Current) (err error) {
 			return err
 		}
 	}
-	return r.setStrategy(ctx, cluster.DaemonSet, appsv1.OnDeleteDaemonSetStrategyType, unfinishedMark)
+	return r.setStrategy(ctx, cluster.DaemonSetName, appsv1.OnDeleteDaemonSetStrategyType, unfinishedMark)
 }
 
 // pauseController gives a rendered DaemonSet the strategy and the annotation of an unfinished change.
@@ -148,7 +148,7 @@ func (r *rollout) finish(ctx context.Context) error {
 		}
 	}
 	// Reset the agents' DaemonSet last, because its annotation marks the whole change as unfinished.
-	for _, name := range []string{wireGuardDaemonSet, cluster.DaemonSet} {
+	for _, name := range []string{wireGuardDaemonSet, cluster.DaemonSetName} {
 		if err := r.setStrategy(ctx, name, appsv1.RollingUpdateDaemonSetStrategyType, nil); err != nil {
 			return err
 		}
@@ -206,7 +206,7 @@ func (r *rollout) readRevisions(ctx context.Context) error {
 				latest, r.revisions[name] = revision.Revision, revision.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 			}
 		}
-		if name == cluster.DaemonSet {
+		if name == cluster.DaemonSetName {
 			r.template = set.Spec.Template
 		}
 	}
@@ -217,7 +217,7 @@ func (r *rollout) readRevisions(ctx context.Context) error {
 func (r *rollout) isOutdated(pod *corev1.Pod) bool {
 	name := pod.Labels[nameLabel]
 	return pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] != r.revisions[name] ||
-		r.resumed && name == cluster.DaemonSet && agentInstance(pod) != r.checkpoint.Agents[pod.Spec.NodeName]
+		r.resumed && name == cluster.DaemonSetName && agentInstance(pod) != r.checkpoint.Agents[pod.Spec.NodeName]
 }
 
 // batch is a set of nodes that are updated together.
@@ -225,9 +225,9 @@ type batch struct {
 	nodes []string
 	// verify is false if a failure of the nodes says nothing about the change.
 	verify bool
-	// strict is true for nodes that an earlier attempt has reached. Their faults may be due to that attempt, and so do
+	// isRetry is true for nodes that an earlier attempt has reached. Their faults may be due to that attempt, and so do
 	// not count as having existed before.
-	strict bool
+	isRetry bool
 }
 
 func (r *rollout) plan(ctx context.Context) ([]batch, error) {
@@ -243,7 +243,7 @@ func (r *rollout) plan(ctx context.Context) ([]batch, error) {
 	for _, p := range pods {
 		node := p.Spec.NodeName
 		outdated[node] = outdated[node] || r.isOutdated(&p)
-		if p.Labels[nameLabel] == cluster.DaemonSet {
+		if p.Labels[nameLabel] == cluster.DaemonSetName {
 			agents[node] = cluster.Agent{Node: node, Pod: &p}
 		}
 	}
@@ -276,7 +276,7 @@ func (r *rollout) divide(touched, unready, healthy []string, size int) (batches 
 	for group, nodes := range [][]string{touched, healthy} {
 		for len(nodes) > 0 {
 			n := min(limit, len(nodes))
-			batches = append(batches, batch{nodes: nodes[:n], verify: !r.rollingBack, strict: group == 0})
+			batches = append(batches, batch{nodes: nodes[:n], verify: !r.rollingBack, isRetry: group == 0})
 			nodes, limit = nodes[n:], max(size, 1)
 		}
 	}
@@ -296,11 +296,11 @@ func (r *rollout) update(ctx context.Context, b batch) error {
 	if err != nil || len(nodes) == 0 {
 		return err
 	}
-	var before []status.Gap
-	if b.verify && !b.strict {
+	var before []status.PendingCheck
+	if b.verify && !b.isRetry {
 		if err := r.Retry(ctx, func() error {
 			state, err := r.observe(ctx, nodes)
-			before = state.gaps
+			before = state.checks
 			return err
 		}); err != nil {
 			return err
@@ -327,7 +327,7 @@ func (r *rollout) prepare(ctx context.Context, b batch) ([]string, error) {
 	if r.rollingBack {
 		return b.nodes, nil
 	}
-	runner, err := nodepod.NewWithProgress(ctx, r.Client, nodepod.Image{}, r.Wait, r.Out)
+	runner, err := nodepod.NewRunner(ctx, r.Client, nodepod.Image{}, r.StepTimeout, r.Out)
 	if err != nil {
 		return nil, err
 	}
@@ -339,7 +339,7 @@ func (r *rollout) prepare(ctx context.Context, b batch) ([]string, error) {
 		spec.PriorityClassName = ""
 		return runner.RunToCompletion(ctx, "pre-upgrade", *spec)
 	})
-	failed := runner.Clear(ctx)
+	failed := runner.DeletePods(ctx)
 	for _, node := range slices.Sorted(maps.Keys(errs)) {
 		switch err := errs[node]; {
 		case errors.Is(err, nodepod.ErrNodeUnreachable):
@@ -386,7 +386,7 @@ func (r *rollout) replacePods(ctx context.Context, name string, b batch) error {
 				}
 			case p.DeletionTimestamp != nil:
 				reasons[node] = "pod " + p.Name + " has not stopped"
-			case cluster.PodReady(&p), name == cluster.DaemonSet && cluster.NotRunningReason(&p) == "", !b.verify && hasFailed(&p):
+			case cluster.PodReady(&p), name == cluster.DaemonSetName && cluster.NotRunningReason(&p) == "", !b.verify && hasFailed(&p):
 				delete(reasons, node)
 			default:
 				reasons[node] = describeUnreadyPod(&p)
@@ -406,7 +406,7 @@ func (r *rollout) podWaitState(ctx context.Context, reasons map[string]string, b
 		case err != nil:
 			return pending, err
 		case !cluster.NodeUnreachable(n):
-			pending.gaps = append(pending.gaps, status.Gap{Kind: status.AgentGap, Node: node, Detail: reason})
+			pending.checks = append(pending.checks, status.PendingCheck{Kind: status.AgentCheck, Node: node, Detail: reason})
 		case b.verify:
 			return pending, cluster.Permanent(fmt.Errorf("node %s became unreachable during its update", node))
 		}

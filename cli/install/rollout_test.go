@@ -45,8 +45,8 @@ func TestFirstVerifiedBatchHasOneNode(t *testing.T) {
 	}{
 		{"healthy cluster", rollout{}, "", "", "a b c d", []batch{verified("a"), verified("b", "c"), verified("d")}},
 		{"unready nodes are no canary", rollout{}, "", "a b c", "d e", []batch{{nodes: []string{"a", "b", "c"}}, verified("d"), verified("e")}},
-		{"a repeated change starts on the nodes it broke", rollout{}, "c", "", "a b", []batch{{nodes: []string{"c"}, verify: true, strict: true}, verified("a", "b")}},
-		{"rollback", rollout{rollingBack: true}, "a", "", "", []batch{{nodes: []string{"a"}, strict: true}}},
+		{"a repeated change starts on the nodes it broke", rollout{}, "c", "", "a b", []batch{{nodes: []string{"c"}, verify: true, isRetry: true}, verified("a", "b")}},
+		{"rollback", rollout{rollingBack: true}, "a", "", "", []batch{{nodes: []string{"a"}, isRetry: true}}},
 		{"all at once", rollout{Installer: Installer{AllAtOnce: true}}, "a", "b", "c", []batch{{nodes: []string{"a", "b", "c"}}}},
 	} {
 		got := tt.rollout.divide(strings.Fields(tt.touched), strings.Fields(tt.unready), strings.Fields(tt.healthy), 2)

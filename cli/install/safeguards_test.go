@@ -56,7 +56,7 @@ func oneNodeInstaller(t *testing.T, ready corev1.ConditionStatus, description no
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Installer{Client: client, Out: &strings.Builder{}, Wait: time.Minute, SkipPreflight: true}
+	return Installer{Client: client, Out: &strings.Builder{}, StepTimeout: time.Minute, SkipPreflight: true}
 }
 
 func TestImageThatLacksAKindInUseIsRefused(t *testing.T) {

@@ -73,21 +73,21 @@ func (i Installer) supportedKinds(ctx context.Context, image nodepod.Image) (sup
 		return nil, err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return !canRunPods(&n) })
-	runner, err := nodepod.NewWithProgress(ctx, i.Client, image, i.Wait, i.Out)
+	runner, err := nodepod.NewRunner(ctx, i.Client, image, i.StepTimeout, i.Out)
 	if err != nil {
 		return nil, err
 	}
 	err = errors.New("no node can run pods")
 	for _, n := range nodes[:min(len(nodes), maxAttempts)] {
-		if supported, err = askForKinds(ctx, runner, n.Name); err == nil {
+		if supported, err = queryKinds(ctx, runner, n.Name); err == nil {
 			break
 		}
 		err = fmt.Errorf("node %s: %w", n.Name, err)
 	}
-	return supported, errors.Join(err, runner.Clear(ctx))
+	return supported, errors.Join(err, runner.DeletePods(ctx))
 }
 
-func askForKinds(ctx context.Context, runner *nodepod.Runner, node string) ([]string, error) {
+func queryKinds(ctx context.Context, runner *nodepod.Runner, node string) ([]string, error) {
 	var d nodetask.Description
 	_, err := runner.Run(ctx, node, nodetask.Describe, nodetask.Request{}, &d)
 	return d.Kinds, err

@@ -42,7 +42,7 @@ func (i Installer) Uninstall(ctx context.Context, s Settings) error {
 	daemonSets, kept := DaemonSets(), []string(nil)
 	if _, err := i.API.AppsV1().DaemonSets(Namespace).Get(ctx, wireGuardDaemonSet, metav1.GetOptions{}); NodeTrafficOf(nodes).Sites && !apierrors.IsNotFound(err) {
 		// The API server may reach the kubelets of other sites only through the tunnels.
-		daemonSets, kept = []string{cluster.DaemonSet}, []string{"DaemonSet", "ConfigMap", "ServiceAccount"}
+		daemonSets, kept = []string{cluster.DaemonSetName}, []string{"DaemonSet", "ConfigMap", "ServiceAccount"}
 	}
 	unfinished, err := i.stopAgents(ctx, daemonSets...)
 	if err != nil {
@@ -93,7 +93,7 @@ func (i Installer) deleteObjects(ctx context.Context, keptKinds ...string) error
 
 // RunOnNodes runs a task on all given nodes, even if it fails on some.
 func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Task, request nodetask.Request, nodes ...corev1.Node) error {
-	runner, err := nodepod.NewWithProgress(ctx, i.Client, s.Image, i.Wait, i.Out)
+	runner, err := nodepod.NewRunner(ctx, i.Client, s.Image, i.StepTimeout, i.Out)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 	group.SetLimit(cluster.Concurrency)
 	for j := range nodes {
 		group.Go(func() error {
-			notes[j], errs[j] = runner.Change(ctx, nodes[j].Name, task, request)
+			notes[j], errs[j] = runner.ChangeNode(ctx, nodes[j].Name, task, request)
 			return nil
 		})
 	}
@@ -113,7 +113,7 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 			i.Printf("warning: node %s: %s", nodes[j].Name, note)
 		}
 	}
-	return errors.Join(append(errs, runner.Clear(ctx))...)
+	return errors.Join(append(errs, runner.DeletePods(ctx))...)
 }
 
 // removeAPIState removes the annotations and conditions that the agents wrote to the given Nodes, to policies,
@@ -122,7 +122,7 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 	for _, n := range nodes {
 		// Retry, because an admission policy protects these annotations, and the API server may keep enforcing it for a
 		// moment after its deletion.
-		if err := cluster.Poll(ctx, i.Wait, func() error { return RemoveNodeMarkers(ctx, i.Client, n.Name) }); err != nil {
+		if err := cluster.Poll(ctx, i.StepTimeout, func() error { return RemoveNodeMarkers(ctx, i.Client, n.Name) }); err != nil {
 			return err
 		}
 	}

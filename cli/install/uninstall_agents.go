@@ -53,7 +53,7 @@ func (i Installer) deleteDaemonSets(ctx context.Context, names ...string) error 
 // WaitPodsDeleted waits until the named DaemonSets have no pods on node. If node is "", it waits for all nodes that are
 // reachable. A node that has just died delays that until the control plane notices, usually within a minute.
 func (i Installer) WaitPodsDeleted(ctx context.Context, node string, names ...string) error {
-	return i.pollAndReport(ctx, i.Wait, func() error {
+	return i.pollAndReport(ctx, i.StepTimeout, func() error {
 		reachable, err := i.nodesWithPods(ctx, names)
 		if err != nil {
 			return cluster.PermanentIfRejected(err)
@@ -99,7 +99,7 @@ func (i Installer) stopAgents(ctx context.Context, names ...string) (unfinishedN
 	unfinished := unfinishedNodes{}
 	for name, isReachable := range reachable {
 		if unfinished[name] = reasonUnreachable; isReachable {
-			unfinished[name] = fmt.Sprintf("the kubelet has not stopped Kith's pods within %s", i.Wait)
+			unfinished[name] = fmt.Sprintf("the kubelet has not stopped Kith's pods within %s", i.StepTimeout)
 		}
 	}
 	return unfinished, nil

@@ -74,7 +74,7 @@ var taskPodPattern = regexp.MustCompile(`pod kith-cleanup-[a-z0-9]+`)
 
 // cleanNodes runs the cleanup on the nodes that are not in unfinished, and adds those on which it fails.
 func (i Installer) cleanNodes(ctx context.Context, s Settings, nodes []corev1.Node, unfinished unfinishedNodes) (map[string]nodetask.Result, error) {
-	runner, err := nodepod.NewWithProgress(ctx, i.Client, s.Image, i.Wait, i.Out)
+	runner, err := nodepod.NewRunner(ctx, i.Client, s.Image, i.StepTimeout, i.Out)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (i Installer) cleanNodes(ctx context.Context, s Settings, nodes []corev1.No
 			}
 		}
 	}
-	if err = runner.Clear(ctx); ctx.Err() != nil {
+	if err = runner.DeletePods(ctx); ctx.Err() != nil {
 		err = errors.Join(cluster.ErrInterrupted, err)
 	}
 	return results, err

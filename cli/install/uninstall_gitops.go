@@ -29,7 +29,7 @@ func gitOpsTool(entry metav1.ManagedFieldsEntry) string {
 func isFlux(entry metav1.ManagedFieldsEntry) bool { return entry.Manager == "kustomize-controller" }
 
 // GitOpsOwner describes the tool that applies the agents' DaemonSet from a repository, or returns "" if there is none.
-func (c Current) GitOpsOwner() string {
+func (c Installation) GitOpsOwner() string {
 	if !c.Installed {
 		return ""
 	}
@@ -46,14 +46,14 @@ func (c Current) GitOpsOwner() string {
 // encryption on again. Unreachable nodes do not count, because no rollout reaches them.
 //
 // The result is no reason to fail, because a field manager remains after its tool is suspended or removed.
-func (c Current) SyncWarning(nodes []corev1.Node) string {
+func (c Installation) SyncWarning(nodes []corev1.Node) string {
 	owner := c.GitOpsOwner()
 	if owner == "" {
 		return ""
 	}
 	problem := "warning: " + owner + " has applied Kith. A sync turns node encryption on again, and deleting the agents\n" +
 		"then CUTS THE TRAFFIC BETWEEN NODES. Unless the tool is suspended or removed, do this first:"
-	restart := "kubectl -n " + c.daemonSets[0].Namespace + " rollout restart daemonset/" + cluster.DaemonSet
+	restart := "kubectl -n " + c.daemonSets[0].Namespace + " rollout restart daemonset/" + cluster.DaemonSetName
 	if slices.ContainsFunc(c.daemonSets[0].ManagedFields, isFlux) {
 		restart += " --field-manager=flux-client-side-apply" // Flux reverts kubectl's other edits, which would stop the rollout
 	}

@@ -109,10 +109,10 @@ func (i Installer) limitNodeTraffic(ctx context.Context, value string) (unconfir
 	}
 	var nodes []corev1.Node
 	annotate := func() (err error) { nodes, err = i.setNodeTraffic(ctx, value); return err }
-	if err := i.pollAndReport(ctx, i.Wait, annotate); err != nil {
+	if err := i.pollAndReport(ctx, i.StepTimeout, annotate); err != nil {
 		return nil, fmt.Errorf("change the annotation %s: %w", overlay.NodeTrafficAnnotation, err)
 	}
-	err = i.pollAndReport(ctx, min(i.Wait, confirmTimeout), func() error {
+	err = i.pollAndReport(ctx, min(i.StepTimeout, confirmTimeout), func() error {
 		// Set the annotations again, because an agent's write may have been in flight when the agent lost its
 		// permission.
 		if err := annotate(); err != nil {
@@ -153,7 +153,7 @@ func (i Installer) takeOverAnnotations(ctx context.Context) error {
 func (i Installer) revokePatches(ctx context.Context, resources ...string) error {
 	roles := i.API.RbacV1().ClusterRoles()
 	err := i.Retry(ctx, func() error {
-		role, err := roles.Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
+		role, err := roles.Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
 		if err != nil {
 			return ignoreNotFound(err)
 		}
@@ -162,7 +162,7 @@ func (i Installer) revokePatches(ctx context.Context, resources ...string) error
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("update ClusterRole %s: %w", cluster.DaemonSet, err)
+		return fmt.Errorf("update ClusterRole %s: %w", cluster.DaemonSetName, err)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func TestPreparationWarnsWhileGitOpsCanUndoIt(t *testing.T) {
 		{"helm-controller", "encryptNodes: true", corev1.ConditionTrue, ""},
 		{"kubectl", "encryptNodes: true", corev1.ConditionTrue, ""},
 	} {
-		c := Current{Settings: Settings{Config: tt.config}}
+		c := Installation{Settings: Settings{Config: tt.config}}
 		c.readDaemonSet(&appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{ManagedFields: []metav1.ManagedFieldsEntry{{Manager: tt.manager}}}})
 		got := c.SyncWarning([]corev1.Node{{
 			ObjectMeta: metav1.ObjectMeta{Name: "n1", Annotations: map[string]string{overlay.NodeTrafficAnnotation: overlay.FromAllNodes}},

@@ -31,7 +31,7 @@ type observation struct {
 	// ready lists the reachable nodes whose Node and agent pod are ready.
 	ready []string
 	// undecided has a gap for each pod that may turn out to have no network.
-	undecided []status.Gap
+	undecided []status.PendingCheck
 	// unrelated has the errors of kith status that do not fail the verification.
 	unrelated []status.Problem
 	// missingFamilies has a warning for each IP family in which some nodes cannot be tested.
@@ -73,7 +73,7 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 		nodes[all[j].Name] = &all[j]
 	}
 	var query []string
-	noPod := sync.OnceValue(func() string { return "there is no agent pod" + i.creationFailure(ctx, cluster.DaemonSet) })
+	noPod := sync.OnceValue(func() string { return "there is no agent pod" + i.creationFailure(ctx, cluster.DaemonSetName) })
 	for _, a := range agents {
 		n := nodes[a.Node]
 		if n == nil {
@@ -89,8 +89,8 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 		if only != nil && !slices.Contains(only, a.Node) {
 			continue
 		}
-		if gap, ok := kubeletGap(a, n, noPod); ok {
-			o.gaps = append(o.gaps, gap)
+		if check, ok := kubeletCheck(a, n, noPod); ok {
+			o.checks = append(o.checks, check)
 		}
 		if a.Pod != nil && cluster.NotRunningReason(a.Pod) == "" {
 			query = append(query, a.Node)
@@ -100,19 +100,19 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 	return o, i.addReports(ctx, &o, query)
 }
 
-// kubeletGap returns what a node's kubelet reports as missing, except for the errors that status.Gaps covers.
+// kubeletCheck returns what a node's kubelet reports as missing, except for the errors that status.PendingChecks covers.
 // noPod describes a missing agent pod.
-func kubeletGap(a cluster.Agent, n *corev1.Node, noPod func() string) (status.Gap, bool) {
+func kubeletCheck(a cluster.Agent, n *corev1.Node, noPod func() string) (status.PendingCheck, bool) {
 	switch {
 	case a.Pod == nil:
-		return status.Gap{Kind: status.AgentGap, Node: a.Node, Detail: noPod()}, true
+		return status.PendingCheck{Kind: status.AgentCheck, Node: a.Node, Detail: noPod()}, true
 	case cluster.LacksImage(a.Pod):
-		return status.Gap{Kind: status.AgentGap, Node: a.Node, Detail: describeUnreadyPod(a.Pod), Advice: cluster.MissingImageRemedy}, true
+		return status.PendingCheck{Kind: status.AgentCheck, Node: a.Node, Detail: describeUnreadyPod(a.Pod), Advice: cluster.MissingImageRemedy}, true
 	case !cluster.PodReady(a.Pod):
-		return status.Gap{Kind: status.AgentGap, Node: a.Node, Detail: describeUnreadyPod(a.Pod)}, true
+		return status.PendingCheck{Kind: status.AgentCheck, Node: a.Node, Detail: describeUnreadyPod(a.Pod)}, true
 	}
 	reason := notReadyReason(n)
-	return status.Gap{Kind: status.NodeGap, Node: a.Node, Detail: reason}, reason != "" && a.NetworkError == ""
+	return status.PendingCheck{Kind: status.NodeCheck, Node: a.Node, Detail: reason}, reason != "" && a.NetworkError == ""
 }
 
 func (i Installer) addReports(ctx context.Context, o *observation, nodes []string) error {
@@ -127,11 +127,11 @@ func (i Installer) addReports(ctx context.Context, o *observation, nodes []strin
 	if err != nil {
 		return err
 	}
-	o.gaps = append(o.gaps, status.Gaps(reports, o.reachable)...)
+	o.checks = append(o.checks, status.PendingChecks(reports, o.reachable)...)
 	found := status.New(reports).Problems
 	for _, p := range found {
 		if p.Severity == agentapi.SeverityUnknown && p.Code == agentapi.CodePodNotAttached {
-			o.undecided = append(o.undecided, status.Gap{Kind: status.NodeGap, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})
+			o.undecided = append(o.undecided, status.PendingCheck{Kind: status.NodeCheck, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})
 		}
 		if p.Code == problems.CodePodCIDRFamilyMissing {
 			o.missingFamilies = append(o.missingFamilies, p)
@@ -172,13 +172,13 @@ func (c Change) canCause(code agentapi.Code) bool {
 // verifyBatch waits until the nodes of a batch work at least as well as before their update. It leaves gossip to
 // Verify, because pod traffic does not depend on gossip, and nodes with different gossip settings cannot gossip with
 // each other.
-func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []status.Gap) error {
-	existed, faulty := map[status.Gap]bool{}, map[string]bool{}
-	for _, g := range before {
-		// An earlier AgentGap is not carried over: the new agent must be ready even if the old one sent no report.
-		if g.Kind != status.AgentGap && g.Kind != status.GossipGap {
-			existed[status.Gap{Kind: g.Kind, Node: g.Node, Peer: g.Peer}], faulty[g.Node] = true, true
-			faulty[g.Peer] = g.Peer != ""
+func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []status.PendingCheck) error {
+	existed, faulty := map[status.PendingCheck]bool{}, map[string]bool{}
+	for _, check := range before {
+		// An earlier AgentCheck is not carried over: the new agent must be ready even if the old one sent no report.
+		if check.Kind != status.AgentCheck && check.Kind != status.GossipCheck {
+			existed[status.PendingCheck{Kind: check.Kind, Node: check.Node, Peer: check.Peer}], faulty[check.Node] = true, true
+			faulty[check.Peer] = check.Peer != ""
 		}
 	}
 	var last observation
@@ -187,11 +187,11 @@ func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []stat
 		if j := slices.IndexFunc(nodes, func(node string) bool { return slices.Contains(last.unreachable, node) }); j >= 0 {
 			return last.waitState, cluster.Permanent(fmt.Errorf("node %s became unreachable after its update", nodes[j]))
 		}
-		last.gaps = slices.DeleteFunc(last.gaps, func(g status.Gap) bool {
-			if g.Kind == status.TunnelGap && (r.mixedProbes || r.unverified[g.Peer] || g.Peer != "" && !slices.Contains(last.ready, g.Peer)) {
+		last.checks = slices.DeleteFunc(last.checks, func(check status.PendingCheck) bool {
+			if check.Kind == status.TunnelCheck && (r.probePortChanges || r.unverified[check.Peer] || check.Peer != "" && !slices.Contains(last.ready, check.Peer)) {
 				return true
 			}
-			return g.Kind == status.GossipGap || existed[status.Gap{Kind: g.Kind, Node: g.Node, Peer: g.Peer}]
+			return check.Kind == status.GossipCheck || existed[status.PendingCheck{Kind: check.Kind, Node: check.Node, Peer: check.Peer}]
 		})
 		return last.waitState, err
 	})
@@ -222,32 +222,32 @@ func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []stat
 
 // checkPods runs test pods as nodepod.Runner.CheckConnections does. It returns an error if one of the clients failed,
 // and otherwise the reasons for which nodes could not be tested.
-func (i Installer) checkPods(ctx context.Context, targets map[string][]string) (untested []status.Gap, err error) {
+func (i Installer) checkPods(ctx context.Context, targets map[string][]string) (untested []status.PendingCheck, err error) {
 	current, err := Read(ctx, i.Client)
 	if err != nil {
 		return nil, err
 	}
-	runner, err := nodepod.NewWithProgress(ctx, i.Client, current.Image, i.settleTime(), i.Out)
+	runner, err := nodepod.NewRunner(ctx, i.Client, current.Image, i.settleTime(), i.Out)
 	if err != nil {
 		return nil, err
 	}
 	errs := runner.CheckConnections(ctx, targets)
-	if err := runner.Clear(ctx); ctx.Err() != nil {
+	if err := runner.DeletePods(ctx); ctx.Err() != nil {
 		return nil, cluster.ErrInterrupted
 	} else if err != nil {
 		i.Printf("warning: %v", err)
 	}
-	var failed []status.Gap
+	var failed []status.PendingCheck
 	for _, node := range slices.Sorted(maps.Keys(errs)) {
-		gap := status.Gap{Node: node, Detail: errs[node].Error()}
+		check := status.PendingCheck{Node: node, Detail: errs[node].Error()}
 		if _, isClient := targets[node]; isClient && !errors.Is(errs[node], nodepod.ErrUntested) {
-			failed = append(failed, gap)
+			failed = append(failed, check)
 		} else {
-			untested = append(untested, gap)
+			untested = append(untested, check)
 		}
 	}
 	if len(failed) > 0 {
-		return nil, fmt.Errorf("the pod network does not work:\n  %s", strings.Join(status.DescribeGaps(failed), "\n  "))
+		return nil, fmt.Errorf("the pod network does not work:\n  %s", strings.Join(status.DescribePending(failed), "\n  "))
 	}
 	return untested, nil
 }
@@ -260,14 +260,14 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 	i.Printf("Verifying the agents, the Nodes and the tunnels.")
 	var last observation
 	err = i.await(ctx, func() (_ waitState, err error) {
-		if last, err = i.observe(ctx, nil); err == nil && len(last.gaps) == 0 {
+		if last, err = i.observe(ctx, nil); err == nil && len(last.checks) == 0 {
 			err = i.checkAgentsUpdated(ctx, len(last.unreachable))
 		}
-		last.gaps = append(last.gaps, last.undecided...)
+		last.checks = append(last.checks, last.undecided...)
 		for _, p := range last.problems {
 			// Do not wait for PodNotAttached to clear, because it lasts until the operator recreates the pod.
-			if len(last.gaps) == 0 && p.Code != agentapi.CodePodNotAttached {
-				last.gaps = append(last.gaps, status.Gap{Kind: status.NodeGap, Node: p.Nodes[0], Detail: "kith status reports " + string(p.Code)})
+			if len(last.checks) == 0 && p.Code != agentapi.CodePodNotAttached {
+				last.checks = append(last.checks, status.PendingCheck{Kind: status.NodeCheck, Node: p.Nodes[0], Detail: "kith status reports " + string(p.Code)})
 			}
 		}
 		return last.waitState, err
@@ -298,7 +298,7 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 		return false, err
 	}
 	if len(untested) > 0 {
-		i.Printf("warning: connections between pods are not verified on\n  %s", strings.Join(status.DescribeGaps(untested), "\n  "))
+		i.Printf("warning: connections between pods are not verified on\n  %s", strings.Join(status.DescribePending(untested), "\n  "))
 	}
 	if len(last.unrelated) > 0 {
 		status.PrintProblems(i.Out, last.unrelated)

@@ -23,7 +23,7 @@ func (i Installer) verifyNodePaths(ctx context.Context, nodes []string, except m
 	err = i.await(ctx, func() (_ waitState, err error) {
 		last, err = nodepaths.Connect(ctx, i.Client, selection)
 		lost = nodepaths.Lost(i.nodePathsBefore, last)
-		return waitState{gaps: nodePathGaps(lost)}, err
+		return waitState{checks: nodePathChecks(lost)}, err
 	})
 	if err != nil && len(lost) > 0 && ctx.Err() == nil {
 		return nil, fmt.Errorf("the change broke connections between nodes: %w\n%s", err, nodePathAdvice)
@@ -36,14 +36,14 @@ func (i Installer) verifyNodePaths(ctx context.Context, nodes []string, except m
 func (i Installer) verifyAllNodePaths(ctx context.Context) error {
 	paths, err := i.verifyNodePaths(ctx, nil, nil)
 	if broken := nodepaths.Broken(paths); len(broken) > 0 {
-		i.Printf("warning: some connections between nodes fail:\n  %s\n%s", strings.Join(status.DescribeGaps(nodePathGaps(broken)), "\n  "), nodePathAdvice)
+		i.Printf("warning: some connections between nodes fail:\n  %s\n%s", strings.Join(status.DescribePending(nodePathChecks(broken)), "\n  "), nodePathAdvice)
 	}
 	return err
 }
 
-func nodePathGaps(paths []nodepaths.Result) (gaps []status.Gap) {
+func nodePathChecks(paths []nodepaths.Result) (checks []status.PendingCheck) {
 	for _, p := range paths {
-		gaps = append(gaps, status.Gap{Kind: status.NodeGap, Node: p.From, Detail: fmt.Sprintf("cannot reach %s at %s: %s", p.To, p.Address, p.Detail)})
+		checks = append(checks, status.PendingCheck{Kind: status.NodeCheck, Node: p.From, Detail: fmt.Sprintf("cannot reach %s at %s: %s", p.To, p.Address, p.Detail)})
 	}
-	return gaps
+	return checks
 }

@@ -22,7 +22,7 @@ const minSettleTime = 90 * time.Second
 
 // waitState is what a wait is still waiting for.
 type waitState struct {
-	gaps []status.Gap
+	checks []status.PendingCheck
 	// problems are the errors of kith status, which may explain the gaps.
 	problems []status.Problem
 	// queriedAgents is the number of agents that the poll asked for a report.
@@ -31,32 +31,34 @@ type waitState struct {
 
 // settleTime is the timeout of waits that involve neither an image pull nor an agent's start. It is shorter than the
 // general timeout, because a node that the change has broken stays broken during the wait.
-func (i Installer) settleTime() time.Duration { return min(i.Wait, max(minSettleTime, i.Wait/4)) }
+func (i Installer) settleTime() time.Duration {
+	return min(i.StepTimeout, max(minSettleTime, i.StepTimeout/4))
+}
 
 // await polls until there are no gaps. Its timeout restarts whenever there are fewer gaps than ever before.
 func (i Installer) await(ctx context.Context, poll func() (waitState, error)) error {
 	progress, progressed, fewest := output.NewProgress(i.Out, i.settleTime()), time.Now(), math.MaxInt
 	return cluster.Poll(ctx, math.MaxInt64/2, func() error {
 		state, err := poll()
-		timeout, lines := i.Wait, status.DescribeGaps(state.gaps)
+		timeout, lines := i.StepTimeout, status.DescribePending(state.checks)
 		switch {
 		case cluster.IsPermanent(cluster.PermanentIfRejected(err)):
 			return cluster.PermanentIfRejected(err)
 		case err != nil:
 			lines = []string{err.Error()}
-		case len(state.gaps) == 0:
+		case len(state.checks) == 0:
 			return nil
-		case len(state.gaps) < fewest:
-			progressed, fewest = time.Now(), len(state.gaps)
-		case slices.ContainsFunc(state.gaps, func(g status.Gap) bool { return g.Kind == status.AgentGap }):
+		case len(state.checks) < fewest:
+			progressed, fewest = time.Now(), len(state.checks)
+		case slices.ContainsFunc(state.checks, func(check status.PendingCheck) bool { return check.Kind == status.AgentCheck }):
 		default:
 			timeout = i.settleTime()
 		}
 		if time.Since(progressed) > timeout {
 			var text strings.Builder
 			fmt.Fprintf(&text, "timed out after %s without progress:\n  %s\n", timeout, strings.Join(lines, "\n  "))
-			if j := slices.IndexFunc(state.gaps, func(g status.Gap) bool { return g.Advice != "" }); j >= 0 {
-				fmt.Fprintln(&text, state.gaps[j].Advice)
+			if j := slices.IndexFunc(state.checks, func(check status.PendingCheck) bool { return check.Advice != "" }); j >= 0 {
+				fmt.Fprintln(&text, state.checks[j].Advice)
 			}
 			status.PrintProblems(&text, state.problems)
 			return cluster.Permanent(errors.New(strings.TrimSpace(text.String())))

@@ -12,10 +12,10 @@ import (
 func TestAwaitPausesLongerAfterQueryingMoreAgents(t *testing.T) {
 	for agents, want := range map[int]time.Duration{3: 0, 1000: 20 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			start, gaps := time.Now(), []status.Gap{{Kind: status.AgentGap, Node: "a"}}
-			err := Installer{Out: io.Discard, Wait: time.Minute}.await(t.Context(), func() (waitState, error) {
-				state := waitState{gaps: gaps, queriedAgents: agents}
-				gaps = nil
+			start, checks := time.Now(), []status.PendingCheck{{Kind: status.AgentCheck, Node: "a"}}
+			err := Installer{Out: io.Discard, StepTimeout: time.Minute}.await(t.Context(), func() (waitState, error) {
+				state := waitState{checks: checks, queriedAgents: agents}
+				checks = nil
 				return state, nil
 			})
 			if got := time.Since(start).Truncate(time.Second); err != nil || got != want {

@@ -30,13 +30,13 @@ func (r *reader) readAgentConfig(at objectLocation) {
 	r.objects.maxElements = max(r.objects.maxElements, values.ElementLimit())
 }
 
-// ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before Cluster.SetAside.
+// ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before Cluster.SeparateUnenforced.
 func (o *objectSet) ignoredAuditAnnotations() (names []string) {
 	if !o.cluster.IgnoreTenantAudit {
 		return nil
 	}
 	for _, n := range o.cluster.Namespaces {
-		if policy.Audits(n.Mode) {
+		if policy.IsAuditMode(n.Mode) {
 			names = append(names, "Namespace "+n.Name)
 		}
 	}

@@ -56,7 +56,7 @@ func PlaceholderAPIServerNote() string {
 // APIServerNotes returns PlaceholderAPIServerNote if a policy of c names an API server whose endpoints are
 // placeholders.
 func APIServerNotes(c policy.Cluster) []string {
-	if !c.APIServerIsPlaceholder() || !slices.ContainsFunc(c.AllEnforced().Policies, policy.Policy.NamesAPIServer) {
+	if !c.APIServerIsPlaceholder() || !slices.ContainsFunc(c.AllEnforced().Policies, policy.Policy.HasAPIServerPeer) {
 		return nil
 	}
 	return []string{PlaceholderAPIServerNote()}

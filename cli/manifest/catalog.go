@@ -20,7 +20,7 @@ func (o *objectSet) catalog() (c names.Catalog) {
 		c.Objects = append(c.Objects, names.Object{Kind: names.Kind(w.kind), Namespace: w.template.Namespace, Name: w.template.Name})
 	}
 	for _, p := range o.pods {
-		pod := names.Object{Kind: names.Pod, Namespace: p.Namespace, Name: p.Name, Labels: p.Labels, Controller: flow.Workload(p.Name, p.Labels)}
+		pod := names.Object{Kind: names.Pod, Namespace: p.Namespace, Name: p.Name, Labels: p.Labels, Controller: flow.InferWorkload(p.Name, p.Labels)}
 		if p.owner != nil {
 			pod.Controller = p.owner.Kind + "/" + p.owner.Name
 		}

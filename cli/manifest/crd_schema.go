@@ -73,11 +73,11 @@ func (d *objectDecoder) clusterPolicySchema() *crdSchema {
 // validateSpec reports the schema violations in the object's spec. To avoid duplicate errors, it skips fields for which
 // one was recorded at or after index since of d.validationErrors.
 func (d *objectDecoder) validateSpec(at objectLocation, l *crdSchema, since int) {
-	var violations []Mistake
+	var violations []ValidationError
 	_, spec := childNode(at.node, "spec")
 	l.validate("spec", spec, func(field, problem string) {
 		if !d.alreadyReported(field, since) {
-			violations = append(violations, Mistake{Field: field, Problem: problem})
+			violations = append(violations, ValidationError{Field: field, Problem: problem})
 		}
 	})
 	for _, m := range violations {

@@ -54,20 +54,20 @@ func TestEverySchemaConstraintIsEnforced(t *testing.T) {
 		}
 	})
 	// Count the constraints in the raw CRD, without using crdSchema, to check that the cases above covered all of them.
-	stated := map[string]int{}
+	unconfirmed := map[string]int{}
 	known := strings.Fields("additionalProperties default description format items properties type x-kubernetes-list-map-keys x-kubernetes-map-type " +
 		"x-kubernetes-validations") // CEL rules are not part of crdSchema: the translation to policy.Policy checks them
 	forEachKeyword(t, func(keyword string, value any) {
 		switch list, _ := value.([]any); {
 		case slices.Contains(known, keyword) || keyword == "x-kubernetes-list-type" && value != "set":
 		case keyword == "required":
-			stated[keyword] += len(list)
+			unconfirmed[keyword] += len(list)
 		default:
-			stated[keyword]++
+			unconfirmed[keyword]++
 		}
 	})
-	if !maps.Equal(tried, stated) || tried["maximum"] < 10 || tried["maxItems"] < 6 {
-		t.Errorf("tested constraints %v, want %v", tried, stated)
+	if !maps.Equal(tried, unconfirmed) || tried["maximum"] < 10 || tried["maxItems"] < 6 {
+		t.Errorf("tested constraints %v, want %v", tried, unconfirmed)
 	}
 }
 

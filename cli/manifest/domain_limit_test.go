@@ -34,10 +34,10 @@ func TestDomainLimitIsAnErrorInManifestsAndANoteInClusters(t *testing.T) {
 	}
 	const stored = `, uid: u, resourceVersion: "1", creationTimestamp: "%d-01-01T00:00:00Z"`
 	found := mustRead(t, domainPolicyText("a", 200, fmt.Sprintf(stored, 2021))+domainPolicyText("b", 200, fmt.Sprintf(stored, 2020)))
-	if got := found.Refused; len(got) != 1 || !strings.Contains(got[policy.Name{Namespace: "shop", Name: "a"}], message) {
+	if got := found.InvalidPolicies; len(got) != 1 || !strings.Contains(got[policy.Name{Namespace: "shop", Name: "a"}], message) {
 		t.Errorf("got refused policies %v, want only the newer one", got)
 	}
-	if newer, older := found.Cluster.Policies[0], found.Cluster.Policies[1]; newer.NamesDomains() || !older.NamesDomains() {
+	if newer, older := found.Cluster.Policies[0], found.Cluster.Policies[1]; newer.HasDomainPeer() || !older.HasDomainPeer() {
 		t.Error("want only the rule of the newer policy to be closed")
 	}
 	if notes := strings.Join(found.Notes, "\n"); !strings.Contains(notes, message) {

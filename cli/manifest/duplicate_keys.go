@@ -51,7 +51,7 @@ func (d *objectDecoder) checkKeysBelow(at objectLocation, parent *fieldPath, nod
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key, value := resolveAlias(node.Content[i]), node.Content[i+1]
 		name := normalizeKey(key)
-		if first, twice := lines[name]; twice && key.Kind == yaml.ScalarNode {
+		if first, isDuplicate := lines[name]; isDuplicate && key.Kind == yaml.ScalarNode {
 			full := &fieldPath{parent: parent, key: name}
 			d.addErrorAtLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
 			continue

@@ -28,8 +28,8 @@ func TestReadAcceptsJSONThatIsInvalidYAML(t *testing.T) {
 		"a long key":         `"managedFields": [{"fieldsV1": {"` + strings.Repeat("k", 1100) + `": {}}}]`,
 	} {
 		found, err := readText(`{"apiVersion": "v1", "kind": "PodList", "items": [{"metadata": {"name": "a", ` + metadata + `}}]}`)
-		if err != nil || len(found.Ends) != 1 {
-			t.Errorf("%s: %d pods, %v", name, len(found.Ends), err)
+		if err != nil || len(found.Endpoints) != 1 {
+			t.Errorf("%s: %d pods, %v", name, len(found.Endpoints), err)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func (o lintObject) declaredBackends(group string) (all []lint.Backend) {
 	case "monitoring.coreos.com":
 		return o.monitoredPorts()
 	default:
-		return slices.Concat(o.annotatedPorts(), o.offeredPorts(), o.unreadBackends())
+		return slices.Concat(o.annotatedPorts(), o.exposedPorts(), o.unreadBackends())
 	}
 	gateways, isForMesh := o.parentGateways()
 	for _, ref := range refs {
@@ -187,8 +187,8 @@ func (o lintObject) annotatedPorts() []lint.Backend {
 	}}
 }
 
-// offeredPorts returns the ports that a Service has for scrapers, or on a load balancer.
-func (o lintObject) offeredPorts() (all []lint.Backend) {
+// exposedPorts returns the ports that a Service has for scrapers, or on a load balancer.
+func (o lintObject) exposedPorts() (all []lint.Backend) {
 	if o.Kind != "Service" {
 		return nil
 	}

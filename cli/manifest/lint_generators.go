@@ -9,11 +9,11 @@ import (
 	"github.com/kithnet/kith/policy/lint"
 )
 
-// generators returns a custom resource as a lint.Generator, unless it only configures something else.
-func (o lintObject) generators(group string) []lint.Generator {
+// podGenerators returns a custom resource as a lint.PodGenerator, unless it only configures something else.
+func (o lintObject) podGenerators(group string) []lint.PodGenerator {
 	node := o.at.node
 	if len(nodesAt(node, lint.InstallerFields()...)) > 0 {
-		return []lint.Generator{{Object: o.Object, IsInstaller: true}}
+		return []lint.PodGenerator{{Object: o.Object, IsInstaller: true}}
 	}
 	hasSuffix := slices.ContainsFunc(lint.ConfigurationKindSuffixes(), func(word string) bool { return strings.HasSuffix(o.Kind, word) })
 	const commonFields = 3 // apiVersion, kind and metadata
@@ -23,16 +23,16 @@ func (o lintObject) generators(group string) []lint.Generator {
 		return nil
 	}
 	// An operator labels its pods with the resource's name or kind, with its own name, and with labels from the spec.
-	marks := append(labelValuesBelow(valueAt(node, "spec")), o.Name, o.Kind)
+	substrings := append(labelValuesBelow(valueAt(node, "spec")), o.Name, o.Kind)
 	for word := range strings.SplitSeq(group, ".") {
 		if len(word) > len("k8s") { // shorter words are top-level domains, or occur in common label keys
-			marks = append(marks, word)
+			substrings = append(substrings, word)
 		}
 	}
-	for i, mark := range marks {
-		marks[i] = strings.ToLower(mark)
+	for i, substring := range substrings {
+		substrings[i] = strings.ToLower(substring)
 	}
-	return []lint.Generator{{Object: o.Object, Labels: labelsAt(node, "metadata.labels"), Marks: slices.DeleteFunc(marks, func(mark string) bool { return mark == "" })}}
+	return []lint.PodGenerator{{Object: o.Object, Labels: labelsAt(node, "metadata.labels"), LabelSubstrings: slices.DeleteFunc(substrings, func(substring string) bool { return substring == "" })}}
 }
 
 // labelValuesBelow returns the values in all fields such as labels or podLabels. It does not follow aliases.

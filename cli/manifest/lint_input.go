@@ -21,7 +21,7 @@ func newLintInput(s Source) *lint.Input {
 	}
 	return &lint.Input{
 		Policies: map[policy.Name]lint.PolicySource{}, ConfigMaps: map[lint.Object][]lint.Address{}, ChartValues: map[string][]lint.Address{},
-		Ignored: map[lint.Object]string{}, Generators: map[string][]lint.Generator{}, HasChart: map[string]bool{}, OwnHosts: map[string]bool{},
+		Ignored: map[lint.Object]string{}, PodGenerators: map[string][]lint.PodGenerator{}, HasChart: map[string]bool{}, ClusterHosts: map[string]bool{},
 		IngressClasses: map[string]string{},
 		Roles:          map[lint.Object][]lint.Object{}, ConfigReaders: map[lint.Object]bool{}, WithoutToken: map[lint.Object]bool{}, Endpoints: map[lint.Object][]lint.ServiceEndpoint{},
 	}
@@ -40,11 +40,11 @@ func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkin
 		source.NullLabels, _ = nullSelectorFields(at.node)
 		source.EmptyLists = emptyRuleLists(at.node)
 		for d, rules := range map[policy.Direction]int{policy.Ingress: len(np.Spec.Ingress), policy.Egress: len(np.Spec.Egress)} {
-			if rules > 0 && p.In(d) == nil {
+			if rules > 0 && p.RulesFor(d) == nil {
 				withDefaultTypes := *np
 				withDefaultTypes.Spec.PolicyTypes = nil
 				whole, _ := policykube.Translate(&withDefaultTypes)
-				source.Omitted = map[policy.Direction]policy.Rules{d: *whole.In(d)}
+				source.Omitted = map[policy.Direction]policy.Rules{d: *whole.RulesFor(d)}
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func (r *reader) finishLint(assumed []string) lint.Input {
 	in.Cluster.Namespaces = slices.DeleteFunc(slices.Clone(in.Cluster.Namespaces), func(ns identity.Namespace) bool { return slices.Contains(assumed, ns.Name) })
 	slices.SortStableFunc(in.Services, func(a, b lint.Service) int { return cmp.Compare(a.Object.Name, b.Object.Name) })
 	slices.SortStableFunc(in.Backends, func(a, b lint.Backend) int { return cmp.Compare(a.Object.String(), b.Object.String()) })
-	in.Foreign = slices.DeleteFunc(in.Foreign, func(f lint.ForeignPolicy) bool {
+	in.ForeignPolicies = slices.DeleteFunc(in.ForeignPolicies, func(f lint.ForeignPolicy) bool {
 		_, wasRead := in.Policies[policy.Name{Namespace: cmp.Or(f.Object.Namespace, r.decoder.defaultNamespace), Name: f.Object.Name}]
 		return f.File != "" && f.Object.Kind == "NetworkPolicy" && wasRead // the file is a backup or the policy's template
 	})

@@ -61,9 +61,9 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 			in.Backends = append(in.Backends, b)
 		}
 	}
-	o.addPluginSigns(&in.Plugins, group)
-	for _, host := range o.ownHosts() {
-		in.OwnHosts[host] = true
+	o.addPluginEvidence(&in.PluginEvidence, group)
+	for _, host := range o.clusterHosts() {
+		in.ClusterHosts[host] = true
 	}
 	switch {
 	case group == "" && t.Kind == "Service":
@@ -89,10 +89,10 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 		}
 	case t.Kind == "EgressFirewall": // it cannot allow what a NetworkPolicy denies
 	case isForeignPolicy(group, t.Kind) || strings.HasSuffix(t.Kind, "AdminNetworkPolicy"):
-		in.Foreign = append(in.Foreign, o.foreignPolicies()...)
+		in.ForeignPolicies = append(in.ForeignPolicies, o.foreignPolicies()...)
 	case mayCreatePods(t):
 		namespace := cmp.Or(textAt(at.node, "spec.targetNamespace", "spec.destination.namespace", "spec.template.spec.destination.namespace"), o.Namespace)
-		in.Generators[namespace] = append(in.Generators[namespace], o.generators(group)...)
+		in.PodGenerators[namespace] = append(in.PodGenerators[namespace], o.podGenerators(group)...)
 		if len(nodesAt(at.node, "spec.chart", "spec.chartRef", "spec.source.chart", "spec.sources.chart")) > 0 {
 			in.HasChart[namespace] = true
 			for _, values := range nodesAt(at.node, "spec.values", "spec.source.helm.valuesObject", "spec.sources.helm.valuesObject") {
@@ -104,7 +104,7 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 		}
 		if embedsPolicy(at.node) {
 			for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-				in.Foreign = append(in.Foreign, lint.ForeignPolicy{Object: o.Object, Namespace: namespace, Pods: labels.Everything(), Direction: d})
+				in.ForeignPolicies = append(in.ForeignPolicies, lint.ForeignPolicy{Object: o.Object, Namespace: namespace, Pods: labels.Everything(), Direction: d})
 			}
 		}
 	}
@@ -145,8 +145,8 @@ func (o lintObject) endpoints() (all []lint.ServiceEndpoint) {
 	return all
 }
 
-// ownHosts returns the host names and IPs of a route, a ServiceEntry, a Certificate, a Service, a Pod or a Node.
-func (o lintObject) ownHosts() (all []string) {
+// clusterHosts returns the host names and IPs of a route, a ServiceEntry, a Certificate, a Service, a Pod or a Node.
+func (o lintObject) clusterHosts() (all []string) {
 	for _, value := range nodesAt(o.at.node, "spec.rules.host", "spec.hostnames", "spec.host", "spec.hosts", "spec.routes.match", "spec.dnsNames", "spec.clusterIP",
 		"spec.externalIPs", "spec.loadBalancerIP", "status.loadBalancer.ingress.ip", "status.podIP", "status.addresses.address") {
 		all = append(all, strings.Split(value.Value, "`")...) // Traefik has Host(`NAME`)
@@ -163,7 +163,7 @@ func (o lintObject) valueAddresses(key string, node *yaml.Node) (all []lint.Addr
 	if node.Kind == yaml.ScalarNode {
 		return o.addresses(key, node)
 	}
-	if lint.IsPassive(key) || isFalseAt(node, "enabled") {
+	if lint.IsNeverDialed(key) || isFalseAt(node, "enabled") {
 		return nil
 	}
 	for i, child := range node.Content {

@@ -7,23 +7,23 @@ import (
 	"github.com/kithnet/kith/policy/lint"
 )
 
-// addPluginSigns records what an object shows about the plugin that enforces policies.
-func (o lintObject) addPluginSigns(signs *lint.PluginSigns, group string) {
+// addPluginEvidence records what an object shows about the plugin that enforces policies.
+func (o lintObject) addPluginEvidence(evidence *lint.PluginEvidence, group string) {
 	node := o.at.node
 	var plugin lint.Plugins
 	switch {
 	case isForeignPolicy(group, o.Kind):
-		signs.WithPolicies |= lint.PluginPolicyGroups()[group]
+		evidence.WithPolicies |= lint.PluginPolicyGroups()[group]
 	case group == "apps" && o.Kind == "DaemonSet":
-		signs.HasSystemDaemonSets = signs.HasSystemDaemonSets || o.at.fromAPIServer && o.Namespace == "kube-system"
+		evidence.HasSystemDaemonSets = evidence.HasSystemDaemonSets || o.at.fromAPIServer && o.Namespace == "kube-system"
 		if !o.at.fromAPIServer || textAt(node, "status.desiredNumberScheduled") != "0" {
 			plugin = lint.PluginNames()[o.Name]
 		}
 	case group == "" && o.Kind == "ConfigMap":
 		if agentConfig(o.at) != "" {
-			signs.Installed |= lint.Kith
+			evidence.Installed |= lint.Kith
 		} else if o.Name == "amazon-vpc-cni" && textAt(node, "data.enable-network-policy-controller") == "true" {
-			signs.Installed |= lint.AmazonVPC // EKS Auto Mode has no DaemonSet
+			evidence.Installed |= lint.AmazonVPC // EKS Auto Mode has no DaemonSet
 		}
 	case strings.Contains(group, "."):
 		for _, chart := range nodesAt(node, "spec.chart", "spec.chart.spec.chart", "spec.chartRef.name", "spec.source.chart", "spec.sources.chart") {
@@ -37,5 +37,5 @@ func (o lintObject) addPluginSigns(signs *lint.PluginSigns, group string) {
 			plugin &^= lint.AmazonVPC
 		}
 	}
-	signs.Installed |= plugin
+	evidence.Installed |= plugin
 }

@@ -70,7 +70,7 @@ func (r *reader) addSkippedPolicies(file string, all []lint.ForeignPolicy) {
 	}
 	for _, f := range all {
 		f.File = escapeNewlines(file)
-		r.lint.Foreign = append(r.lint.Foreign, f)
+		r.lint.ForeignPolicies = append(r.lint.ForeignPolicies, f)
 	}
 }
 

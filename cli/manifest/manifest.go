@@ -10,7 +10,7 @@
 //   - Every object of Kith's API group is returned, reported as an error, or listed in Manifests.Omissions.
 //   - Every document that differs between two versions is evaluated, has a type that cannot affect connections, or is
 //     listed in Manifests.UnevaluatedChanges.
-//   - Every validation error ([Mistake]) names its file, line and field.
+//   - Every validation error ([ValidationError]) names its file, line and field.
 //   - The order of files and objects does not affect the result.
 //
 // What the manifests lack is filled in, with a note: namespaces that only pods refer to, IPs for pods that have none
@@ -50,9 +50,9 @@ type Source struct {
 	// Live indicates that Stdin has object lists from an API server. An invalid object then causes a note instead of an
 	// error, and an invalid policy is interpreted in the same way as the agents interpret it.
 	Live bool
-	// Listed holds object lists from an API server, to be read in addition to Paths. Unlike Live, it leaves Stdin
+	// LiveLists holds object lists from an API server, to be read in addition to Paths. Unlike Live, it leaves Stdin
 	// available for manifests.
-	Listed []byte
+	LiveLists []byte
 	// Objects are read in addition to Paths. They come from an earlier call of Intercept.
 	Objects []Object
 	// Namespace is the namespace of objects that specify none. It defaults to "default".
@@ -60,8 +60,8 @@ type Source struct {
 	// PodCIDRs supply placeholder IPs for pods that have no IP and whose node has no known pod CIDR. There is one per
 	// IP family.
 	PodCIDRs []netip.Prefix
-	// Keep makes Read return each policy's manifest in Manifests.Sources.
-	Keep bool
+	// KeepSources makes Read return each policy's manifest in Manifests.Sources.
+	KeepSources bool
 	// NodeFirewalls makes Read return the NodeFirewalls. Otherwise they are validated, and listed as omissions.
 	NodeFirewalls bool
 	// Lint makes Read return Manifests.Lint.
@@ -80,9 +80,9 @@ type Source struct {
 // Manifests is the result of reading a Source.
 type Manifests struct {
 	Cluster policy.Cluster
-	// Ends are the traffic endpoints for the pods on the pod network, sorted by name. Hosts are the endpoints for the
+	// Endpoints are the traffic endpoints for the pods on the pod network, sorted by name. HostNetworkEndpoints are the endpoints for the
 	// hostNetwork pods, which policies treat as their node.
-	Ends, Hosts []matrix.End
+	Endpoints, HostNetworkEndpoints []matrix.Endpoint
 	// Services are the Services that have IPs, sorted by name. Policies never match a Service IP, because they are
 	// evaluated after DNAT.
 	Services []Service
@@ -90,7 +90,7 @@ type Manifests struct {
 	Frontends []frontend.Port
 	// Catalog holds the objects that names on the command line can refer to.
 	Catalog names.Catalog
-	// Sources holds the manifest of each policy, if Source.Keep is set.
+	// Sources holds the manifest of each policy, if Source.KeepSources is set.
 	Sources map[policy.Name][]byte
 	// NodeFirewalls is sorted by name, and set only with Source.NodeFirewalls.
 	NodeFirewalls []NodeFirewall
@@ -105,8 +105,8 @@ type Manifests struct {
 	// LacksObjects means that the version leaves out an invalid object or something that may hold a policy, and the other
 	// version does not repeat it. ReadVersions sets it.
 	LacksObjects bool
-	// Refused maps each policy that the agents would not enforce as written to its first error.
-	Refused map[policy.Name]string
+	// InvalidPolicies maps each policy that the agents would not enforce as written to its first error.
+	InvalidPolicies map[policy.Name]string
 	// MaxElements is the limit on a policy's size that was applied.
 	MaxElements int
 	// Lint is the input of `kith policy lint`, if Source.Lint is set.
@@ -124,7 +124,7 @@ type Manifests struct {
 
 // HasDNSCache reports whether one of the pods is NodeLocal DNSCache.
 func (m Manifests) HasDNSCache() bool {
-	return slices.ContainsFunc(m.Hosts, func(e matrix.End) bool { return software.IsDNSCache(e.Labels) })
+	return slices.ContainsFunc(m.HostNetworkEndpoints, func(e matrix.Endpoint) bool { return software.IsDNSCache(e.Labels) })
 }
 
 // Read reads all manifests of a source. If they are invalid, the error joins a *Mistake for each validation error.
@@ -153,7 +153,7 @@ func Read(s Source) (Manifests, error) {
 // causes remains an error.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
-	once, seed := pipeCache{}, maphash.MakeSeed()
+	pipes, seed := pipeCache{}, maphash.MakeSeed()
 	defer func() { adviseRenderingBothVersions(err) }()
 	for v, path := range paths {
 		files, err := listFiles(append(slices.Clone(shared.Paths), path))
@@ -162,9 +162,9 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		}
 		r := newReader(shared)
 		r.unevaluated = &unevaluatedInput{seed: seed, root: path, isOld: v == 0, scalars: map[string]bool{}}
-		r.unevaluated.deciding = decidingFields{byName: map[string]decidingField{}, objects: map[string]bool{}, selectorWords: map[string]bool{}}
+		r.unevaluated.verdictFields = verdictFields{byName: map[string]verdictField{}, objects: map[string]bool{}, selectorWords: map[string]bool{}}
 		r.decoder.readsOldVersion = v == 0
-		if err := r.loadFiles(shared, files, once); err != nil {
+		if err := r.loadFiles(shared, files, pipes); err != nil {
 			return out, err
 		}
 		r.unevaluated.addUnreadFiles(files)
@@ -191,13 +191,13 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 	for v, r := range readers {
 		out[v].LacksObjects = !r.decoder.isUsable(0) || r.unevaluated.mayHaveChangedPolicy(readers[1-v].unevaluated)
 	}
-	unknown, unevaluated := placeholderChanges(readers[0].unevaluated.deciding, readers[1].unevaluated.deciding)
+	unknown, unevaluated := placeholderChanges(readers[0].unevaluated.verdictFields, readers[1].unevaluated.verdictFields)
 	out[1].UnknownChanges, out[1].UnevaluatedChanges = unknown, append(out[1].UnevaluatedChanges, unevaluated...)
 	return out, nil
 }
 
-func (r *reader) loadFiles(s Source, files []inputFile, once pipeCache) error {
-	r.readLiveObjects(s.Listed)
+func (r *reader) loadFiles(s Source, files []inputFile, pipes pipeCache) error {
+	r.readLiveObjects(s.LiveLists)
 	for _, o := range s.Objects {
 		r.readObject(objectLocation{file: o.File, node: o.Node, lineOffset: o.LineOffset}, o.TypeMeta)
 	}
@@ -207,7 +207,7 @@ func (r *reader) loadFiles(s Source, files []inputFile, once pipeCache) error {
 			r.collectSkippedPath(f.name)
 			continue
 		}
-		data, err := once.read(f.name, s)
+		data, err := pipes.read(f.name, s)
 		switch {
 		case err != nil:
 			return fmt.Errorf("read manifests: %w", err)

@@ -123,7 +123,7 @@ func TestAliasExpansionIsBounded(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: &l {app: b}\n---\napiVersion: v1\nkind: Pod\nmetadata: &m\n  name: c\n  annotations: &x {d: e}\n  labels: *x\n")
-	if got := found.Ends[1].Labels["d"]; got != "e" {
+	if got := found.Endpoints[1].Labels["d"]; got != "e" {
 		t.Errorf("got aliased label %q, want e", got)
 	}
 }
@@ -196,24 +196,24 @@ func TestManifestsOfAllKindsProduceExpectedClusterAndNotes(t *testing.T) {
 	found := mustRead(t, allKindsYAML)
 	prefix, addr := netip.MustParsePrefix, netip.MustParseAddr
 	nodes := []policy.Node{{Name: "one", Labels: map[string]string{"zone": "z"}, PodCIDRs: []netip.Prefix{prefix("10.244.1.0/24"), prefix("fd00:1::/64")},
-		Addresses: []netip.Addr{addr("192.0.2.1")}, Mesh: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")}}}
+		Addresses: []netip.Addr{addr("192.0.2.1")}, MeshIPs: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")}}}
 	address := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
 	if diff := cmp.Diff(nodes, found.Cluster.Nodes, address, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" {
 		t.Errorf("nodes (-want +got):\n%s", diff)
 	}
-	var ends []string
-	for _, e := range found.Ends {
-		ends = append(ends, fmt.Sprint(e.Name, e.Addresses))
+	var endpoints []string
+	for _, e := range found.Endpoints {
+		endpoints = append(endpoints, fmt.Sprint(e.Name, e.Addresses))
 	}
 	// A pod without a node gets an IP outside the nodes' pod CIDRs.
 	want := []string{
 		"a/absent[10.244.0.1]", "a/absent-deployment[10.244.0.2]", "a/placed[10.244.1.3 fd00:1::3]",
 		"a/running[10.244.1.2 fd00:1::2]", "default/nowhere[10.244.0.3]",
 	}
-	if h := found.Hosts; len(h) != 2 || fmt.Sprint(h[0].Name, h[0].Addresses) != "a/host[192.0.2.1]" || fmt.Sprint(h[1].Name, h[1].Addresses) != "a/lost[]" {
+	if h := found.HostNetworkEndpoints; len(h) != 2 || fmt.Sprint(h[0].Name, h[0].Addresses) != "a/host[192.0.2.1]" || fmt.Sprint(h[1].Name, h[1].Addresses) != "a/lost[]" {
 		t.Errorf("hosts: %v", h)
 	}
-	if diff := cmp.Diff(want, ends); diff != "" {
+	if diff := cmp.Diff(want, endpoints); diff != "" {
 		t.Errorf("ends (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]identity.Namespace{{Name: "a", Labels: map[string]string{"team": "x"}}, {Name: "default"}}, found.Cluster.Namespaces); diff != "" {
@@ -260,7 +260,7 @@ func TestOrderOfFilesDoesNotMatter(t *testing.T) {
 		}
 		same := cmp.Options{
 			cmp.Comparer(func(a, b labels.Selector) bool { return fmt.Sprint(a) == fmt.Sprint(b) }),
-			cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{}), cmp.AllowUnexported(matrix.End{}),
+			cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{}), cmp.AllowUnexported(matrix.Endpoint{}),
 		}
 		if diff := cmp.Diff(want, got, same); diff != "" {
 			t.Fatalf("(-want +got):\n%s", diff)
@@ -321,8 +321,8 @@ func TestNonManifestsInDirectoryAreSkipped(t *testing.T) {
 		for i := range others {
 			others[i] = filepath.Join(path, filepath.Base(others[i]))
 		}
-		if want := "skipped documents without kind or apiVersion: " + strings.Join(others, ", "); len(found.Ends) != 1 || !slices.Contains(found.Notes, want) {
-			t.Errorf("%s: ends %v, notes %q, want %q", path, found.Ends, found.Notes, want)
+		if want := "skipped documents without kind or apiVersion: " + strings.Join(others, ", "); len(found.Endpoints) != 1 || !slices.Contains(found.Notes, want) {
+			t.Errorf("%s: ends %v, notes %q, want %q", path, found.Endpoints, found.Notes, want)
 		}
 	}
 	for _, name := range []string{"Chart.yaml", "patch.json", "text.yaml", "values.yaml"} {
@@ -357,8 +357,8 @@ func TestReusedIPBelongsToNewerPod(t *testing.T) {
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: old, creationTimestamp: "2026-01-01T00:00:00Z"}, status: {podIP: 10.0.0.1}}
 `)
-	if len(found.Ends) != 1 || found.Ends[0].Name != "default/new" || !slices.Contains(found.Notes, "pod default/old is skipped because a newer pod has its IP") {
-		t.Errorf("ends %v, notes %q", found.Ends, found.Notes)
+	if len(found.Endpoints) != 1 || found.Endpoints[0].Name != "default/new" || !slices.Contains(found.Notes, "pod default/old is skipped because a newer pod has its IP") {
+		t.Errorf("ends %v, notes %q", found.Endpoints, found.Notes)
 	}
 }
 
@@ -423,17 +423,17 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		found, err := readText(text)
 		if err != nil {
-			var m *Mistake
+			var m *ValidationError
 			if errors.As(err, &m) && m.Line < 1 {
 				t.Errorf("mistake without a line: %v", m)
 			}
 			return
 		}
-		for _, e := range found.Ends {
+		for _, e := range found.Endpoints {
 			if len(e.Addresses) == 0 {
 				t.Errorf("%s has no address", e.Name)
 			}
-			flow := policy.Flow{Source: e.Addresses[0], Destination: found.Ends[0].Addresses[0], Protocol: identity.TCP, Port: 80}
+			flow := policy.Flow{Source: e.Addresses[0], Destination: found.Endpoints[0].Addresses[0], Protocol: identity.TCP, Port: 80}
 			policy.Decide(found.Cluster, flow)
 		}
 	})
@@ -454,8 +454,8 @@ func BenchmarkRead(b *testing.B) {
 	b.SetBytes(int64(text.Len()))
 	for b.Loop() {
 		found, err := readText(text.String())
-		if err != nil || len(found.Ends) != 10_000 || len(found.Cluster.Policies) != 1_000 {
-			b.Fatal(len(found.Ends), err)
+		if err != nil || len(found.Endpoints) != 10_000 || len(found.Cluster.Policies) != 1_000 {
+			b.Fatal(len(found.Endpoints), err)
 		}
 	}
 }
@@ -475,9 +475,9 @@ func TestObjectsWithoutNamespaceGetDefaultNamespace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		named := slices.ContainsFunc(found.Ends, func(e matrix.End) bool { return e.Name == tt.pod })
+		named := slices.ContainsFunc(found.Endpoints, func(e matrix.Endpoint) bool { return e.Name == tt.pod })
 		if noted := slices.Contains(found.Notes, note); !named || noted != tt.wantNote {
-			t.Errorf("-n %q: ends %v, notes %q", tt.namespace, found.Ends, found.Notes)
+			t.Errorf("-n %q: ends %v, notes %q", tt.namespace, found.Endpoints, found.Notes)
 		}
 	}
 }

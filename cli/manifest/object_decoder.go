@@ -46,7 +46,7 @@ func (d *objectDecoder) addFieldError(at objectLocation, field, problem string) 
 }
 
 func (d *objectDecoder) addErrorAtLine(at objectLocation, line int, field, problem string) {
-	d.validationErrors = append(d.validationErrors, &Mistake{File: at.file, Line: at.lineOffset + max(line, 1), Object: at.name, Field: field, Problem: problem})
+	d.validationErrors = append(d.validationErrors, &ValidationError{File: at.file, Line: at.lineOffset + max(line, 1), Object: at.name, Field: field, Problem: problem})
 }
 
 // rejectNonManifest handles a document that is not a Kubernetes object. This is an error if the file was named
@@ -129,9 +129,9 @@ func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav
 	d.validateLabels(at, kind, o.GetLabels())
 	here := seenObject{location: fmt.Sprintf("%s:%d", at.file, at.lineOffset+at.node.Line), hash: contentHash(d.hashSeed, at.node)}
 	key := objectKey(kind, o.GetNamespace(), o.GetName())
-	first, twice := d.seenObjects[key]
+	first, isDuplicate := d.seenObjects[key]
 	switch {
-	case !twice || generated:
+	case !isDuplicate || generated:
 		d.seenObjects[key] = here
 	case first.hash == here.hash:
 		d.notes.duplicateCount++
@@ -147,7 +147,7 @@ func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav
 // of its subfields.
 func (d *objectDecoder) alreadyReported(field string, since int) bool {
 	return slices.ContainsFunc(d.validationErrors[since:], func(err error) bool {
-		m, ok := err.(*Mistake)
+		m, ok := err.(*ValidationError)
 		return ok && m.Field != "" && (isSubfield(field, m.Field) || isSubfield(m.Field, field))
 	})
 }
@@ -157,8 +157,8 @@ func objectKey(kind, namespace, name string) string { return kind + " " + namesp
 // setNamespace sets the default namespace on a namespaced object that has none, as kubectl does. It clears the
 // namespace of a cluster-scoped object.
 func (d *objectDecoder) setNamespace(kind string, o metav1.Object) {
-	switch k, isKiths := kinds.Find(kind); {
-	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || isKiths && !k.Namespaced:
+	switch k, isKithKind := kinds.Find(kind); {
+	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy" || isKithKind && !k.Namespaced:
 		o.SetNamespace("")
 	case o.GetNamespace() == "":
 		d.notes.defaultedCount++

@@ -23,14 +23,14 @@ type objectSet struct {
 	autoscaled map[string]bool // set of the workloads, by objectKey, that an autoscaler may scale above one pod
 
 	sources                map[policy.Name][]byte         // see Manifests.Sources
-	refused                map[policy.Name]string         // see Manifests.Refused
+	invalidPolicies        map[policy.Name]string         // see Manifests.InvalidPolicies
 	limitedPolicyLocations map[policy.Name]objectLocation // of the policies that are large or have domain names
 	maxElements            int                            // policy.maxElements in the agents' ConfigMap; 0 if it is not set
 }
 
 func newObjectSet() *objectSet {
 	return &objectSet{
-		autoscaled: map[string]bool{}, sources: map[policy.Name][]byte{}, refused: map[policy.Name]string{},
+		autoscaled: map[string]bool{}, sources: map[policy.Name][]byte{}, invalidPolicies: map[policy.Name]string{},
 		limitedPolicyLocations: map[policy.Name]objectLocation{},
 	}
 }
@@ -77,15 +77,15 @@ func (o *objectSet) buildEndpoints(to *Manifests) (finished int, superseded []st
 	owner := o.ipOwners()
 	for _, p := range o.pods {
 		p.Addresses = slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool { return owner[a].Key() != p.Key() })
-		end := matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses, Twin: p.replicaIPs}
+		end := matrix.Endpoint{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses, ReplicaAddresses: p.replicaIPs}
 		switch {
 		case p.finished:
 			finished++
 		case p.hostNetwork:
 			if end.Addresses = p.hostIPs; len(end.Addresses) == 0 {
-				end.Addresses = nodes[p.node].KnownBy(policy.Deny)
+				end.Addresses = nodes[p.node].IPsForAction(policy.Deny)
 			}
-			to.Hosts = append(to.Hosts, end)
+			to.HostNetworkEndpoints = append(to.HostNetworkEndpoints, end)
 		case len(p.Addresses) == 0:
 			superseded = append(superseded, end.Name)
 		default:
@@ -93,7 +93,7 @@ func (o *objectSet) buildEndpoints(to *Manifests) (finished int, superseded []st
 			if len(p.replicaIPs) > 0 {
 				o.cluster.Pods = append(o.cluster.Pods, p.secondReplica())
 			}
-			to.Ends = append(to.Ends, end)
+			to.Endpoints = append(to.Endpoints, end)
 		}
 	}
 	return finished, superseded
@@ -104,7 +104,7 @@ func (o *objectSet) ipOwners() map[netip.Addr]identity.Pod {
 	owner := map[netip.Addr]identity.Pod{}
 	for _, p := range o.pods {
 		for _, a := range p.Addresses {
-			if known, taken := owner[a]; !taken || p.Newer(known) {
+			if known, taken := owner[a]; !taken || p.IsNewerThan(known) {
 				owner[a] = p.Pod
 			}
 		}

@@ -60,7 +60,7 @@ func (r *reader) readOldObject(at objectLocation, t metav1.TypeMeta) (evaluated 
 	}
 	evaluated = r.readByKind(at, t)
 	for _, err := range d.validationErrors[since:] {
-		if m, ok := err.(*Mistake); ok && (isEncrypted || isCausedByPlaceholder(m, at.node, t.Kind)) {
+		if m, ok := err.(*ValidationError); ok && (isEncrypted || isCausedByPlaceholder(m, at.node, t.Kind)) {
 			d.outcomes[err] = objectUnknown
 		}
 	}
@@ -111,7 +111,7 @@ func (s *crdSchema) unknownFields(field string, node *yaml.Node) (all []unknownF
 }
 
 // isCausedByPlaceholder reports whether the invalid field of an object has a placeholder.
-func isCausedByPlaceholder(m *Mistake, object *yaml.Node, kind string) bool {
+func isCausedByPlaceholder(m *ValidationError, object *yaml.Node, kind string) bool {
 	_, value := closestField(object, m.Field)
 	if m.Field == "" && valueAt(object, "spec") != nil { // an EgressGateway's errors name no field
 		value = valueAt(object, "spec")
@@ -140,7 +140,7 @@ func (c chunk) isValidOnceSubstituted() bool {
 func (d *objectDecoder) describeOldErrors() (omissions noteList, err error) {
 	texts := map[errorOutcome][]string{}
 	for _, err := range d.validationErrors {
-		if m, isMistake := err.(*Mistake); !isMistake || renderCommand.MatchString(m.Problem) {
+		if m, isValidationError := err.(*ValidationError); !isValidationError || renderCommand.MatchString(m.Problem) {
 			return nil, errors.Join(d.validationErrors...)
 		}
 		texts[d.outcomes[err]] = append(texts[d.outcomes[err]], err.Error())

@@ -13,17 +13,17 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// decidingFields records the fields of one version that decide connections, but in which a placeholder causes no error.
+// verdictFields records the fields of one version that decide connections, but in which a placeholder causes no error.
 // A placeholder is assumed to have the same value in both versions, so it matters only if such a field changes.
-type decidingFields struct {
-	byName  map[string]decidingField // keyed by the object and the field
+type verdictFields struct {
+	byName  map[string]verdictField // keyed by the object and the field
 	objects map[string]bool
 	// selectorWords holds the keys and values of policies and Services, which include the labels that they select.
 	selectorWords map[string]bool
 	policySum     uint64 // the sum of the hashes of the policies
 }
 
-type decidingField struct {
+type verdictField struct {
 	description    string
 	hash           uint64
 	hasPlaceholder bool
@@ -34,14 +34,14 @@ type decidingField struct {
 	needsBoth      bool   // adding or removing the object changes no verdict
 }
 
-// addDecidingFields records the deciding fields of an object of any type.
-func (u *unevaluatedInput) addDecidingFields(at objectLocation, t metav1.TypeMeta) {
+// addVerdictFields records the deciding fields of an object of any type.
+func (u *unevaluatedInput) addVerdictFields(at objectLocation, t metav1.TypeMeta) {
 	if u == nil || at.fromAPIServer {
 		return
 	}
-	fields, object := &u.deciding, kindAndName(at.node, t.Kind)
+	fields, object := &u.verdictFields, kindAndName(at.node, t.Kind)
 	fields.objects[object] = true
-	add := func(name string, f decidingField, nodes ...*yaml.Node) {
+	add := func(name string, f verdictField, nodes ...*yaml.Node) {
 		list := &yaml.Node{Kind: yaml.SequenceNode, Content: slices.DeleteFunc(nodes, func(n *yaml.Node) bool { return n == nil })}
 		hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
 		f.hash, f.hasPlaceholder = hasher.hash(list), containsPlaceholder(list) || isTemplate(list)
@@ -67,24 +67,24 @@ func (u *unevaluatedInput) addDecidingFields(at objectLocation, t metav1.TypeMet
 	}
 	if isPolicy || t.Kind == "Namespace" {
 		annotation := func(key string) *yaml.Node { return valueAt(at.node, "metadata", "annotations", key) }
-		add("the enforcement", decidingField{isMode: true}, annotation(identity.ModeKey), annotation(policy.FromKey), annotation(policy.UntilKey))
+		add("the enforcement", verdictField{isMode: true}, annotation(identity.ModeKey), annotation(policy.EnforceFromKey), annotation(policy.EnforceUntilKey))
 	}
 	switch {
 	case isPolicy && t.Kind == kinds.EgressGateway:
-		add("the spec", decidingField{}, spec)
+		add("the spec", verdictField{}, spec)
 	case t.Kind == "Pod":
-		add("the ports", decidingField{workload: object}, nodesAt(at.node, "spec.containers.ports", "spec.initContainers.ports")...)
+		add("the ports", verdictField{workload: object}, nodesAt(at.node, "spec.containers.ports", "spec.initContainers.ports")...)
 	case isService:
-		add("the target", decidingField{needsBoth: true}, append(nodesAt(at.node, "spec.ports.port", "spec.ports.targetPort", "spec.ports.protocol"), valueAt(at.node, "spec", "selector"))...)
+		add("the target", verdictField{needsBoth: true}, append(nodesAt(at.node, "spec.ports.port", "spec.ports.targetPort", "spec.ports.protocol"), valueAt(at.node, "spec", "selector"))...)
 	}
 	for _, pod := range nodesAt(at.node, "spec.template", "spec.jobTemplate.spec.template") {
 		if valueAt(pod, "spec", "containers") == nil {
 			continue
 		}
-		add("the ports", decidingField{workload: object}, nodesAt(pod, "spec.containers.ports", "spec.initContainers.ports")...)
+		add("the ports", verdictField{workload: object}, nodesAt(pod, "spec.containers.ports", "spec.initContainers.ports")...)
 		if labels := valueAt(pod, "metadata", "labels"); labels != nil && resolveAlias(labels).Kind == yaml.MappingNode {
 			for entry := range slices.Chunk(resolveAlias(labels).Content, 2) {
-				add("the label "+entry[0].Value, decidingField{workload: object, label: entry[0].Value}, entry[1])
+				add("the label "+entry[0].Value, verdictField{workload: object, label: entry[0].Value}, entry[1])
 			}
 		}
 	}
@@ -92,9 +92,9 @@ func (u *unevaluatedInput) addDecidingFields(at objectLocation, t metav1.TypeMet
 
 // placeholderChanges describes the fields whose placeholders may hide the effect of a change. unknown has those in
 // which a placeholder itself changes, and unevaluated has the others.
-func placeholderChanges(before, after decidingFields) (unknown, unevaluated []string) {
+func placeholderChanges(before, after verdictFields) (unknown, unevaluated []string) {
 	edited, unedited := map[string]string{}, map[string]string{}
-	for _, versions := range [][2]decidingFields{{before, after}, {after, before}} {
+	for _, versions := range [][2]verdictFields{{before, after}, {after, before}} {
 		for name, f := range versions[0].byName {
 			other, inBoth := versions[1].byName[name]
 			isChanged := f.hash != other.hash || f.isMode && before.policySum != after.policySum

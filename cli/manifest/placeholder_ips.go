@@ -74,7 +74,7 @@ func (a *ipAllocator) reserve(all []netip.Addr) {
 
 func (a *ipAllocator) reserveAll(o *objectSet) {
 	for _, n := range o.cluster.Nodes {
-		a.reserve(n.All())
+		a.reserve(n.AllIPs())
 	}
 	for _, p := range o.pods {
 		a.reserve(slices.Concat(p.Addresses, p.hostIPs, p.replicaIPs))

@@ -42,19 +42,19 @@ func (at objectLocation) skipsValue(field string) bool {
 // withoutPlaceholders replaces the placeholders of an EgressGateway with values that fit any other field, so that
 // egress.Parse reports only the remaining errors.
 func withoutPlaceholders(spec egress.Spec, object *yaml.Node) egress.Spec {
-	replace := func(field string, values []string, standIns ...string) []string {
+	replace := func(field string, values []string, replacements ...string) []string {
 		if !containsPlaceholder(valueAt(object, "spec", field)) {
 			return values
 		}
 		if len(values) == 0 { // the whole list is one placeholder
-			return standIns
+			return replacements
 		}
 		for i, value := range values {
 			if placeholderPattern.MatchString(value) {
-				values[i] = standIns[0]
+				values[i] = replacements[0]
 			}
 		}
-		return append(values, standIns[1:]...)
+		return append(values, replacements[1:]...)
 	}
 	spec.Destinations = replace("destinations", spec.Destinations, "0.0.0.0/0", "::/0")
 	spec.Addresses = replace("addresses", spec.Addresses, "192.0.2.1", "2001:db8::1")

@@ -60,7 +60,7 @@ func (r *reader) readPod(at objectLocation) {
 }
 
 func convertPod(o *corev1.Pod) (parsedPod, error) {
-	p, err := identitykube.Pod(o)
+	p, err := identitykube.ConvertPod(o)
 	if err != nil {
 		return parsedPod{}, err
 	}

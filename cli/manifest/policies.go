@@ -90,24 +90,24 @@ func hasField(node *yaml.Node, field string) bool {
 // addPolicy adds a translated policy to the cluster, and reports its problems. To avoid duplicate errors, it skips
 // fields for which one was recorded at or after index since of r.decoder.validationErrors.
 func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
-	var fresh []policykube.Problem
+	var unreported []policykube.Problem
 	for _, problem := range problems {
 		switch {
 		// An invalid mode or enforcement-time annotation causes only a note. The API server accepts any annotation
 		// value, so an error would let any tenant make the command fail for everyone.
 		case problem.Field == policykube.ModeField:
 			r.notes.unknownModes = append(r.notes.unknownModes, p.Key().String())
-		case strings.HasPrefix(problem.Field, policykube.TermFields):
+		case strings.HasPrefix(problem.Field, policykube.WindowFieldPrefix):
 			r.notes.invalidEnforcementWindows = append(r.notes.invalidEnforcementWindows, p.Key().String())
 		case !r.decoder.alreadyReported(problem.Field, since):
-			fresh = append(fresh, problem)
+			unreported = append(unreported, problem)
 		}
 	}
-	for _, problem := range fresh {
+	for _, problem := range unreported {
 		r.decoder.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
 	}
-	if len(fresh) > 0 {
-		r.objects.refused[p.Key()] = fresh[0].Field + ": " + fresh[0].Message + "; " + fresh[0].Fix
+	if len(unreported) > 0 {
+		r.objects.invalidPolicies[p.Key()] = unreported[0].Field + ": " + unreported[0].Message + "; " + unreported[0].Fix
 	}
 	r.objects.cluster.Policies = append(r.objects.cluster.Policies, p)
 	if text, err := yaml.Marshal(at.node); err == nil && r.keepSources {

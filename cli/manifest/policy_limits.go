@@ -16,13 +16,13 @@ import (
 func (r *reader) applySizeLimit() {
 	for i, p := range r.objects.cluster.Policies {
 		var problems []policykube.Problem
-		r.objects.cluster.Policies[i], problems = policykube.Bound(p, r.maxElements())
+		r.objects.cluster.Policies[i], problems = policykube.ApplySizeLimit(p, r.maxElements())
 		r.reportLimitProblems(p, problems)
 	}
 }
 
 func (r *reader) maxElements() int {
-	return cmp.Or(r.objects.maxElements, r.givenMaxElements, policy.MaxElements)
+	return cmp.Or(r.objects.maxElements, r.sourceMaxElements, policy.MaxElements)
 }
 
 // reportDomainLimit reports the rules that exceed their namespace's limit of domain names, which is known only after
@@ -39,7 +39,7 @@ func (r *reader) reportLimitProblems(p policy.Policy, problems []policykube.Prob
 		at, before := r.objects.limitedPolicyLocations[p.Key()], len(r.decoder.validationErrors)
 		r.decoder.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
 		r.decoder.setOutcome(before, objectStored)
-		r.objects.refused[p.Key()] = cmp.Or(r.objects.refused[p.Key()], problem.Field+": "+problem.Message+"; "+problem.Fix)
+		r.objects.invalidPolicies[p.Key()] = cmp.Or(r.objects.invalidPolicies[p.Key()], problem.Field+": "+problem.Message+"; "+problem.Fix)
 		if at.fromAPIServer {
 			r.decoder.downgradeToNotes(before)
 		}
@@ -49,7 +49,7 @@ func (r *reader) reportLimitProblems(p policy.Policy, problems []policykube.Prob
 // recordLimitedPolicy saves the location of a policy that may exceed a limit. Other locations are not saved, because
 // each one keeps its YAML in memory. stored is the policy's metadata.
 func (o *objectSet) recordLimitedPolicy(at objectLocation, p policy.Policy, stored metav1.Object) {
-	if _, closed := p.Bounded(configvalues.MinElementLimit); len(closed) > 0 || p.NamesDomains() {
+	if _, closed := p.WithinSizeLimit(configvalues.MinElementLimit); len(closed) > 0 || p.HasDomainPeer() {
 		at.fromAPIServer = at.fromAPIServer || isFromAPIServer(stored)
 		o.limitedPolicyLocations[p.Key()] = at
 	}

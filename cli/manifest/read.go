@@ -48,9 +48,9 @@ type reader struct {
 
 	intercept          func(Object) bool   // see Source.Intercept
 	lintFileName       func(string) string // see Source.LintFileName
-	keepSources        bool                // see Source.Keep
+	keepSources        bool                // see Source.KeepSources
 	evaluatesFirewalls bool                // see Source.NodeFirewalls
-	givenMaxElements   int                 // see Source.MaxElements
+	sourceMaxElements  int                 // see Source.MaxElements
 }
 
 func newReader(s Source) *reader {
@@ -61,7 +61,7 @@ func newReader(s Source) *reader {
 		decoder: decoder, objects: newObjectSet(), notes: notes, lint: newLintInput(s), lintFileName: s.LintFileName,
 		frontends: frontendSet{routed: map[portReference]bool{}},
 		suggest:   SuggestInput{Templates: map[suggest.Target]suggest.Template{}, NamespacePolicies: map[policy.Name]bool{}},
-		intercept: s.Intercept, keepSources: s.Keep, evaluatesFirewalls: s.NodeFirewalls, givenMaxElements: s.MaxElements,
+		intercept: s.Intercept, keepSources: s.KeepSources, evaluatesFirewalls: s.NodeFirewalls, sourceMaxElements: s.MaxElements,
 	}
 }
 
@@ -71,10 +71,10 @@ func (r *reader) readFile(f inputFile, data []byte) {
 	if !f.inDirectory && len(bytes.TrimSpace(data)) == 0 {
 		r.notes.emptyFiles = append(r.notes.emptyFiles, f.name)
 	}
-	mistakes, objects := len(r.decoder.validationErrors), len(r.decoder.seenObjects)
+	errorCount, objects := len(r.decoder.validationErrors), len(r.decoder.seenObjects)
 	r.readDocuments(f, data)
-	if f.inDirectory && len(r.decoder.validationErrors) > mistakes && len(r.decoder.seenObjects) == objects && !mayAffectPolicy(data) {
-		r.decoder.validationErrors = r.decoder.validationErrors[:mistakes]
+	if f.inDirectory && len(r.decoder.validationErrors) > errorCount && len(r.decoder.seenObjects) == objects && !mayAffectPolicy(data) {
+		r.decoder.validationErrors = r.decoder.validationErrors[:errorCount]
 		r.notes.unreadFiles = append(r.notes.unreadFiles, f.name)
 		r.collectSkippedFile(f.name, data)
 		r.unevaluated.addFile(f.name, data)
@@ -90,11 +90,11 @@ func (r *reader) readDocuments(f inputFile, data []byte) {
 			r.decoder.addErrorAtLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
 		}
 		for _, node := range p.documents {
-			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.preset == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
+			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.impliedType == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
 			if bytes.Contains(p.text, []byte("<<")) {
 				r.decoder.expandMergeKeys(at)
 			}
-			r.readDocument(at, p.preset)
+			r.readDocument(at, p.impliedType)
 		}
 		if p.err != nil {
 			m := yamlSyntaxError(f.name, p.text, p.err)
@@ -116,12 +116,12 @@ func (r *reader) readLiveObjects(data []byte) {
 }
 
 // readDocument reads an object or a list of objects. It skips an empty document.
-func (r *reader) readDocument(at objectLocation, preset metav1.TypeMeta) {
+func (r *reader) readDocument(at objectLocation, impliedType metav1.TypeMeta) {
 	switch {
 	case r.intercept != nil && isBareList(at.node):
-		r.readList(at, at.node, preset)
-	case at.node.Tag != "!!null" || preset.APIVersion != "":
-		r.readObject(at, preset)
+		r.readList(at, at.node, impliedType)
+	case at.node.Tag != "!!null" || impliedType.APIVersion != "":
+		r.readObject(at, impliedType)
 	}
 }
 
@@ -135,7 +135,7 @@ func isBareList(node *yaml.Node) bool {
 
 // readObject reads one object or list. preset is the item type of the enclosing list, if any, and applies if the object
 // specifies no type.
-func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
+func (r *reader) readObject(at objectLocation, impliedType metav1.TypeMeta) {
 	if at.node.Kind == yaml.AliasNode {
 		r.decoder.addFieldError(at, "", "is a YAML alias: replace it with the object")
 		return
@@ -147,7 +147,7 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	}
 	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
 	if t == (metav1.TypeMeta{}) {
-		t = preset
+		t = impliedType
 	}
 	_, items := childNode(at.node, "items")
 	if !strings.HasSuffix(t.Kind, "List") {
@@ -159,7 +159,7 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	r.decoder.rejectDuplicateKeys(named, items)
 	if r.decoder.readsOldVersion && len(r.decoder.validationErrors) > since {
 		keepLastKeys(at.node)
-		r.readObject(at, preset) // its type may have changed
+		r.readObject(at, impliedType) // its type may have changed
 		return
 	}
 	switch {
@@ -183,13 +183,13 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 		if r.lint != nil {
 			r.collectForLint(at, t)
 		}
-		r.unevaluated.addDecidingFields(at, t)
+		r.unevaluated.addVerdictFields(at, t)
 		read := r.readByKind
 		if r.decoder.readsOldVersion {
 			read = r.readOldObject
 		}
 		if evaluated := read(at, t); evaluated {
-			r.unevaluated.addRemainder(at, t)
+			r.unevaluated.addUncomparedParts(at, t)
 			return
 		}
 	}
@@ -205,13 +205,13 @@ func kindAndName(node *yaml.Node, kind string) string {
 	return strings.TrimSuffix(kind+" "+strings.TrimPrefix(stringField(meta, "namespace")+"/"+stringField(meta, "name"), "/"), " ")
 }
 
-func (r *reader) readList(at objectLocation, items *yaml.Node, preset metav1.TypeMeta) {
+func (r *reader) readList(at objectLocation, items *yaml.Node, impliedType metav1.TypeMeta) {
 	if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
 		r.decoder.addFieldError(at, "items", "is "+describeType(items)+", want a list (not an alias)")
 		return
 	}
 	for _, item := range items.Content {
-		r.readObject(objectLocation{file: at.file, fromAPIServer: at.fromAPIServer, node: item, lineOffset: at.lineOffset}, preset)
+		r.readObject(objectLocation{file: at.file, fromAPIServer: at.fromAPIServer, node: item, lineOffset: at.lineOffset}, impliedType)
 	}
 }
 
@@ -292,7 +292,7 @@ func (r *reader) readNamespace(at objectLocation) {
 	if !r.decoder.decodeObject(&at, "Namespace", &o, "spec", "status") {
 		return
 	}
-	ns, err := identitykube.Namespace(&o)
+	ns, err := identitykube.ConvertNamespace(&o)
 	if err != nil {
 		r.decoder.addFieldError(at, "", err.Error())
 		return
@@ -322,10 +322,10 @@ func (r *reader) readNode(at objectLocation) {
 	}
 	// Agents reject a node's pod CIDRs if they conflict with another node's. Assume that there is no conflict, because
 	// the manifests may not include all nodes.
-	n := overlaykube.Node(&o)
-	addresses, stated := n.Tell(n.All())
+	n := overlaykube.ToMeshNode(&o)
+	addresses, unconfirmed := n.SplitVerified(n.AllIPs())
 	r.objects.cluster.Nodes = append(r.objects.cluster.Nodes, policy.Node{
-		Name: n.Name, Labels: n.Labels, PodCIDRs: n.Requested, Addresses: addresses, Stated: stated,
-		Mesh: overlay.MeshAddresses(n.Requested), Secondary: n.Secondary,
+		Name: n.Name, Labels: n.Labels, PodCIDRs: n.RequestedPodCIDRs, Addresses: addresses, UnverifiedIPs: unconfirmed,
+		MeshIPs: overlay.MeshAddresses(n.RequestedPodCIDRs), SecondaryIPs: n.SecondaryIPs,
 	})
 }

@@ -61,7 +61,7 @@ func (r *reader) readService(at objectLocation) (evaluated bool) {
 
 // resolveServices returns the Services, each with its IPs and those of the pods in ends that back it. IPs that also
 // belong to a node are left out, and so are Services that have no other IP.
-func (o *objectSet) resolveServices(ends []matrix.End) []Service {
+func (o *objectSet) resolveServices(endpoints []matrix.Endpoint) []Service {
 	var out []Service
 	for _, s := range o.services {
 		found := Service{Name: s.Metadata.Namespace + "/" + s.Metadata.Name}
@@ -75,7 +75,7 @@ func (o *objectSet) resolveServices(ends []matrix.End) []Service {
 			}
 		}
 		selector := labels.SelectorFromSet(s.Spec.Selector)
-		for _, e := range ends {
+		for _, e := range endpoints {
 			if len(s.Spec.Selector) > 0 && e.Namespace == s.Metadata.Namespace && selector.Matches(labels.Set(e.Labels)) {
 				found.Pods = append(found.Pods, e.Name)
 			}
@@ -89,5 +89,5 @@ func (o *objectSet) resolveServices(ends []matrix.End) []Service {
 }
 
 func (o *objectSet) isNodeIP(a netip.Addr) bool {
-	return slices.ContainsFunc(o.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.All(), a) })
+	return slices.ContainsFunc(o.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.AllIPs(), a) })
 }

@@ -19,9 +19,9 @@ import (
 // chunk is a part of a file that can be parsed on its own: a document, or one item of a Kubernetes List. Lists are
 // split to save memory, because the YAML tree of all of a cluster's pods is many times larger than their text.
 type chunk struct {
-	text       []byte
-	lineOffset int             // number of lines in the file before this chunk
-	preset     metav1.TypeMeta // item type implied by the enclosing list
+	text        []byte
+	lineOffset  int             // number of lines in the file before this chunk
+	impliedType metav1.TypeMeta // item type implied by the enclosing list
 }
 
 // parsedChunk is the result of parsing a chunk.
@@ -149,7 +149,7 @@ func (c chunk) jsonValues() []chunk {
 }
 
 // listItemType reports whether t is a list type, and returns the type of its items.
-func listItemType(t metav1.TypeMeta) (preset metav1.TypeMeta, ok bool) {
+func listItemType(t metav1.TypeMeta) (impliedType metav1.TypeMeta, ok bool) {
 	kind, ok := strings.CutSuffix(t.Kind, "List")
 	return metav1.TypeMeta{APIVersion: t.APIVersion, Kind: kind}, ok && t.APIVersion != ""
 }
@@ -164,7 +164,7 @@ func (c chunk) splitJSONList() (objects []chunk, ok bool) {
 	for dec.More() {
 		key, err := dec.Token()
 		name, isText := key.(string)
-		if _, twice := members[name]; err != nil || !isText || twice {
+		if _, isDuplicate := members[name]; err != nil || !isText || isDuplicate {
 			return nil, false
 		}
 		if members[name] = nil; name == "items" {
@@ -186,9 +186,9 @@ func (c chunk) splitJSONList() (objects []chunk, ok bool) {
 	if json.Unmarshal(members["kind"], &t.Kind) != nil || json.Unmarshal(members["apiVersion"], &t.APIVersion) != nil {
 		return nil, false
 	}
-	preset, ok := listItemType(t)
+	impliedType, ok := listItemType(t)
 	for i := range objects {
-		objects[i].preset = preset
+		objects[i].impliedType = impliedType
 	}
 	return objects, ok && len(objects) > 0
 }
@@ -227,7 +227,7 @@ func (c chunk) splitYAMLList() (objects []chunk, ok bool) {
 	if at := regexp.MustCompile(`(?m)^[^\s#-]`).FindIndex(body); at != nil {
 		end = at[0]
 	}
-	preset, ok := yamlListItemType(append(bytes.Clone(c.text[:begin[0]]), body[end:]...))
+	impliedType, ok := yamlListItemType(append(bytes.Clone(c.text[:begin[0]]), body[end:]...))
 	line := c.lineOffset + bytes.Count(c.text[:begin[1]], []byte("\n"))
 	starts := regexp.MustCompile(`(?m)^- `).FindAllIndex(body[:end], -1)
 	for i, at := range starts {
@@ -240,7 +240,7 @@ func (c chunk) splitYAMLList() (objects []chunk, ok bool) {
 		if i == 0 {
 			line += bytes.Count(body[:at[0]], []byte("\n"))
 		}
-		objects = append(objects, chunk{text: text, lineOffset: line, preset: preset})
+		objects = append(objects, chunk{text: text, lineOffset: line, impliedType: impliedType})
 		line += bytes.Count(text, []byte("\n"))
 	}
 	return objects, ok && len(objects) > 0
@@ -248,7 +248,7 @@ func (c chunk) splitYAMLList() (objects []chunk, ok bool) {
 
 // yamlListItemType returns the item type of a List. rest is the List's text without its items. It returns false if a
 // key is duplicated, so that the List is not split and the duplicate is reported when it is read.
-func yamlListItemType(rest []byte) (preset metav1.TypeMeta, ok bool) {
+func yamlListItemType(rest []byte) (impliedType metav1.TypeMeta, ok bool) {
 	var doc yaml.Node
 	if yaml.Unmarshal(rest, &doc) != nil || len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {
 		return metav1.TypeMeta{}, false

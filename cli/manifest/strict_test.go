@@ -106,8 +106,8 @@ func TestUnusualManifestsAreAcceptedWithNotes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			found := mustRead(t, tt.text)
-			if len(found.Ends) == 0 || tt.note != "" && !slices.Contains(found.Notes, tt.note) {
-				t.Errorf("ends %v, notes %q, want %q", found.Ends, found.Notes, tt.note)
+			if len(found.Endpoints) == 0 || tt.note != "" && !slices.Contains(found.Notes, tt.note) {
+				t.Errorf("ends %v, notes %q, want %q", found.Endpoints, found.Notes, tt.note)
 			}
 			if tt.unwanted != "" && strings.Contains(strings.Join(found.Notes, "\n"), tt.unwanted) {
 				t.Errorf("got notes %q, want none with %q", found.Notes, tt.unwanted)
@@ -157,12 +157,12 @@ func TestIPBlocksWithClusterIPsAreNoted(t *testing.T) {
 func TestKeysAreResolvedAsYAML11(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: {on: '1', n: '2', 010: '3', 1.50: '4', \"off\": '5', yEs: '6', 0x1F: '7'}\n")
 	want := map[string]string{"true": "1", "false": "2", "8": "3", "1.5": "4", "off": "5", "yEs": "6", "31": "7"}
-	if got := found.Ends[0].Labels; len(got) != len(want) {
+	if got := found.Endpoints[0].Labels; len(got) != len(want) {
 		t.Errorf("labels %v, want %v", got, want)
 	}
 	for key, value := range want {
-		if found.Ends[0].Labels[key] != value {
-			t.Errorf("labels %v, want %v", found.Ends[0].Labels, want)
+		if found.Endpoints[0].Labels[key] != value {
+			t.Errorf("labels %v, want %v", found.Endpoints[0].Labels, want)
 		}
 	}
 }

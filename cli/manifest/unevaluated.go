@@ -32,7 +32,7 @@ type unevaluatedInput struct {
 	evaluatedSum uint64
 	// selectsReplicas means that a policy has a label that tells the pods of a StatefulSet apart.
 	selectsReplicas bool
-	deciding        decidingFields
+	verdictFields   verdictFields
 }
 
 // unevaluatedEntry is a file, a document, or a part of an object.
@@ -105,8 +105,8 @@ func mayConfigurePolicies(at objectLocation) bool {
 	return hasValues || isForArgoCD || agentConfig(at) != "" || embedsPolicy(at.node)
 }
 
-// addRemainder records the parts of an evaluated object that the comparison does not cover.
-func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
+// addUncomparedParts records the parts of an evaluated object that the comparison does not cover.
+func (u *unevaluatedInput) addUncomparedParts(at objectLocation, t metav1.TypeMeta) {
 	if u == nil {
 		return
 	}
@@ -124,12 +124,12 @@ func (u *unevaluatedInput) addRemainder(at objectLocation, t metav1.TypeMeta) {
 	}
 	annotation := func(key string) *yaml.Node { return valueAt(at.node, "metadata", "annotations", key) }
 	switch template := valueAt(at.node, "spec", "template"); {
-	case mayBeLater(annotation(policy.FromKey)) || mayBeLater(annotation(policy.UntilKey)):
+	case mayBeLater(annotation(policy.EnforceFromKey)) || mayBeLater(annotation(policy.EnforceUntilKey)):
 		add("the later effect of ", unevaluatedEntry{isTimed: true, mayHoldPolicy: true})
 	case t.Kind == "StatefulSet" && isWorkload(t):
 		add("any further replicas of ", unevaluatedEntry{hash: whole.hash(at.node), isReplicas: true})
 	case t.Kind == "Namespace" && annotation(identity.ModeKey) != nil:
-		if policy.Audits(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
+		if policy.IsAuditMode(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
 			add("audit mode for any policies outside the input in ", unevaluatedEntry{mayHoldPolicy: true})
 		}
 	case t.Kind == "Node":

@@ -29,12 +29,12 @@ func isChart(dir string) bool {
 	return isDirectory(filepath.Join(dir, "templates"))
 }
 
-func kustomizationError(file string) *Mistake {
-	return &Mistake{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s%s", input.Quote(filepath.Dir(file)), pipeAdvice)}
+func kustomizationError(file string) *ValidationError {
+	return &ValidationError{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s%s", input.Quote(filepath.Dir(file)), pipeAdvice)}
 }
 
-func helmChartError(dir string) *Mistake {
-	return &Mistake{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s%s", input.Quote(dir), pipeAdvice)}
+func helmChartError(dir string) *ValidationError {
+	return &ValidationError{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s%s", input.Quote(dir), pipeAdvice)}
 }
 
 const templateProblem = "is a template: render it first, with helm template CHART" + pipeAdvice
@@ -54,7 +54,7 @@ func adviseRenderingBothVersions(err error) {
 	}
 	const advice = "$1 in a checkout of each version; then compare the two outputs (see docs/policy/pull-requests.md)"
 	for _, each := range joined.Unwrap() {
-		if m, ok := each.(*Mistake); ok {
+		if m, ok := each.(*ValidationError); ok {
 			m.Problem = renderCommand.ReplaceAllString(m.Problem, advice)
 		}
 	}

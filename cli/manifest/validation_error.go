@@ -10,8 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Mistake is a validation error in a manifest.
-type Mistake struct {
+// ValidationError is a validation error in a manifest.
+type ValidationError struct {
 	File string
 	Line int
 	// Object is the object's kind and name, and Field is the path of the invalid field. They are empty if parsing did
@@ -20,7 +20,7 @@ type Mistake struct {
 	Problem       string
 }
 
-func (m *Mistake) Error() string {
+func (m *ValidationError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s:%d: ", m.File, m.Line)
 	for _, part := range []string{m.Object, m.Field} {
@@ -36,10 +36,10 @@ func escapeNewlines(text string) string {
 	return strings.NewReplacer("\n", `\n`, "\r", `\r`).Replace(text)
 }
 
-// yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a Mistake.
-func yamlSyntaxError(file string, input []byte, err error) *Mistake {
+// yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a ValidationError.
+func yamlSyntaxError(file string, input []byte, err error) *ValidationError {
 	text := strings.TrimPrefix(withoutQuotedInput(err), "yaml: ")
-	m := &Mistake{File: file, Line: 1, Problem: "not YAML: " + text}
+	m := &ValidationError{File: file, Line: 1, Problem: "not YAML: " + text}
 	if part := regexp.MustCompile(`^line (\d+): (.*)`).FindStringSubmatch(text); part != nil {
 		m.Problem = "not YAML: " + part[2]
 		if line, err := strconv.Atoi(part[1]); err == nil {

@@ -144,7 +144,7 @@ func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool, onRep
 		names[p.Key()] = true
 		inNamespace[p.Namespace] = append(inNamespace[p.Namespace], p)
 	}
-	var alone, several, withPods, skipped int
+	var singleCount, replicatedCount, withPods, skipped int
 	for _, w := range o.workloads {
 		scaled := o.autoscaled[w.key()]
 		w.template.replicated = !w.template.hostNetwork && (w.replicas > 1 || scaled)
@@ -160,15 +160,15 @@ func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool, onRep
 			skipped++
 			continue
 		case w.template.replicated:
-			several++
+			replicatedCount++
 		default:
-			alone++
+			singleCount++
 		}
 		o.pods = append(o.pods, w.placeholderPod(names))
 	}
 	var out noteList
-	out.addCount("workloads without pods in the input, each represented by one pod", alone)
-	out.addCount("replicated workloads without pods in the input, each represented by one pod (two for traffic between replicas)", several)
+	out.addCount("workloads without pods in the input, each represented by one pod", singleCount)
+	out.addCount("replicated workloads without pods in the input, each represented by one pod (two for traffic between replicas)", replicatedCount)
 	out.addCount("workloads represented by their pods in the input", withPods)
 	out.addCount("skipped workloads that have finished or have zero replicas", skipped)
 	return out

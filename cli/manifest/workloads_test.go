@@ -25,8 +25,8 @@ func TestReplicatedWorkloadsGetTwoPods(t *testing.T) {
 			api, spec = "batch/v1", "{jobTemplate: {spec: "+spec+"}}"
 		}
 		found := mustRead(t, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: w}, spec: %s}", api, tt.kind, spec))
-		if several := len(found.Ends[0].Twin) == 1; len(found.Ends) != 1 || found.Ends[0].Name != "default/w" || several != tt.replicated || several != (len(found.Cluster.Pods) == 2) {
-			t.Errorf("%s %s: ends %v, pods %v", tt.kind, tt.spec, found.Ends, found.Cluster.Pods)
+		if several := len(found.Endpoints[0].ReplicaAddresses) == 1; len(found.Endpoints) != 1 || found.Endpoints[0].Name != "default/w" || several != tt.replicated || several != (len(found.Cluster.Pods) == 2) {
+			t.Errorf("%s %s: ends %v, pods %v", tt.kind, tt.spec, found.Endpoints, found.Cluster.Pods)
 		}
 	}
 }
@@ -42,8 +42,8 @@ func TestAutoscaledWorkloadGetsTwoPods(t *testing.T) {
 		replicated  bool
 	}{{"a", 5, true}, {"a", 1, false}, {"b", 5, false}} {
 		found := mustRead(t, web+fmt.Sprintf(scaler, tt.namespace, tt.maxReplicas))
-		if several := len(found.Ends[0].Twin) > 0; several != tt.replicated {
-			t.Errorf("%v: twin %v", tt, found.Ends[0].Twin)
+		if several := len(found.Endpoints[0].ReplicaAddresses) > 0; several != tt.replicated {
+			t.Errorf("%v: twin %v", tt, found.Endpoints[0].ReplicaAddresses)
 		}
 	}
 }
@@ -74,12 +74,12 @@ func TestPlaceholderPodIsOmittedOnlyIfWorkloadHasOwnPodsOrFinished(t *testing.T)
 		{"a Job that failed", fmt.Sprintf(job, "Failed"), web, "[a/web]", none},
 	} {
 		found := mustRead(t, tt.workload+"\n---\n"+tt.more)
-		var ends []string
-		for _, e := range found.Ends {
-			ends = append(ends, e.Name)
+		var endpoints []string
+		for _, e := range found.Endpoints {
+			endpoints = append(endpoints, e.Name)
 		}
-		if fmt.Sprint(ends) != tt.ends || tt.note != "" && !slices.Contains(found.Notes, tt.note) {
-			t.Errorf("%s: ends %v, want %s; notes %q, want %q", tt.name, ends, tt.ends, found.Notes, tt.note)
+		if fmt.Sprint(endpoints) != tt.ends || tt.note != "" && !slices.Contains(found.Notes, tt.note) {
+			t.Errorf("%s: ends %v, want %s; notes %q, want %q", tt.name, endpoints, tt.ends, found.Notes, tt.note)
 		}
 	}
 }
@@ -87,15 +87,15 @@ func TestPlaceholderPodIsOmittedOnlyIfWorkloadHasOwnPodsOrFinished(t *testing.T)
 // TestGenerateNameIsAllowedOnlyForWorkloads checks that a Job may use generateName, but a policy may not.
 func TestGenerateNameIsAllowedOnlyForWorkloads(t *testing.T) {
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {generateName: migrate-, namespace: a}, spec: {template: {metadata: {labels: {app: m}}}}}"
-	if found := mustRead(t, job); len(found.Ends) != 1 || found.Ends[0].Name != "a/migrate" {
-		t.Errorf("ends %v", found.Ends)
+	if found := mustRead(t, job); len(found.Endpoints) != 1 || found.Endpoints[0].Name != "a/migrate" {
+		t.Errorf("ends %v", found.Endpoints)
 	}
 	// Two Jobs with the same generateName get distinct pod names, which do not depend on the order of the Jobs in the
 	// input.
 	other := strings.Replace(job, "app: m", "app: a", 1)
 	for _, text := range []string{job + "\n---\n" + other, other + "\n---\n" + job} {
 		found := mustRead(t, text)
-		if got := fmt.Sprintf("%s %v %s %v", found.Ends[0].Name, found.Ends[0].Labels["app"], found.Ends[1].Name, found.Ends[1].Labels["app"]); got != "a/migrate a a/migrate-job m" {
+		if got := fmt.Sprintf("%s %v %s %v", found.Endpoints[0].Name, found.Endpoints[0].Labels["app"], found.Endpoints[1].Name, found.Endpoints[1].Labels["app"]); got != "a/migrate a a/migrate-job m" {
 			t.Errorf("ends %s", got)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// Pair is a source and a destination, each a name in PairSyntax.
-type Pair struct {
+// CheckQuery is a source and a destination, each a name in CheckSyntax.
+type CheckQuery struct {
 	From, To string
 	Ports    Ports
 	Resolver lookup.Resolver
@@ -24,12 +24,12 @@ type Pair struct {
 
 // Check prints the verdict and the deciding rules for each port of a pair. If the names refer to several pods, it prints
 // one pair of pods for each distinct result.
-func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) error {
-	from, err := resolveEnds(ctx, f.Resolver, f.From, found)
+func (p Printer) Check(ctx context.Context, found manifest.Manifests, f CheckQuery) error {
+	from, err := resolveEndpoints(ctx, f.Resolver, f.From, found)
 	if err != nil {
 		return fmt.Errorf("--from %w", err)
 	}
-	to, err := resolveEnds(ctx, f.Resolver, f.To, found)
+	to, err := resolveEndpoints(ctx, f.Resolver, f.To, found)
 	if err != nil {
 		return fmt.Errorf("--to %w", err)
 	}
@@ -44,8 +44,8 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 	case pairs > 1:
 		fmt.Fprintf(p.Notes, "note: evaluated %d sources and %d destinations; showing one pair for each distinct result\n", len(from), len(to))
 	}
-	p.noteNamedPeers(found.Cluster, []matrix.End{from[0].End, to[0].End})
-	p.noteNodePorts(found.Cluster, []matrix.End{to[0].End})
+	p.noteNamedPeers(found.Cluster, []matrix.Endpoint{from[0].Endpoint, to[0].Endpoint})
+	p.noteNodePorts(found.Cluster, []matrix.Endpoint{to[0].Endpoint})
 	if s := to[0].service; s != nil && s.Headless {
 		fmt.Fprintf(p.Notes, "note: %s is headless, so clients connect to the pods' own ports and no targetPort applies\n", s.Object())
 	}
@@ -70,15 +70,15 @@ func (p Printer) Check(ctx context.Context, found manifest.Manifests, f Pair) er
 const maxPairs = 10000
 
 // distinctCells evaluates all pairs of endpoints, and returns the first cell of each port and result.
-func (pa Pair) distinctCells(ctx context.Context, found manifest.Manifests, from, to []namedEnd) (cells []checkedCell, err error) {
-	c := withSourceListed(found.Cluster, from[0].End)
+func (pa CheckQuery) distinctCells(ctx context.Context, found manifest.Manifests, from, to []namedEndpoint) (cells []checkedCell, err error) {
+	c := withSourceListed(found.Cluster, from[0].Endpoint)
 	outside := outsideClients{Cluster: c, resolver: pa.Resolver, frontends: found.Frontends, isListed: map[string]bool{}}
 	m, seen := matrix.New(c), map[string]bool{}
 	add := func(requested matrix.Port, cell matrix.Cell) {
-		v, doubt := cell.Verdict(), cmp.Or(egressDoubt(c, cell), outside.ingressDoubt(ctx, m, cell))
-		key := fmt.Sprint(requested, doubt != "", cell.Flow.Port, cell.Family, cell.Flow.Hairpin, decisionKey(v.Egress), decisionKey(v.Ingress))
+		v, uncertainty := cell.Verdict(), cmp.Or(egressUncertainty(c, cell), outside.ingressUncertainty(ctx, m, cell))
+		key := fmt.Sprint(requested, uncertainty != "", cell.Flow.Port, cell.Family, cell.Flow.Hairpin, decisionKey(v.Egress), decisionKey(v.Ingress))
 		if !seen[key] {
-			seen[key], cells = true, append(cells, checkedCell{cell, doubt})
+			seen[key], cells = true, append(cells, checkedCell{cell, uncertainty})
 		}
 	}
 	for _, requested := range pa.Ports {
@@ -91,7 +91,7 @@ func (pa Pair) distinctCells(ctx context.Context, found manifest.Manifests, from
 				if src.Name == dst.Name && len(from) > 1 && len(to) > 1 {
 					continue // among replicas, a pod's connection to itself is not what the user asks about
 				}
-				for _, cell := range m.Between(&src.End, &dst.End, port) {
+				for _, cell := range m.PairCells(&src.Endpoint, &dst.Endpoint, port) {
 					add(requested, cell)
 					if other, differs := m.Hairpin(cell); differs {
 						add(requested, other)
@@ -111,13 +111,13 @@ func decisionKey(d policy.Decision) string { return fmt.Sprintln(d.Allowed, d.Ti
 
 func printCheck(w io.Writer, format output.Format, cell checkedCell, omittedKinds []string) error {
 	result := newCell(cell.Cell, omittedKinds)
-	if cell.doubt != "" {
+	if cell.uncertainty != "" {
 		denial := result.Ingress
 		if !cell.Verdict().Egress.Allowed {
 			denial = result.Egress
 		}
 		result.Verdict, denial.Verdict = unknownVerdict, unknownVerdict
-		denial.Reason += ", but " + cell.doubt
+		denial.Reason += ", but " + cell.uncertainty
 	}
 	if format.Structured() {
 		return format.Write(w, result)
@@ -137,7 +137,7 @@ func printCheck(w io.Writer, format output.Format, cell checkedCell, omittedKind
 }
 
 // formatEndpoint returns the endpoint's name, followed by the IP address that was evaluated.
-func formatEndpoint(e matrix.End, a netip.Addr) string {
+func formatEndpoint(e matrix.Endpoint, a netip.Addr) string {
 	if e.Name == a.String() {
 		return e.Name
 	}
@@ -159,10 +159,10 @@ func printDecision(w io.Writer, direction policy.Direction, d *jsonDecision) {
 }
 
 // Namespaces returns the namespaces of the pair's pods. It leaves out a name that is invalid, which Check reports.
-func (pa Pair) Namespaces(ctx context.Context) (all []string) {
+func (pa CheckQuery) Namespaces(ctx context.Context) (all []string) {
 	for _, text := range []string{pa.From, pa.To} {
-		n, err := pa.Resolver.Parse(ctx, text, PairSyntax(), names.Catalog{})
-		if namespace := n.In(pa.Resolver.Namespace).SingleNamespace(); err == nil && namespace != "" && (namespace == pa.Resolver.Namespace || !namesAPIServer(n, names.Catalog{})) {
+		n, err := pa.Resolver.Parse(ctx, text, CheckSyntax(), names.Catalog{})
+		if namespace := n.WithDefaultNamespace(pa.Resolver.Namespace).SingleNamespace(); err == nil && namespace != "" && (namespace == pa.Resolver.Namespace || !namesAPIServer(n, names.Catalog{})) {
 			all = append(all, namespace)
 		}
 	}

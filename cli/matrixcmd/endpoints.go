@@ -18,39 +18,39 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// PairSyntax returns the syntax of the names in a Pair.
-func PairSyntax() names.Syntax { return names.Syntax{Word: names.Host} }
+// CheckSyntax returns the syntax of the names in a CheckQuery.
+func CheckSyntax() names.Syntax { return names.Syntax{Unqualified: names.Host} }
 
-// namedEnd is an endpoint that a name resolves to.
-type namedEnd struct {
-	matrix.End
+// namedEndpoint is an endpoint that a name resolves to.
+type namedEndpoint struct {
+	matrix.Endpoint
 	service *names.ServiceSpec // set if the name is that of a Service with this backend
 }
 
-// resolveEnds returns the endpoints that a name refers to. There is at least one.
-func resolveEnds(ctx context.Context, r lookup.Resolver, text string, found manifest.Manifests) ([]namedEnd, error) {
-	n, err := r.Parse(ctx, text, PairSyntax(), found.Catalog)
+// resolveEndpoints returns the endpoints that a name refers to. There is at least one.
+func resolveEndpoints(ctx context.Context, r lookup.Resolver, text string, found manifest.Manifests) ([]namedEndpoint, error) {
+	n, err := r.Parse(ctx, text, CheckSyntax(), found.Catalog)
 	if err != nil {
 		return nil, err
 	}
-	if n = n.In(r.Namespace); namesAPIServer(n, found.Catalog) {
-		return []namedEnd{{End: matrix.APIServerEnd(found.Cluster)}}, nil
+	if n = n.WithDefaultNamespace(r.Namespace); namesAPIServer(n, found.Catalog) {
+		return []namedEndpoint{{Endpoint: matrix.APIServerEndpoint(found.Cluster)}}, nil
 	}
-	var all []namedEnd
+	var all []namedEndpoint
 	switch n.Kind {
 	case names.IP:
 		e, err := endpointForIP(n.Addr, found)
-		return []namedEnd{{End: e}}, err
+		return []namedEndpoint{{Endpoint: e}}, err
 	case names.CIDR:
 		return nil, fmt.Errorf("%s: the IPs of a CIDR can have different verdicts: specify one of them", text)
 	case names.Node:
-		all, err = nodeEnds(ctx, r, n, found)
+		all, err = nodeEndpoints(ctx, r, n, found)
 	case names.Service:
-		all, err = serviceEnds(ctx, r, n, found)
+		all, err = serviceEndpoints(ctx, r, n, found)
 	case names.Host:
-		all, err = hostEnds(ctx, r, n, found)
+		all, err = hostEndpoints(ctx, r, n, found)
 	default:
-		all, err = podEnds(ctx, r, n, found)
+		all, err = podEndpoints(ctx, r, n, found)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", text, err)
@@ -58,45 +58,45 @@ func resolveEnds(ctx context.Context, r lookup.Resolver, text string, found mani
 	return all, nil
 }
 
-// hostEnds resolves a word as `kith why` does: as a pod, a Service, SERVICE.NAMESPACE or a domain, in that order.
-func hostEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) ([]namedEnd, error) {
+// hostEndpoints resolves a word as `kith why` does: as a pod, a Service, SERVICE.NAMESPACE or a domain, in that order.
+func hostEndpoints(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) ([]namedEndpoint, error) {
 	pod, service := n, n
 	pod.Kind, service.Kind = names.Pod, names.Service
 	if found.Catalog.Check(pod) == nil {
-		return podEnds(ctx, r, pod, found)
+		return podEndpoints(ctx, r, pod, found)
 	}
 	name, namespace, dotted := strings.Cut(n.Name, ".")
 	if dotted {
 		service.Name, service.Namespace = name, namespace
 	}
 	if found.Catalog.Check(service) == nil || !strings.Contains(namespace, ".") && r.Check(ctx, service) == nil {
-		return serviceEnds(ctx, r, service, found)
+		return serviceEndpoints(ctx, r, service, found)
 	}
 	if !dotted {
-		return podEnds(ctx, r, pod, found)
+		return podEndpoints(ctx, r, pod, found)
 	}
 	// A cluster DNS name is not treated as a domain, because it resolves to pods, which no domain rule matches.
 	// POD.SERVICE.NAMESPACE.svc names a pod of a headless Service.
 	if parts := strings.Split(n.Name, "."); len(parts) > 3 && parts[3] == "svc" {
 		pod.Name, pod.Namespace = parts[0], parts[2]
-		return podEnds(ctx, r, pod, found)
+		return podEndpoints(ctx, r, pod, found)
 	}
 	if strings.HasSuffix(strings.TrimSuffix(n.Name, "."), ".cluster.local") {
 		return nil, errors.New("a name in the cluster's domain is not an external host: specify the pod or the Service")
 	}
-	return domainEnd(n.Name)
+	return domainEndpoints(n.Name)
 }
 
-// domainEnd returns an external endpoint with placeholder IPs, so that no DNS lookup is needed.
-func domainEnd(text string) ([]namedEnd, error) {
+// domainEndpoints returns an external endpoint with placeholder IPs, so that no DNS lookup is needed.
+func domainEndpoints(text string) ([]namedEndpoint, error) {
 	n, err := names.ParseDomain(text)
 	if err == nil && n.HasWildcard() {
 		err = errors.New("specify one domain, without a wildcard")
 	}
-	return []namedEnd{{End: matrix.DomainEnd(policy.Domain(n.Name))}}, err
+	return []namedEndpoint{{Endpoint: matrix.DomainEndpoint(policy.Domain(n.Name))}}, err
 }
 
-func podEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEnd, err error) {
+func podEndpoints(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEndpoint, err error) {
 	pods, err := r.Pods(ctx, n, found.Catalog)
 	if err != nil {
 		return nil, err
@@ -105,11 +105,11 @@ func podEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifes
 	for _, p := range pods {
 		selected[p.Namespace+"/"+p.Name] = true
 	}
-	for _, e := range slices.Concat(found.Ends, found.Hosts) {
+	for _, e := range slices.Concat(found.Endpoints, found.HostNetworkEndpoints) {
 		if selected[e.Name] && len(e.Addresses) == 0 {
 			return nil, fmt.Errorf("%s uses hostNetwork, and its node's IP is unknown", e.Name)
 		} else if selected[e.Name] {
-			all = append(all, namedEnd{End: e})
+			all = append(all, namedEndpoint{Endpoint: e})
 		}
 	}
 	if len(all) == 0 {
@@ -118,10 +118,10 @@ func podEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifes
 	return all, nil
 }
 
-func nodeEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEnd, err error) {
+func nodeEndpoints(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEndpoint, err error) {
 	for _, node := range found.Cluster.Nodes {
 		if o := (names.Object{Kind: names.Node, Name: node.Name}); n.Matches(o) {
-			all = append(all, namedEnd{End: matrix.End{Name: o.String(), Addresses: node.KnownBy(policy.Deny)}})
+			all = append(all, namedEndpoint{Endpoint: matrix.Endpoint{Name: o.String(), Addresses: node.IPsForAction(policy.Deny)}})
 		}
 	}
 	if len(all) == 0 {
@@ -130,8 +130,8 @@ func nodeEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manife
 	return all, err
 }
 
-// serviceEnds returns the backends of the Services that n refers to, because policies apply after DNAT.
-func serviceEnds(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEnd, err error) {
+// serviceEndpoints returns the backends of the Services that n refers to, because policies apply after DNAT.
+func serviceEndpoints(ctx context.Context, r lookup.Resolver, n names.Name, found manifest.Manifests) (all []namedEndpoint, err error) {
 	known, err := r.WithServices(ctx, n, found.Catalog)
 	if err = cmp.Or(err, known.Check(n)); err != nil {
 		return nil, err
@@ -141,10 +141,10 @@ func serviceEnds(ctx context.Context, r lookup.Resolver, n names.Name, found man
 			continue
 		}
 		if s.ExternalName != "" {
-			return domainEnd(s.ExternalName)
+			return domainEndpoints(s.ExternalName)
 		}
 		for _, e := range backends(s, found) {
-			all = append(all, namedEnd{End: e, service: &s})
+			all = append(all, namedEndpoint{Endpoint: e, service: &s})
 		}
 	}
 	if len(all) == 0 {
@@ -153,9 +153,9 @@ func serviceEnds(ctx context.Context, r lookup.Resolver, n names.Name, found man
 	return all, nil
 }
 
-func backends(s names.ServiceSpec, found manifest.Manifests) (all []matrix.End) {
+func backends(s names.ServiceSpec, found manifest.Manifests) (all []matrix.Endpoint) {
 	if selector, ok := s.Pods(); ok {
-		return slices.DeleteFunc(slices.Concat(found.Ends, found.Hosts), func(e matrix.End) bool {
+		return slices.DeleteFunc(slices.Concat(found.Endpoints, found.HostNetworkEndpoints), func(e matrix.Endpoint) bool {
 			return !selector.Matches(names.Object{Kind: names.Pod, Namespace: e.Namespace, Labels: e.Labels})
 		})
 	}
@@ -168,7 +168,7 @@ func backends(s names.ServiceSpec, found manifest.Manifests) (all []matrix.End) 
 }
 
 // targetPort returns the port that policies see for a connection to port p of e, or of its Service.
-func (e namedEnd) targetPort(p matrix.Port, c policy.Cluster) (matrix.Port, error) {
+func (e namedEndpoint) targetPort(p matrix.Port, c policy.Cluster) (matrix.Port, error) {
 	if e.IsAPIServer() && p == (matrix.Port{Protocol: identity.TCP, Number: policy.APIServicePort}) {
 		return matrix.Port{Protocol: p.Protocol, Number: apiServerPort(c.APIServer)}, nil
 	}
@@ -202,7 +202,7 @@ func apiServerPort(endpoints []netip.AddrPort) uint16 {
 }
 
 // namedPort returns the container port of pod e that has the given name and p's protocol.
-func (e namedEnd) namedPort(name string, p matrix.Port, c policy.Cluster) (matrix.Port, error) {
+func (e namedEndpoint) namedPort(name string, p matrix.Port, c policy.Cluster) (matrix.Port, error) {
 	for _, pod := range c.Pods {
 		for _, port := range pod.Ports {
 			if port.Name == name && port.Protocol == p.Protocol && pod.Key().String() == e.Name {

@@ -169,7 +169,7 @@ func (e *expectation) position(l *expectedLine) string {
 	return fmt.Sprintf("%s:%d", e.file, l.number)
 }
 
-func (l expectedLine) holdsFor(c matrix.Cell) bool {
+func (l expectedLine) matchesVerdict(c matrix.Cell) bool {
 	return l.verdict == output.Verdict(c.Allowed).String()
 }
 

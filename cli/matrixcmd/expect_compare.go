@@ -15,17 +15,17 @@ type comparison struct {
 	*expectation
 	matrix     *matrix.Matrix
 	table      *matrix.PortTable
-	from, to   []comparedEnd
+	from, to   []comparedEndpoint
 	ports      []matrix.Port
 	queryPorts big.Int // the ports that are not of the extension
 	cellCount  int     // the number of cells compared so far
 
 	// These sets describe the current pair. They are fields so that their memory is reused.
-	allowed, denied, settled, covered, suspect, own, wrong big.Int
+	allowed, denied, decided, covered, candidates, linePorts, mismatched big.Int
 }
 
-type comparedEnd struct {
-	matrix.End
+type comparedEndpoint struct {
+	matrix.Endpoint
 	isExtension bool
 	patterns    big.Int // bit i is set if expectation.patternLines[i] selects this end
 }
@@ -33,7 +33,7 @@ type comparedEnd struct {
 func newComparison(e *expectation, q resolvedQuery, x extension) *comparison {
 	c := &comparison{expectation: e, matrix: q.matrix, ports: slices.Concat(q.ports, x.ports)}
 	c.table = q.matrix.PortTable(c.ports)
-	c.from, c.to = e.comparedEnds(fromField, q.from, x.from), e.comparedEnds(toField, q.to, x.to)
+	c.from, c.to = e.comparedEndpoints(fromField, q.from, x.from), e.comparedEndpoints(toField, q.to, x.to)
 	for i := range q.ports {
 		c.queryPorts.SetBit(&c.queryPorts, i, 1)
 	}
@@ -52,9 +52,9 @@ func newComparison(e *expectation, q resolvedQuery, x extension) *comparison {
 	return c
 }
 
-func (e *expectation) comparedEnds(field int, ofQuery, ofExtension []matrix.End) (all []comparedEnd) {
+func (e *expectation) comparedEndpoints(field int, ofQuery, ofExtension []matrix.Endpoint) (all []comparedEndpoint) {
 	for i, end := range slices.Concat(ofQuery, ofExtension) {
-		all = append(all, comparedEnd{End: end, isExtension: i >= len(ofQuery)})
+		all = append(all, comparedEndpoint{Endpoint: end, isExtension: i >= len(ofQuery)})
 	}
 	for bit, l := range e.patternLines {
 		matches := names.Glob(l.fields[field])
@@ -81,51 +81,51 @@ func (c *comparison) differences(yield func(matrix.Cell, *expectedLine) bool) {
 				lines = append(lines, c.patternLines[bit])
 			}
 			slices.SortFunc(lines, func(a, b *expectedLine) int { return b.index - a.index })
-			c.findSuspectPorts(from, to, lines)
-			if !c.compareSuspectPorts(from, to, lines, yield) {
+			c.findCandidatePorts(from, to, lines)
+			if !c.compareCandidatePorts(from, to, lines, yield) {
 				return
 			}
 		}
 	}
 }
 
-// findSuspectPorts sets c.suspect to the ports of a pair that may differ from its lines, and counts the cells of the
+// findCandidatePorts sets c.suspect to the ports of a pair that may differ from its lines, and counts the cells of the
 // other ports. The file's last line comes first.
-func (c *comparison) findSuspectPorts(from, to *comparedEnd, lines []*expectedLine) {
-	c.suspect.SetInt64(0)
+func (c *comparison) findCandidatePorts(from, to *comparedEndpoint, lines []*expectedLine) {
+	c.candidates.SetInt64(0)
 	if !from.isExtension && !to.isExtension {
-		c.suspect.Set(&c.queryPorts)
+		c.candidates.Set(&c.queryPorts)
 	}
 	for _, l := range lines {
-		c.suspect.Or(&c.suspect, l.ports)
+		c.candidates.Or(&c.candidates, l.ports)
 	}
-	if c.suspect.Sign() == 0 {
+	if c.candidates.Sign() == 0 {
 		return
 	}
-	c.table.Between(&from.End, &to.End, &c.allowed, &c.denied)
-	c.settled.Or(&c.allowed, &c.denied)
+	c.table.PairVerdicts(&from.Endpoint, &to.Endpoint, &c.allowed, &c.denied)
+	c.decided.Or(&c.allowed, &c.denied)
 	c.covered.SetInt64(0)
 	if c.isOwnIP(from, to) {
 		// No policy can change a pod's traffic to its own IP, so the file need not describe it on further ports.
-		c.covered.AndNot(&c.suspect, &c.queryPorts)
-		c.suspect.And(&c.suspect, &c.queryPorts)
+		c.covered.AndNot(&c.candidates, &c.queryPorts)
+		c.candidates.And(&c.candidates, &c.queryPorts)
 	}
 	for _, l := range lines {
-		if c.own.And(l.ports, &c.settled); c.own.Sign() == 0 || !l.matchesFamily("") {
+		if c.linePorts.And(l.ports, &c.decided); c.linePorts.Sign() == 0 || !l.matchesFamily("") {
 			continue
 		}
 		l.isUsed = true
-		c.own.AndNot(&c.own, &c.covered)
-		c.covered.Or(&c.covered, &c.own)
+		c.linePorts.AndNot(&c.linePorts, &c.covered)
+		c.covered.Or(&c.covered, &c.linePorts)
 		expected := &c.denied
 		if l.verdict == "allow" {
 			expected = &c.allowed
 		}
-		c.wrong.AndNot(&c.own, expected)
-		c.suspect.AndNot(&c.suspect, &c.own)
-		c.cellCount += bitSet(c.own.Bits()).size() - bitSet(c.wrong.Bits()).size()
-		for port := range bitSet(c.wrong.Bits()).members {
-			if c.suspect.SetBit(&c.suspect, port, 1); c.queryPorts.Bit(port) == 0 {
+		c.mismatched.AndNot(&c.linePorts, expected)
+		c.candidates.AndNot(&c.candidates, &c.linePorts)
+		c.cellCount += bitSet(c.linePorts.Bits()).size() - bitSet(c.mismatched.Bits()).size()
+		for port := range bitSet(c.mismatched.Bits()).members {
+			if c.candidates.SetBit(&c.candidates, port, 1); c.queryPorts.Bit(port) == 0 {
 				break // one port of the extension is enough, and those ports come last
 			}
 		}
@@ -133,23 +133,23 @@ func (c *comparison) findSuspectPorts(from, to *comparedEnd, lines []*expectedLi
 }
 
 // isOwnIP reports whether the pair's traffic goes from an IP to the same IP, and not to another replica.
-func (c *comparison) isOwnIP(from, to *comparedEnd) bool {
+func (c *comparison) isOwnIP(from, to *comparedEndpoint) bool {
 	for _, a := range from.Addresses {
 		if slices.Contains(to.Addresses, a) {
-			flow := c.matrix.Between(&from.End, &to.End, c.ports[0])[0].Flow
+			flow := c.matrix.PairCells(&from.Endpoint, &to.Endpoint, c.ports[0])[0].Flow
 			return flow.Source == flow.Destination
 		}
 	}
 	return false
 }
 
-// compareSuspectPorts yields the differences among c.suspect. It returns false if yield does.
-func (c *comparison) compareSuspectPorts(from, to *comparedEnd, lines []*expectedLine, yield func(matrix.Cell, *expectedLine) bool) bool {
+// compareCandidatePorts yields the differences among c.suspect. It returns false if yield does.
+func (c *comparison) compareCandidatePorts(from, to *comparedEndpoint, lines []*expectedLine, yield func(matrix.Cell, *expectedLine) bool) bool {
 	var contradicted []*expectedLine
-	for port := range bitSet(c.suspect.Bits()).members {
+	for port := range bitSet(c.candidates.Bits()).members {
 		isQueryPort := c.queryPorts.Bit(port) == 1
 		needsLine := isQueryPort && !from.isExtension && !to.isExtension
-		for _, cell := range c.matrix.Between(&from.End, &to.End, c.ports[port]) {
+		for _, cell := range c.matrix.PairCells(&from.Endpoint, &to.Endpoint, c.ports[port]) {
 			var last *expectedLine
 			for _, l := range slices.Backward(lines) {
 				if l.ports.Bit(port) == 1 && l.matchesFamily(cell.Family) {
@@ -158,7 +158,7 @@ func (c *comparison) compareSuspectPorts(from, to *comparedEnd, lines []*expecte
 			}
 			switch {
 			case last == nil && !needsLine:
-			case last != nil && last.holdsFor(cell):
+			case last != nil && last.matchesVerdict(cell):
 				c.cellCount++
 			case isQueryPort || !slices.Contains(contradicted, last):
 				contradicted = append(contradicted, last)

@@ -26,20 +26,20 @@ const (
 // extension is what an expectation covers beyond the matrix of its query. Every cell of that matrix needs a line, while
 // a cell of the extension is compared only if a line asks for it.
 type extension struct {
-	from, to []matrix.End
+	from, to []matrix.Endpoint
 	ports    []matrix.Port
 }
 
 // extend returns the extension of q in each dimension that no flag of f limits.
 func (e *expectation) extend(q resolvedQuery, f Query, found manifest.Manifests) (x extension, err error) {
 	if len(f.From) == 0 {
-		if x.from, err = e.otherEnds(fromField, found); err != nil {
+		if x.from, err = e.otherEndpoints(fromField, found); err != nil {
 			return x, err
 		}
-		x.from = slices.DeleteFunc(x.from, matrix.End.IsDomain) // policies cannot match a source by its domain
+		x.from = slices.DeleteFunc(x.from, matrix.Endpoint.IsDomain) // policies cannot match a source by its domain
 	}
 	if len(f.To) == 0 {
-		if x.to, err = e.otherEnds(toField, found); err != nil {
+		if x.to, err = e.otherEndpoints(toField, found); err != nil {
 			return x, err
 		}
 	}
@@ -49,32 +49,32 @@ func (e *expectation) extend(q resolvedQuery, f Query, found manifest.Manifests)
 	return x, nil
 }
 
-// otherEnds returns the IPs, domains, hostNetwork pods and API server that the lines name in a field.
-func (e *expectation) otherEnds(field int, found manifest.Manifests) (all []matrix.End, err error) {
-	seen := endNames(found.Ends)
+// otherEndpoints returns the IPs, domains, hostNetwork pods and API server that the lines name in a field.
+func (e *expectation) otherEndpoints(field int, found manifest.Manifests) (all []matrix.Endpoint, err error) {
+	seen := endpointNames(found.Endpoints)
 	for _, l := range e.lines {
 		name := l.fields[field]
 		if seen[name] || strings.Contains(name, "*") {
 			continue
 		}
 		seen[name] = true
-		ends, err := selectEndpoints(name, found)
+		endpoints, err := selectEndpoints(name, found)
 		ip, _ := netip.ParseAddr(name)
 		switch {
 		case err != nil && ip.IsValid():
 			return nil, fmt.Errorf("%s: %w", e.position(l), err)
 		case err != nil: // the line is reported as matching no cell
-		case ip.IsValid(), ends[0].Name == name:
-			ends[0].Name = name
-			all = append(all, ends[0])
+		case ip.IsValid(), endpoints[0].Name == name:
+			endpoints[0].Name = name
+			all = append(all, endpoints[0])
 		}
 	}
 	return all, nil
 }
 
-func endNames(ends []matrix.End) map[string]bool {
+func endpointNames(endpoints []matrix.Endpoint) map[string]bool {
 	all := map[string]bool{}
-	for _, e := range ends {
+	for _, e := range endpoints {
 		all[e.Name] = true
 	}
 	return all

@@ -75,13 +75,13 @@ func (g grid) symbolRows(p matrix.Port, r *denyReasons) [][]string {
 // representativeCells returns the verdicts for one member of each group, which represent the whole groups. If possible
 // it picks two different pods, because a pod's connection to itself is a special case.
 func (g grid) representativeCells(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
-	src, dst := &from.Ends[0], &to.Ends[0]
-	if same := src.Name == dst.Name; same && len(to.Ends) > 1 {
-		dst = &to.Ends[1]
-	} else if same && len(from.Ends) > 1 {
-		src = &from.Ends[1]
+	src, dst := &from.Endpoints[0], &to.Endpoints[0]
+	if same := src.Name == dst.Name; same && len(to.Endpoints) > 1 {
+		dst = &to.Endpoints[1]
+	} else if same && len(from.Endpoints) > 1 {
+		src = &from.Endpoints[1]
 	}
-	return g.matrix.Between(src, dst, p)
+	return g.matrix.PairCells(src, dst, p)
 }
 
 func verdictSymbol(cells []matrix.Cell) string {
@@ -153,10 +153,10 @@ func (g grid) rowNames(w io.Writer, width int) (names []string) {
 
 // groupTitle returns the group's name, followed by its size if it has more than one member.
 func groupTitle(g matrix.Group) string {
-	if len(g.Ends) == 1 {
+	if len(g.Endpoints) == 1 {
 		return g.Name
 	}
-	return fmt.Sprintf("%s (%d)", g.Name, len(g.Ends))
+	return fmt.Sprintf("%s (%d)", g.Name, len(g.Endpoints))
 }
 
 // endOfFittingColumns returns the exclusive end index of the columns, beginning at start, that fit into width. It
@@ -201,7 +201,7 @@ func newDenyReasons() *denyReasons { return &denyReasons{byText: map[string]*den
 func (r *denyReasons) add(c matrix.Cell, from, to string, p matrix.Port) {
 	_, source, _ := strings.Cut(from, "/")
 	_, destination, _ := strings.Cut(to, "/")
-	v := c.VerdictAs(source, destination)
+	v := c.VerdictWithNames(source, destination)
 	for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 		if !d.Allowed {
 			r.addPair(d.Reason, from, to, p)

@@ -33,8 +33,8 @@ func TestGroupedTableAgreesWithPerPodVerdicts(t *testing.T) {
 		}
 		for i, row := range g.from {
 			for j, column := range g.to {
-				if row.Ends[0].Name == column.Ends[0].Name && len(row.Ends)+len(column.Ends) == 3 {
-					onlyFrom, onlyTo = onlyFrom+len(row.Ends)-1, onlyTo+len(column.Ends)-1
+				if row.Endpoints[0].Name == column.Endpoints[0].Name && len(row.Endpoints)+len(column.Endpoints) == 3 {
+					onlyFrom, onlyTo = onlyFrom+len(row.Endpoints)-1, onlyTo+len(column.Endpoints)-1
 				}
 				for _, pair := range memberPairs(row, column) {
 					if want := verdictSymbol(listed[pair]); body[i][j] != want {
@@ -51,20 +51,20 @@ func TestGroupedTableAgreesWithPerPodVerdicts(t *testing.T) {
 
 // matrixAndEndpoints returns a cluster's matrix and its endpoints: the pods whose IPs no other pod shares, and one
 // external IP.
-func matrixAndEndpoints(c policy.Cluster) (*matrix.Matrix, []matrix.End) {
+func matrixAndEndpoints(c policy.Cluster) (*matrix.Matrix, []matrix.Endpoint) {
 	m := matrix.New(c)
-	var all []matrix.End
+	var all []matrix.Endpoint
 	for _, p := range c.Pods {
 		own := func(a netip.Addr) bool { key, _ := m.Owner(a); return key == p.Key() }
 		if !slices.ContainsFunc(p.Addresses, func(a netip.Addr) bool { return !own(a) }) {
-			all = append(all, matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses})
+			all = append(all, matrix.Endpoint{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses})
 		}
 	}
-	return m, append(all, matrix.End{Name: "203.0.113.7", Addresses: []netip.Addr{netip.MustParseAddr("203.0.113.7")}})
+	return m, append(all, matrix.Endpoint{Name: "203.0.113.7", Addresses: []netip.Addr{netip.MustParseAddr("203.0.113.7")}})
 }
 
 // randomSubset returns a random non-empty subset of all, in random order.
-func randomSubset(r *rand.Rand, all []matrix.End) []matrix.End {
+func randomSubset(r *rand.Rand, all []matrix.Endpoint) []matrix.Endpoint {
 	all = slices.Clone(all)
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:1+r.IntN(len(all))]
@@ -73,8 +73,8 @@ func randomSubset(r *rand.Rand, all []matrix.End) []matrix.End {
 // memberPairs returns all pairs of members of two groups. It pairs a pod with itself only if there is no other pair.
 func memberPairs(from, to matrix.Group) [][2]string {
 	var two, one [][2]string
-	for _, a := range from.Ends {
-		for _, b := range to.Ends {
+	for _, a := range from.Endpoints {
+		for _, b := range to.Endpoints {
 			if a.Name == b.Name {
 				one = append(one, [2]string{a.Name, b.Name})
 			} else {

@@ -40,7 +40,7 @@ type Printer struct {
 // resolvedQuery is a Query whose selectors and ports have been resolved against a cluster.
 type resolvedQuery struct {
 	matrix   *matrix.Matrix
-	from, to []matrix.End
+	from, to []matrix.Endpoint
 	ports    []matrix.Port
 	// omittedKinds is the Manifests.OmittedKinds of the input.
 	omittedKinds []string
@@ -61,9 +61,9 @@ func (p Printer) Matrix(ctx context.Context, found manifest.Manifests, f Query) 
 		}
 	}
 	q, err := p.resolveQuery(found, &f, expected)
-	switch alone := (onlyPoliciesError{}); {
-	case errors.As(err, &alone):
-		fmt.Fprintln(p.Notes, "note:", alone)
+	switch onlyPolicies := (onlyPoliciesError{}); {
+	case errors.As(err, &onlyPolicies):
+		fmt.Fprintln(p.Notes, "note:", onlyPolicies)
 		err = p.printEmpty()
 	case err != nil:
 	case expected == nil:
@@ -83,7 +83,7 @@ func (p Printer) compareWithExpectation(ctx context.Context, found manifest.Mani
 	if err != nil {
 		return false, err
 	}
-	if err := p.rejectServiceIPs(ctx, f.Resolver, found, slices.Sorted(maps.Keys(endNames(x.to)))...); err != nil {
+	if err := p.rejectServiceIPs(ctx, f.Resolver, found, slices.Sorted(maps.Keys(endpointNames(x.to)))...); err != nil {
 		return false, fmt.Errorf("%s: %w", e.file, err)
 	}
 	p.noteNamedPeers(found.Cluster, slices.Concat(x.from, x.to))
@@ -110,7 +110,7 @@ func (p Printer) printOmittedKinds(w io.Writer, names []string) error {
 func (q *Query) noPodsError(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
 	cause := "the input contains no pods or workloads"
-	if len(found.Hosts) > 0 {
+	if len(found.HostNetworkEndpoints) > 0 {
 		cause = "all pods use the host network, where no policy applies"
 	}
 	if policies == 0 || expected != nil || len(q.From)+len(q.To) > 0 {
@@ -131,7 +131,7 @@ func (e onlyPoliciesError) Error() string {
 
 // resolveQuery resolves the selectors and ports of a query.
 func (p Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expectation) (q resolvedQuery, err error) {
-	if len(found.Ends) == 0 {
+	if len(found.Endpoints) == 0 {
 		return resolvedQuery{}, f.noPodsError(found, expected)
 	}
 	if err := f.applyNamespace(found); err != nil {
@@ -144,7 +144,7 @@ func (p Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expe
 	if q.to, err = f.To.endpoints(found); err != nil {
 		return q, fmt.Errorf("--to %w", err)
 	}
-	if i := slices.IndexFunc(q.from, matrix.End.IsDomain); i >= 0 {
+	if i := slices.IndexFunc(q.from, matrix.Endpoint.IsDomain); i >= 0 {
 		return q, fmt.Errorf("--from %s: policies cannot match a source by its domain", q.from[i].Name)
 	}
 	p.noteNamedPeers(found.Cluster, slices.Concat(q.from, q.to))
@@ -161,7 +161,7 @@ func (q *Query) applyNamespace(found manifest.Manifests) error {
 	if namespace == "" || len(q.From)+len(q.To) > 0 {
 		return nil
 	}
-	if !slices.ContainsFunc(found.Ends, func(e matrix.End) bool { return e.Namespace == namespace }) {
+	if !slices.ContainsFunc(found.Endpoints, func(e matrix.Endpoint) bool { return e.Namespace == namespace }) {
 		return fmt.Errorf("namespace %s has no pod: choose another with -n, or all with -A", namespace)
 	}
 	q.From, q.To = Selectors{namespace}, Selectors{namespace}
@@ -171,12 +171,12 @@ func (q *Query) applyNamespace(found manifest.Manifests) error {
 // defaultPorts returns the ports to evaluate if --ports is not set: those in the --expect file, or else those in the
 // policies and that of the API server if it is in to, or else TCP port 80. Without a file, it prints a note that
 // lists them.
-func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation, to []matrix.End) Ports {
+func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation, to []matrix.Endpoint) Ports {
 	if expected != nil && len(expected.ports) > 0 {
 		return expected.ports
 	}
 	ports := Ports(matrix.Ports(cluster))
-	if https := (matrix.Port{Protocol: identity.TCP, Number: policy.APIServicePort}); slices.ContainsFunc(to, matrix.End.IsAPIServer) && !slices.Contains(ports, https) {
+	if https := (matrix.Port{Protocol: identity.TCP, Number: policy.APIServicePort}); slices.ContainsFunc(to, matrix.Endpoint.IsAPIServer) && !slices.Contains(ports, https) {
 		ports = append(ports, https)
 	}
 	if len(ports) == 0 {

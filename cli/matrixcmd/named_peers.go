@@ -18,13 +18,13 @@ func namesAPIServer(n names.Name, known names.Catalog) bool {
 }
 
 // noteNamedPeers prints what was assumed about the API server and the domains among ends.
-func (p Printer) noteNamedPeers(c policy.Cluster, ends []matrix.End) {
+func (p Printer) noteNamedPeers(c policy.Cluster, endpoints []matrix.Endpoint) {
 	// Do not repeat the note about placeholders. manifest.Read has already returned it if a policy names the API
 	// server.
-	if slices.ContainsFunc(ends, matrix.End.IsAPIServer) && c.APIServerIsPlaceholder() && len(manifest.APIServerNotes(c)) == 0 {
+	if slices.ContainsFunc(endpoints, matrix.Endpoint.IsAPIServer) && c.APIServerIsPlaceholder() && len(manifest.APIServerNotes(c)) == 0 {
 		fmt.Fprintln(p.Notes, "note:", manifest.PlaceholderAPIServerNote())
 	}
-	for _, e := range ends {
+	for _, e := range endpoints {
 		if e.IsDomain() {
 			fmt.Fprintf(p.Notes, "note: %s is treated as a domain with a placeholder IP; to evaluate ipBlock rules, specify its real IP\n", e.Name)
 		}

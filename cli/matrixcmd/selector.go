@@ -42,11 +42,11 @@ func (se *Selectors) Set(s string) error {
 }
 
 // endpoints returns the endpoints that match any of the selectors, or all pods if there are no selectors.
-func (se Selectors) endpoints(found manifest.Manifests) ([]matrix.End, error) {
+func (se Selectors) endpoints(found manifest.Manifests) ([]matrix.Endpoint, error) {
 	if len(se) == 0 {
-		return found.Ends, nil
+		return found.Endpoints, nil
 	}
-	var out []matrix.End
+	var out []matrix.Endpoint
 	seen := map[string]bool{}
 	for _, text := range se {
 		selected, err := selectEndpoints(text, found)
@@ -64,18 +64,18 @@ func (se Selectors) endpoints(found manifest.Manifests) ([]matrix.End, error) {
 }
 
 // selectEndpoints returns the endpoints that one selector matches. A name without a namespace matches in all of them.
-func selectEndpoints(text string, found manifest.Manifests) ([]matrix.End, error) {
-	n, err := names.Parse(text, names.Syntax{Word: names.Namespace, IsNamespace: found.Catalog.HasNamespace})
+func selectEndpoints(text string, found manifest.Manifests) ([]matrix.Endpoint, error) {
+	n, err := names.Parse(text, names.Syntax{Unqualified: names.Namespace, IsNamespace: found.Catalog.HasNamespace})
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", text, err)
 	case n.Kind == names.IP:
 		e, err := endpointForIP(n.Addr, found)
-		return []matrix.End{e}, err
+		return []matrix.Endpoint{e}, err
 	case namesAPIServer(n, found.Catalog):
-		return []matrix.End{matrix.APIServerEnd(found.Cluster)}, nil
+		return []matrix.Endpoint{matrix.APIServerEndpoint(found.Cluster)}, nil
 	case n.Kind == names.Domain && !n.HasWildcard():
-		return []matrix.End{matrix.DomainEnd(policy.Domain(n.Name))}, nil
+		return []matrix.Endpoint{matrix.DomainEndpoint(policy.Domain(n.Name))}, nil
 	case n.Kind == names.Domain:
 		n = names.Name{Kind: names.Pod, Name: text}
 	case n.Kind != names.Namespace && !n.Kind.IsNamespaced():
@@ -89,42 +89,42 @@ func selectEndpoints(text string, found manifest.Manifests) ([]matrix.End, error
 	for _, p := range pods {
 		selected[p.Namespace+"/"+p.Name] = true
 	}
-	if out := slices.DeleteFunc(slices.Clone(found.Ends), func(e matrix.End) bool { return !selected[e.Name] }); len(out) > 0 {
+	if out := slices.DeleteFunc(slices.Clone(found.Endpoints), func(e matrix.Endpoint) bool { return !selected[e.Name] }); len(out) > 0 {
 		return out, nil
 	}
 	e, err := hostNetworkPod(text, found)
-	return []matrix.End{e}, err
+	return []matrix.Endpoint{e}, err
 }
 
 // hostNetworkPod returns the endpoint of the named hostNetwork pod.
-func hostNetworkPod(name string, found manifest.Manifests) (matrix.End, error) {
-	for _, e := range found.Hosts {
+func hostNetworkPod(name string, found manifest.Manifests) (matrix.Endpoint, error) {
+	for _, e := range found.HostNetworkEndpoints {
 		if e.Name == name && len(e.Addresses) == 0 {
 			return e, fmt.Errorf("%s: uses hostNetwork, and its node's IP is unknown", name)
 		} else if e.Name == name {
 			return e, nil
 		}
 	}
-	return matrix.End{}, fmt.Errorf("%s: there is no such pod", name)
+	return matrix.Endpoint{}, fmt.Errorf("%s: there is no such pod", name)
 }
 
 // endpointForIP returns the pod that has IP a, or else an external endpoint. It rejects a Service IP, because policies
 // see only the backend pods' IPs, and a verdict for the Service IP would be misleading.
-func endpointForIP(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
-	for _, e := range found.Ends {
-		if slices.Contains(e.Addresses, a) || slices.Contains(e.Twin, a) {
-			e.Addresses, e.Twin = []netip.Addr{a}, nil
+func endpointForIP(a netip.Addr, found manifest.Manifests) (matrix.Endpoint, error) {
+	for _, e := range found.Endpoints {
+		if slices.Contains(e.Addresses, a) || slices.Contains(e.ReplicaAddresses, a) {
+			e.Addresses, e.ReplicaAddresses = []netip.Addr{a}, nil
 			return e, nil
 		}
 	}
 	for _, s := range found.Services {
 		if slices.Contains(s.Addresses, a) && len(s.Pods) == 0 {
-			return matrix.End{}, fmt.Errorf("%s: belongs to Service %s; policies apply to its backend pods, which are not in the manifests", a, s.Name)
+			return matrix.Endpoint{}, fmt.Errorf("%s: belongs to Service %s; policies apply to its backend pods, which are not in the manifests", a, s.Name)
 		} else if slices.Contains(s.Addresses, a) {
-			return matrix.End{}, fmt.Errorf("%s: belongs to Service %s; policies apply to its backend pods and target ports: use %s", a, s.Name, output.Abbreviate(s.Pods))
+			return matrix.Endpoint{}, fmt.Errorf("%s: belongs to Service %s; policies apply to its backend pods and target ports: use %s", a, s.Name, output.Abbreviate(s.Pods))
 		}
 	}
-	return matrix.End{Name: a.String(), Addresses: []netip.Addr{a}}, nil
+	return matrix.Endpoint{Name: a.String(), Addresses: []netip.Addr{a}}, nil
 }
 
 // Ports is the value of a flag that takes a comma-separated list of ports.
@@ -160,7 +160,7 @@ func (po *Ports) Set(s string) error {
 func (q *Query) Namespaces() (all []string) {
 	for _, text := range slices.Concat(q.From, q.To) {
 		namespace, _, _ := strings.Cut(text, "/")
-		n, _ := names.Parse(text, names.Syntax{Word: names.Namespace}) // selectEndpoints reports an invalid name
+		n, _ := names.Parse(text, names.Syntax{Unqualified: names.Namespace}) // selectEndpoints reports an invalid name
 		if len(validation.IsDNS1123Label(namespace)) == 0 && !namesAPIServer(n, names.Catalog{}) {
 			all = append(all, namespace)
 		}
@@ -176,12 +176,12 @@ func (q *Query) Namespaces() (all []string) {
 func (q *Query) LookUpNames(ctx context.Context, r lookup.Resolver) (all []names.ServiceSpec, err error) {
 	for _, selectors := range []Selectors{q.From, q.To} {
 		for i, text := range selectors {
-			n, err := r.Parse(ctx, text, names.Syntax{Word: names.Namespace}, names.Catalog{})
+			n, err := r.Parse(ctx, text, names.Syntax{Unqualified: names.Namespace}, names.Catalog{})
 			if err != nil {
 				return nil, err
 			}
 			if n.Kind.IsNamespaced() && n.Kind != names.Labels && n.Namespace == "" {
-				n = n.In(cmp.Or(r.Namespace, "*"))
+				n = n.WithDefaultNamespace(cmp.Or(r.Namespace, "*"))
 				selectors[i] = n.String()
 			}
 			known, err := r.WithServices(ctx, n, names.Catalog{})

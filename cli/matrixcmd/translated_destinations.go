@@ -19,8 +19,8 @@ func (p Printer) rejectServiceIPs(ctx context.Context, r lookup.Resolver, found 
 	var unknown []netip.Addr
 	for _, text := range destinations {
 		ip, err := netip.ParseAddr(text)
-		isPod := func(e matrix.End) bool { return slices.Contains(e.Addresses, ip) }
-		if err == nil && !isNodeIP(found.Cluster, ip) && !slices.ContainsFunc(found.Ends, isPod) {
+		isPod := func(e matrix.Endpoint) bool { return slices.Contains(e.Addresses, ip) }
+		if err == nil && !isNodeIP(found.Cluster, ip) && !slices.ContainsFunc(found.Endpoints, isPod) {
 			unknown = append(unknown, ip)
 		}
 	}
@@ -40,8 +40,8 @@ func (p Printer) rejectServiceIPs(ctx context.Context, r lookup.Resolver, found 
 }
 
 // noteNodePorts prints a note if a destination is a node, which may forward the port to a pod.
-func (p Printer) noteNodePorts(c policy.Cluster, destinations []matrix.End) {
-	if slices.ContainsFunc(destinations, func(e matrix.End) bool {
+func (p Printer) noteNodePorts(c policy.Cluster, destinations []matrix.Endpoint) {
+	if slices.ContainsFunc(destinations, func(e matrix.Endpoint) bool {
 		return e.Namespace == "" && !e.IsAPIServer() && len(e.Addresses) > 0 && isNodeIP(c, e.Addresses[0])
 	}) {
 		fmt.Fprintln(p.Notes, "note: a node's port is evaluated as its own; for a NodePort, hostPort or load balancer on the node, use kith why")
@@ -49,5 +49,5 @@ func (p Printer) noteNodePorts(c policy.Cluster, destinations []matrix.End) {
 }
 
 func isNodeIP(c policy.Cluster, ip netip.Addr) bool {
-	return slices.ContainsFunc(c.Nodes, func(n policy.Node) bool { return slices.Contains(n.KnownBy(policy.Deny), ip) })
+	return slices.ContainsFunc(c.Nodes, func(n policy.Node) bool { return slices.Contains(n.IPsForAction(policy.Deny), ip) })
 }

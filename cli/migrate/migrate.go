@@ -34,7 +34,7 @@ const breakGlassGroup = "kith:break-glass"
 // Migrator implements `kith migrate` and its subcommands.
 type Migrator struct {
 	install.Installer
-	Current install.Current
+	Current install.Installation
 	// Only restricts the nodes to change, and sets their order.
 	Only []string
 	// Force allows evicting pods that no controller would recreate, and rolling back although no DaemonSet of the
@@ -128,7 +128,7 @@ func (m Migrator) migrationConfig(ctx context.Context, s install.Settings, nodes
 	if i := slices.IndexFunc(nodes, hasMigratedLabel); i >= 0 {
 		return nil, fmt.Errorf("node %s has the label %s of an earlier migration: run kith uninstall --cleanup first", nodes[i].Name, install.MigratedLabel)
 	}
-	report, err := preflight.Run(ctx, m.Client, preflight.Options{Image: s.Image, Config: s.Config, Timeout: m.Wait, Progress: m.Out})
+	report, err := preflight.Run(ctx, m.Client, preflight.Options{Image: s.Image, Config: s.Config, Timeout: m.StepTimeout, Progress: m.Out})
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (m Migrator) Rollback(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	daemons, err := preflight.Daemons(ctx, m.Client)
+	daemons, err := preflight.PluginDaemonSets(ctx, m.Client)
 	if err != nil {
 		return err
 	}
@@ -217,7 +217,7 @@ func (m Migrator) Finish(ctx context.Context) error {
 func (m Migrator) finish(ctx context.Context, nodes []corev1.Node) error {
 	var request nodetask.Request
 	for i := range nodes {
-		request.PodCIDRs = append(request.PodCIDRs, overlaykube.Node(&nodes[i]).Requested...)
+		request.PodCIDRs = append(request.PodCIDRs, overlaykube.ToMeshNode(&nodes[i]).RequestedPodCIDRs...)
 	}
 	s := m.Current.Settings
 	s.Migration = nil
@@ -255,7 +255,7 @@ func (m Migrator) checkCanFinish(ctx context.Context, nodes []corev1.Node) error
 	if rest := slices.DeleteFunc(slices.Clone(nodes), isMigrated); m.Current.Migrating && len(rest) > 0 {
 		return fmt.Errorf("these nodes are not migrated yet: %s: run kith migrate", output.Abbreviate(nodeNames(rest)))
 	}
-	daemons, err := preflight.Daemons(ctx, m.Client)
+	daemons, err := preflight.PluginDaemonSets(ctx, m.Client)
 	if err == nil && len(daemons) > 0 {
 		d := daemons[0]
 		err = fmt.Errorf("%s is still installed: uninstall it, for example with kubectl -n %s delete daemonset %s --cascade=foreground", d.Plugin, d.Namespace, d.Name)

@@ -89,7 +89,7 @@ func (m Migrator) changeNode(ctx context.Context, s install.Settings, node strin
 
 func (m Migrator) moveToKith(ctx context.Context, s install.Settings, n corev1.Node) error {
 	detach := func() error {
-		return m.RunOnNodes(ctx, s, nodetask.DetachPrevious, nodetask.Request{PodCIDRs: overlaykube.Node(&n).Requested}, n)
+		return m.RunOnNodes(ctx, s, nodetask.DetachPrevious, nodetask.Request{PodCIDRs: overlaykube.ToMeshNode(&n).RequestedPodCIDRs}, n)
 	}
 	return m.changeNode(ctx, s, n.Name,
 		step{"removing the previous plugin's pod interfaces", detach},

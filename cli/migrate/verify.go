@@ -90,8 +90,8 @@ func meshError(node string, reports []cluster.NodeStatus, unreachable []string) 
 			peers = append(peers, n.Node)
 		}
 	}
-	if gaps := status.Gaps(own, peers); len(gaps) > 0 {
-		return errors.New(strings.Join(status.DescribeGaps(gaps), "; "))
+	if pending := status.PendingChecks(own, peers); len(pending) > 0 {
+		return errors.New(strings.Join(status.DescribePending(pending), "; "))
 	}
 	return nil
 }
@@ -106,11 +106,11 @@ func (m Migrator) checkConnectivity(ctx context.Context, s install.Settings, nod
 	if len(peers) == 0 {
 		return errors.New("no other node is ready to test connections with: repair one, or pass --skip-connectivity-check")
 	}
-	runner, err := nodepod.NewWithProgress(ctx, m.Client, s.Image, m.Wait, m.Out)
+	runner, err := nodepod.NewRunner(ctx, m.Client, s.Image, m.StepTimeout, m.Out)
 	if err != nil {
 		return err
 	}
-	return errors.Join(runner.Connect(ctx, node, peers), runner.Clear(ctx))
+	return errors.Join(runner.Connect(ctx, node, peers), runner.DeletePods(ctx))
 }
 
 // connectivityPeers returns a ready node that uses Kith and one that uses the previous plugin, as far as there are any.

@@ -23,7 +23,7 @@ func TestChangedNodeNeedsTunnelToEveryReachableAgent(t *testing.T) {
 		change func(changed, other *cluster.NodeStatus)
 	}{
 		{"<nil>", func(_, _ *cluster.NodeStatus) {}},
-		{"no response through the tunnel from other", func(changed, _ *cluster.NodeStatus) { changed.Report.Ways = nil }},
+		{"no response through the tunnel from other", func(changed, _ *cluster.NodeStatus) { changed.Report.TunnelPaths = nil }},
 		{"timed out", func(changed, _ *cluster.NodeStatus) { changed.Report, changed.Error = nil, "timed out" }},
 		{"node changed", func(_, other *cluster.NodeStatus) { other.Report.Diagnostics = errorAbout("changed") }},
 		{"node other", func(changed, _ *cluster.NodeStatus) { changed.Report.Diagnostics = errorAbout("other") }},
@@ -34,7 +34,7 @@ func TestChangedNodeNeedsTunnelToEveryReachableAgent(t *testing.T) {
 	} {
 		newStatus := func(node, peer string) cluster.NodeStatus {
 			return cluster.NodeStatus{Node: node, Report: &agentapi.Report{
-				Node: node, Ready: true, Started: time.Now(), Ways: []agentapi.Way{{Node: peer, RoundTrip: time.Millisecond, MTU: 1440}},
+				Node: node, Ready: true, Started: time.Now(), TunnelPaths: []agentapi.TunnelPath{{Node: peer, RoundTrip: time.Millisecond, MTU: 1440}},
 				Peers: []agentapi.Peer{{Node: peer, LastHandshake: time.Now()}}, Members: []agentapi.Member{{Node: peer, State: agentapi.Alive}},
 			}}
 		}
@@ -64,7 +64,7 @@ func TestConnectivityIsTestedWithReadyNodesOnly(t *testing.T) {
 }
 
 func TestFinishRefusesUnreachableNode(t *testing.T) {
-	m := Migrator{Current: install.Current{Installed: true, Migrating: true}}
+	m := Migrator{Current: install.Installation{Installed: true, Migrating: true}}
 	err := m.checkCanFinish(t.Context(), []corev1.Node{nodeWithReadiness("dead", install.MigratedLabel, corev1.ConditionUnknown)})
 	if want := "kubectl delete node dead"; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("got %v, want %s", err, want)

@@ -21,8 +21,8 @@ const nodeCheckInterval = 2 * time.Second
 
 // waitUntil polls like cluster.Poll, and prints the reason for a long wait.
 func (m Migrator) waitUntil(ctx context.Context, check func() error) error {
-	progress := output.NewProgress(m.Out, m.Wait)
-	return cluster.Poll(ctx, m.Wait, func() error {
+	progress := output.NewProgress(m.Out, m.StepTimeout)
+	return cluster.Poll(ctx, m.StepTimeout, func() error {
 		err := check()
 		if err != nil && ctx.Err() == nil {
 			progress.Waiting("this step: " + err.Error())

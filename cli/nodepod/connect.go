@@ -150,10 +150,10 @@ func (r *Runner) runEchoClient(ctx context.Context, node string, targets []strin
 	if err != nil {
 		return err
 	}
-	requests := []echo.Question{}
+	requests := []echo.Request{}
 	for _, server := range servers {
-		requests = append(requests, echo.Question{
-			Kind: echo.Ask, Network: "tcp", Address: server.String(), Bytes: transferBytes, Within: min(maxConnectTime, r.timeout/2),
+		requests = append(requests, echo.Request{
+			Kind: echo.ExpectResponse, Network: "tcp", Address: server.String(), Bytes: transferBytes, Timeout: min(maxConnectTime, r.timeout/2),
 		})
 	}
 	text, err := json.Marshal(requests)

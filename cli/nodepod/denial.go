@@ -21,7 +21,7 @@ func (r *Runner) readPolicies(ctx context.Context) policy.Cluster {
 	if err != nil {
 		return policy.Cluster{}
 	}
-	found, err := manifest.Read(manifest.Live(snapshot.Manifests()))
+	found, err := manifest.Read(manifest.LiveSource(snapshot.Manifests()))
 	if err != nil {
 		return policy.Cluster{}
 	}

@@ -18,7 +18,7 @@ import (
 func (r *Runner) inPodFamilies(ctx context.Context, name string, servers []netip.AddrPort) ([]netip.AddrPort, error) {
 	var podCIDRs []netip.Prefix
 	if node, err := r.client.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}); err == nil {
-		podCIDRs = overlaykube.Node(node).Requested
+		podCIDRs = overlaykube.ToMeshNode(node).RequestedPodCIDRs
 	}
 	if len(podCIDRs) == 0 || len(servers) == 0 {
 		return servers, nil

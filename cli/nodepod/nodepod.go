@@ -2,8 +2,8 @@
 // `uninstall`.
 //
 // The pods need neither the scheduler nor an installation of Kith. They run in an existing namespace instead of a
-// temporary one, because deleting a namespace can hang while the pod network is down. Runner.Clear deletes the pods,
-// including any left over from a killed command. An unreachable node delays neither the other nodes nor Clear.
+// temporary one, because deleting a namespace can hang while the pod network is down. Runner.DeletePods deletes the pods,
+// including any left over from a killed command. An unreachable node delays neither the other nodes nor DeletePods.
 package nodepod
 
 import (
@@ -46,9 +46,9 @@ type Runner struct {
 	progress  progressPrinter
 }
 
-// NewWithProgress returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The
+// NewRunner returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The
 // timeout applies to each pod. During a long wait, the Runner tells out what it is waiting for.
-func NewWithProgress(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration, out io.Writer) (*Runner, error) {
+func NewRunner(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration, out io.Writer) (*Runner, error) {
 	r := &Runner{client: k, image: image, namespace: k.Namespace, timeout: timeout, progress: progressPrinter{out: out}}
 	_, err := k.API.CoreV1().Namespaces().Get(ctx, r.namespace, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -56,7 +56,7 @@ func NewWithProgress(ctx context.Context, k *cluster.Client, image Image, timeou
 	} else if err != nil {
 		return nil, cluster.RequestError("get", cluster.Namespaces, err)
 	}
-	return r, r.Clear(ctx)
+	return r, r.DeletePods(ctx)
 }
 
 func (r *Runner) newPod(node, task string, command ...string) *corev1.Pod {
@@ -89,7 +89,7 @@ func (r *Runner) start(ctx context.Context, template *corev1.Pod) (pod *corev1.P
 	}
 	pods := r.client.API.CoreV1().Pods(r.namespace)
 	err = cluster.Poll(ctx, r.timeout, func() error {
-		// Do not cancel this request: an interrupted one could still create the pod after Clear has run.
+		// Do not cancel this request: an interrupted one could still create the pod after DeletePods has run.
 		pod, err = pods.Create(context.WithoutCancel(ctx), template, metav1.CreateOptions{})
 		if apierrors.IsForbidden(err) && strings.Contains(err.Error(), "looking up service account") {
 			return err // retry: a new namespace gets its default service account within seconds

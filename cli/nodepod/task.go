@@ -30,8 +30,8 @@ func (r *Runner) Run(ctx context.Context, node string, task nodetask.Task, reque
 	})
 }
 
-// Change runs a task that changes a node, and returns its notes.
-func (r *Runner) Change(ctx context.Context, node string, task nodetask.Task, request nodetask.Request) ([]string, error) {
+// ChangeNode runs a task that changes a node, and returns its notes.
+func (r *Runner) ChangeNode(ctx context.Context, node string, task nodetask.Task, request nodetask.Request) ([]string, error) {
 	var result nodetask.Result
 	if _, err := r.Run(ctx, node, task, request, &result); err != nil {
 		return nil, fmt.Errorf("run %s on node %s: %w", task, node, err)
@@ -39,7 +39,7 @@ func (r *Runner) Change(ctx context.Context, node string, task nodetask.Task, re
 	return result.Notes, nil
 }
 
-// StartResponder makes a node respond to probes on the given ports until Clear, and returns the name of the pod.
+// StartResponder makes a node respond to probes on the given ports until DeletePods, and returns the name of the pod.
 func (r *Runner) StartResponder(ctx context.Context, node string, ports []nodetask.Port) (string, error) {
 	pod, err := r.startTask(ctx, node, nodetask.Respond, nodetask.Request{Ports: ports})
 	if err != nil {

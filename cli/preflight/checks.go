@@ -83,7 +83,7 @@ func (c *clusterFacts) checkImage(f findings) {
 	var detail string
 	for _, n := range c.nodes {
 		if errors.Is(n.inspectErr, cluster.ErrImageMissing) {
-			detail = cmp.Or(detail, fmt.Sprintf("%s (reported by %s)", singleLine(n.inspectErr), n.Name))
+			detail = cmp.Or(detail, fmt.Sprintf("%s (reported by %s)", joinErrorLines(n.inspectErr), n.Name))
 			f.addError(problems.PreflightNodeUnchecked, n.Name, detail, cluster.MissingImageRemedy)
 		}
 	}
@@ -107,13 +107,13 @@ func checkInspected(f findings, n *node) {
 			`Run "mount --make-rshared /" now, and at every boot before the container runtime starts.`)
 	case errors.Is(n.inspectErr, cluster.ErrImageMissing): // checkImage reports it
 	case n.inspectErr != nil:
-		f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+singleLine(n.inspectErr),
+		f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+joinErrorLines(n.inspectErr),
 			"Check that the node can pull and run the image (--image, --image-pull-secret). kith install --skip-preflight installs without the checks.")
 	}
 	checkVersions(f, n)
 }
 
-func singleLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", ": ") }
+func joinErrorLines(err error) string { return strings.ReplaceAll(err.Error(), "\n", ": ") }
 
 // isVersionBelow reports whether the version in text is lower than minimum. It returns false if text cannot be parsed.
 func isVersionBelow(text, minimum string) bool {
@@ -123,17 +123,17 @@ func isVersionBelow(text, minimum string) bool {
 
 // checkPodCIDRs validates the Nodes' pod CIDRs with the same code as the agents.
 func (c *clusterFacts) checkPodCIDRs(f findings) {
-	bounds := overlay.Bounds{Within: c.cfg.PodCIDRs, Services: c.addresses.Services}
-	if len(bounds.Within) == 0 {
-		bounds.Within = c.addresses.Pods
+	bounds := overlay.Bounds{PodRanges: c.cfg.PodCIDRs, ServiceCIDRs: c.addresses.ServiceCIDRs}
+	if len(bounds.PodRanges) == 0 {
+		bounds.PodRanges = c.addresses.PodRanges
 	}
-	for _, server := range c.addresses.Servers {
+	for _, server := range c.addresses.APIServers {
 		bounds.Reserved = append(bounds.Reserved, overlay.Reserve(server, "the API server"))
 	}
 	var nodes []overlay.Node
 	for _, n := range c.nodes {
 		nodes = append(nodes, n.Node)
-		if len(n.Requested) == 0 && n.hasSupportedPlatform() {
+		if len(n.RequestedPodCIDRs) == 0 && n.hasSupportedPlatform() {
 			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes. "+
 					"If you cannot change its flags, deploy github.com/kubernetes-sigs/node-ipam-controller.")
@@ -151,7 +151,7 @@ func (c *clusterFacts) checkPodCIDRFamilies(f findings) {
 	podCIDRs := map[string][]netip.Prefix{}
 	for _, n := range c.nodes {
 		if n.hasSupportedPlatform() {
-			podCIDRs[n.Name] = n.Requested
+			podCIDRs[n.Name] = n.RequestedPodCIDRs
 		}
 	}
 	maps.Copy(f, problems.MissingPodCIDRFamilies(podCIDRs))
@@ -182,7 +182,7 @@ func (c *clusterFacts) checkKernel(f findings, n *node) {
 		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "wireguard-go is needed, but cannot run: "+facts.TUNError,
 			"Use kernel WireGuard, load the module tun, or install with Helm and userspaceWireGuard.privileged=true.")
 	}
-	if !facts.IPv6 && slices.ContainsFunc(n.Requested, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+	if !facts.IPv6 && slices.ContainsFunc(n.RequestedPodCIDRs, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
 		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "the Node has an IPv6 pod CIDR, but IPv6 is disabled", "Enable IPv6, including the sysctl net.ipv6.conf.all.disable_ipv6=0.")
 	}
 }
@@ -274,7 +274,7 @@ func (c *clusterFacts) checkTailscale(f findings, n *node) {
 func (c *clusterFacts) checkLeftovers(f findings, n *node) {
 	for _, route := range n.facts.Routes {
 		for _, other := range c.nodes {
-			for _, cidr := range other.Requested {
+			for _, cidr := range other.RequestedPodCIDRs {
 				if route.To.Bits() >= cidr.Bits() && cidr.Contains(route.To.Addr()) {
 					f.addError(problems.PreflightRouteConflict, n.Name, fmt.Sprintf("the route to %s (%s) overrides pod CIDR %s of node %s", route.To, cmp.Or(route.Interface, "no interface"), cidr, other.Name),
 						"Remove the route, or use another pod range.")

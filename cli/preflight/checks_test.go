@@ -24,7 +24,7 @@ func factsWithoutProblems() *clusterFacts {
 	for i := range 2 {
 		name, ip := fmt.Sprint("n", i), netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
 		s.nodes = append(s.nodes, &node{
-			Node: overlay.Node{Name: name, UID: name, Requested: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i)), InternalIPs: []netip.Addr{ip}},
+			Node: overlay.Node{Name: name, UID: name, RequestedPodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i)), InternalIPs: []netip.Addr{ip}},
 			info: corev1.NodeSystemInfo{OperatingSystem: "linux", Architecture: "arm64", KernelVersion: "5.10.0-8-arm64", ContainerRuntimeVersion: "containerd://1.6.20~ds1"},
 			facts: &nodetask.Facts{
 				KubeProxy: true, Underlay: ip, MTU: 1500, Runtime: nodetask.Runtime{BinDirs: []string{"/opt/cni/bin"}, ConfDir: "/etc/cni/net.d"},
@@ -40,7 +40,7 @@ func factsWithoutProblems() *clusterFacts {
 func addFlannel(s *clusterFacts) {
 	for i, n := range s.nodes {
 		n.pods, n.facts.CNIConfigs = []string{"default/web"}, []string{"10-flannel.conflist"}
-		n.facts.Routes = []nodetask.Route{{To: s.nodes[1-i].Requested[0], Interface: "flannel.1"}}
+		n.facts.Routes = []nodetask.Route{{To: s.nodes[1-i].RequestedPodCIDRs[0], Interface: "flannel.1"}}
 	}
 }
 
@@ -84,8 +84,8 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 		}},
 		{"error MountPropagation", "make-rshared", func(_ *clusterFacts, n *node) { n.facts, n.inspectErr = nil, nodepod.ErrPrivateMounts }},
 		{"warning NodeUnsupported", "windows", func(_ *clusterFacts, n *node) { n.info.OperatingSystem, n.facts = "windows", nil }},
-		{"error PodCIDRMissing", "", func(_ *clusterFacts, n *node) { n.Requested = nil }},
-		{"error PodCIDRRejected", "10.244.1.0/24", func(s *clusterFacts, n *node) { n.Requested = s.nodes[1].Requested }},
+		{"error PodCIDRMissing", "", func(_ *clusterFacts, n *node) { n.RequestedPodCIDRs = nil }},
+		{"error PodCIDRRejected", "10.244.1.0/24", func(s *clusterFacts, n *node) { n.RequestedPodCIDRs = s.nodes[1].RequestedPodCIDRs }},
 		{"error KernelVersion", "5.4.0", func(_ *clusterFacts, n *node) { n.info.KernelVersion = "5.4.0-200-generic" }},
 		{"error RuntimeVersion", "cri-o 1.23.1", func(_ *clusterFacts, n *node) { n.info.ContainerRuntimeVersion = "cri-o://1.23.1" }},
 		{"error KernelFeatureMissing", "CONFIG_NFT_CT", func(_ *clusterFacts, n *node) { n.facts.NftablesError = "CONFIG_NFT_CT" }},
@@ -93,9 +93,11 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 		{"error KernelFeatureMissing", "CONFIG_WIREGUARD", func(s *clusterFacts, _ *node) { s.cfg.WireGuard.Implementation = config.ImplementationKernel }},
 		{"", "", func(_ *clusterFacts, n *node) { n.facts.KernelWireGuard, n.facts.TUNError = true, "denied" }},
 		{"warning PodCIDRFamilyMissing", "no IPv6 pod CIDR, although other Nodes have one\n  Nodes:  n1", func(_ *clusterFacts, n *node) {
-			n.Requested, n.facts.IPv6 = append(n.Requested, netip.MustParsePrefix("fd00::/64")), true
+			n.RequestedPodCIDRs, n.facts.IPv6 = append(n.RequestedPodCIDRs, netip.MustParsePrefix("fd00::/64")), true
 		}},
-		{"error KernelFeatureMissing, warning PodCIDRFamilyMissing", "IPv6 is disabled", func(_ *clusterFacts, n *node) { n.Requested = append(n.Requested, netip.MustParsePrefix("fd00::/64")) }},
+		{"error KernelFeatureMissing, warning PodCIDRFamilyMissing", "IPv6 is disabled", func(_ *clusterFacts, n *node) {
+			n.RequestedPodCIDRs = append(n.RequestedPodCIDRs, netip.MustParsePrefix("fd00::/64"))
+		}},
 		{"warning CNIDirectory", "no crio", func(_ *clusterFacts, n *node) { n.facts.Runtime = nodetask.Runtime{Error: "no crio"} }},
 		{"error CNIDirectory", "/var/net.d", func(_ *clusterFacts, n *node) { n.facts.Runtime.ConfDir = "/var/net.d" }},
 		{"warning LocalNetworkOverlap", "10.244.0.0/16 of docker0", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("10.244.0.0/16") }},
@@ -104,7 +106,7 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 			n.facts.Routes = dockerRoute("10.244.9.0/24")
 		}},
 		{"", "", func(s *clusterFacts, n *node) { // the kernel adds a route for a /128 address, which has no other hosts
-			s.addresses.Pods = kithtest.Prefixes("10.244.0.0/16", "fd00::/48")
+			s.addresses.PodRanges = kithtest.Prefixes("10.244.0.0/16", "fd00::/48")
 			n.facts.Routes = []nodetask.Route{{To: netip.MustParsePrefix("fd00::a/128"), Interface: "kube-ipvs0", Connected: true}}
 		}},
 		{"error RouteConflict", "docker0", func(_ *clusterFacts, n *node) { n.facts.Routes = dockerRoute("10.244.1.0/25") }},
@@ -124,9 +126,11 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 		}},
 		{"error OutageRequired", "k3s enables or disables", func(s *clusterFacts, n *node) { addFlannel(s); n.info.KubeletVersion = "v1.31.2+k3s1" }},
 		{"error OutageRequired", "n0 has no route", func(s *clusterFacts, n *node) { addFlannel(s); n.facts.Routes = nil }},
-		{"error OutageRequired", "single node", func(s *clusterFacts, _ *node) { s.nodes, s.pluginDaemonSets = s.nodes[:1], []Daemon{{Plugin: Flannel}} }},
+		{"error OutageRequired", "single node", func(s *clusterFacts, _ *node) {
+			s.nodes, s.pluginDaemonSets = s.nodes[:1], []PluginDaemonSet{{Plugin: Flannel}}
+		}},
 		{"error OutageRequired", "Cilium provides the pod network, and cannot run beside Kith: it uses its own IPAM", func(s *clusterFacts, n *node) {
-			s.pluginDaemonSets = []Daemon{{Plugin: cilium}}
+			s.pluginDaemonSets = []PluginDaemonSet{{Plugin: cilium}}
 			n.podsOutsideCIDR = 1
 			s.policies[policies] = []string{"default/deny"}
 		}},

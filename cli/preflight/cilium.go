@@ -61,12 +61,12 @@ func ciliumFeatures() []ciliumFeature {
 
 // readCiliumFeatures finds what a cluster would lose together with Cilium. What it cannot read is reported as unknown.
 func (c *clusterFacts) readCiliumFeatures(ctx context.Context, k *cluster.Client) {
-	i := slices.IndexFunc(c.pluginDaemonSets, func(d Daemon) bool { return d.Plugin == cilium })
+	i := slices.IndexFunc(c.pluginDaemonSets, func(d PluginDaemonSet) bool { return d.Plugin == cilium })
 	if i < 0 {
 		return
 	}
 	addUnknown := func(err error) {
-		c.lostFeatures = append(c.lostFeatures, lostFeature{"the features of Cilium in use are partly unknown: " + singleLine(err), "Review Cilium's Helm values."})
+		c.lostFeatures = append(c.lostFeatures, lostFeature{"the features of Cilium in use are partly unknown: " + joinErrorLines(err), "Review Cilium's Helm values."})
 	}
 	var settings map[string]string
 	if file, err := k.API.CoreV1().ConfigMaps(c.pluginDaemonSets[i].Namespace).Get(ctx, "cilium-config", metav1.GetOptions{}); err != nil {

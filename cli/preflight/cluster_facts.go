@@ -29,7 +29,7 @@ type clusterFacts struct {
 	version          string
 	addresses        overlay.ClusterAddresses
 	nodes            []*node
-	pluginDaemonSets []Daemon
+	pluginDaemonSets []PluginDaemonSet
 	// policies maps a resource, such as networkpolicies.networking.k8s.io, to the names of its objects.
 	policies map[string][]string
 	// installedConfig is the text in Kith's ConfigMap, and configChanged is when that was last written. Both are zero
@@ -78,7 +78,7 @@ func (c *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error
 	if c.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
 		return err
 	}
-	if c.pluginDaemonSets, err = Daemons(ctx, k); err != nil {
+	if c.pluginDaemonSets, err = PluginDaemonSets(ctx, k); err != nil {
 		return err
 	}
 	c.readCiliumFeatures(ctx, k)
@@ -86,11 +86,11 @@ func (c *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error
 }
 
 func (c *clusterFacts) readInstalledConfig(ctx context.Context, k *cluster.Client) error {
-	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSet, metav1.GetOptions{})
+	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil
 	} else if err != nil {
-		return fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSet, err)
+		return fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSetName, err)
 	}
 	c.installedConfig, c.configChanged = file.Data[path.Base(config.DefaultPath)], file.CreationTimestamp.Time
 	for _, write := range file.ManagedFields {
@@ -108,19 +108,19 @@ func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 	}
 	byName := map[string]*node{}
 	for i := range nodes {
-		n := &node{Node: overlaykube.Node(&nodes[i]), info: nodes[i].Status.NodeInfo, k3sArgs: nodes[i].Annotations[k3sArgsAnnotation]}
+		n := &node{Node: overlaykube.ToMeshNode(&nodes[i]), info: nodes[i].Status.NodeInfo, k3sArgs: nodes[i].Annotations[k3sArgsAnnotation]}
 		c.nodes, byName[n.Name] = append(c.nodes, n), n
 	}
 	return k.EachPod(ctx, "", func(p *corev1.Pod) {
 		n := byName[p.Spec.NodeName]
 		switch {
 		case n == nil:
-		case p.Namespace == k.Namespace && p.Labels["app.kubernetes.io/name"] == cluster.DaemonSet:
+		case p.Namespace == k.Namespace && p.Labels["app.kubernetes.io/name"] == cluster.DaemonSetName:
 			n.hasAgent, n.agentReady, n.agentCreated = true, cluster.PodReady(p), p.CreationTimestamp.Time
 		case !p.Spec.HostNetwork && p.Status.PodIP != "":
 			n.pods = append(n.pods, p.Namespace+"/"+p.Name)
 			ip, _ := netip.ParseAddr(p.Status.PodIP)
-			if !slices.ContainsFunc(n.Requested, func(cidr netip.Prefix) bool { return cidr.Contains(ip) }) {
+			if !slices.ContainsFunc(n.RequestedPodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(ip) }) {
 				n.podsOutsideCIDR++
 			}
 		}

@@ -24,19 +24,19 @@ const (
 // inspectNodes gathers the nodes' facts and probes their ports. All results arrive as termination messages, because
 // logs and exec may work only once there is a pod network.
 func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
-	runner, err := nodepod.NewWithProgress(ctx, k, o.Image, o.Timeout, o.Progress)
+	runner, err := nodepod.NewRunner(ctx, k, o.Image, o.Timeout, o.Progress)
 	if err != nil {
 		return err
 	}
-	common := nodetask.Request{Config: o.Config, InstalledConfig: c.installedConfig, APIServers: c.addresses.Servers, PodCIDRs: c.mergedPodCIDRs()}
+	common := nodetask.Request{Config: o.Config, InstalledConfig: c.installedConfig, APIServers: c.addresses.APIServers, PodCIDRs: c.mergedPodCIDRs()}
 	c.forEachSupportedNode(ctx, func(n *node) {
 		request := common
 		request.InternalIPs, request.HasAgent, request.AgentReady = n.InternalIPs, n.hasAgent, n.agentReady
-		request.PeerIPs, request.APIServerPorts = c.tunneledPeerIPs(n), c.addresses.ServerPorts
+		request.PeerIPs, request.APIServerPorts = c.tunneledPeerIPs(n), c.addresses.APIServerPorts
 		n.facts, n.inspectErr = gatherFacts(ctx, runner, n.Name, nodetask.GatherFacts, request)
 	})
 	c.probePorts(ctx, runner)
-	if err := runner.Clear(ctx); err != nil || ctx.Err() == nil {
+	if err := runner.DeletePods(ctx); err != nil || ctx.Err() == nil {
 		return err
 	}
 	return cluster.ErrInterrupted
@@ -62,9 +62,9 @@ func gatherFacts(ctx context.Context, runner *nodepod.Runner, node string, task 
 // mergedPodCIDRs returns the ranges in which the checks need the nodes' routes, or nil for all routes.
 func (c *clusterFacts) mergedPodCIDRs() []netip.Prefix {
 	var builder netipx.IPSetBuilder
-	cidrs := slices.Concat(c.cfg.PodCIDRs, c.addresses.Pods)
+	cidrs := slices.Concat(c.cfg.PodCIDRs, c.addresses.PodRanges)
 	for _, n := range c.nodes {
-		cidrs = append(cidrs, n.Requested...)
+		cidrs = append(cidrs, n.RequestedPodCIDRs...)
 	}
 	for _, cidr := range cidrs {
 		builder.AddPrefix(cidr)

@@ -27,14 +27,14 @@ const (
 	unknownPlugin = "another CNI plugin"
 )
 
-// Daemon is the DaemonSet of another CNI plugin.
-type Daemon struct{ Plugin, Namespace, Name string }
+// PluginDaemonSet is the DaemonSet of another CNI plugin.
+type PluginDaemonSet struct{ Plugin, Namespace, Name string }
 
-// Daemons returns the DaemonSets of other CNI plugins.
-func Daemons(ctx context.Context, k *cluster.Client) (all []Daemon, err error) {
+// PluginDaemonSets returns the DaemonSets of other CNI plugins.
+func PluginDaemonSets(ctx context.Context, k *cluster.Client) (all []PluginDaemonSet, err error) {
 	err = k.Each(ctx, cluster.DaemonSets, func(u *unstructured.Unstructured) error {
 		if plugin := pluginOfDaemonSet(u); plugin != "" {
-			all = append(all, Daemon{plugin, u.GetNamespace(), u.GetName()})
+			all = append(all, PluginDaemonSet{plugin, u.GetNamespace(), u.GetName()})
 		}
 		return nil
 	})
@@ -121,7 +121,7 @@ func (c *clusterFacts) usesOtherPlugin(n *node) bool {
 
 func (c *clusterFacts) leadsIntoPodCIDR(r nodetask.Route) bool {
 	within := func(cidr netip.Prefix) bool { return r.To.Bits() >= cidr.Bits() && cidr.Contains(r.To.Addr()) }
-	return slices.ContainsFunc(c.nodes, func(n *node) bool { return slices.ContainsFunc(n.Requested, within) })
+	return slices.ContainsFunc(c.nodes, func(n *node) bool { return slices.ContainsFunc(n.RequestedPodCIDRs, within) })
 }
 
 // usesFlannelWireGuard reports whether a node has a route through a device of flannel's wireguard backend.
@@ -155,7 +155,7 @@ func (c *clusterFacts) previousInterfaces() (interfaces []string, unrouted strin
 			routes[r.To] = r.Interface
 		}
 		for _, other := range c.nodes {
-			for _, cidr := range other.Requested {
+			for _, cidr := range other.RequestedPodCIDRs {
 				if other != n && routes[cidr] != "" {
 					found[routes[cidr]] = true
 				} else if other != n {

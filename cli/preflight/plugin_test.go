@@ -22,7 +22,7 @@ func TestOtherPluginsAndPolicyEnginesAreDetected(t *testing.T) {
 		}
 	}
 	useK3s := func(n *node, args string) { n.info.KubeletVersion, n.k3sArgs = "v1.31.2+k3s1", args }
-	router := []Daemon{{kubeRouter, "kube-system", "kube-router"}}
+	router := []PluginDaemonSet{{kubeRouter, "kube-system", "kube-router"}}
 	for _, tt := range []struct {
 		name, want, detail string
 		change             func(s *clusterFacts, n *node)

@@ -16,7 +16,7 @@ func (c *clusterFacts) tunneledPeerIPs(n *node) []netip.Addr {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(c.nodes[i].InternalIPs), func(ip netip.Addr) bool {
-		podsHaveFamily := slices.ContainsFunc(n.Requested, func(cidr netip.Prefix) bool { return cidr.Addr().Is4() == ip.Is4() })
+		podsHaveFamily := slices.ContainsFunc(n.RequestedPodCIDRs, func(cidr netip.Prefix) bool { return cidr.Addr().Is4() == ip.Is4() })
 		return !podsHaveFamily || !c.inNodeTrafficCIDRs(ip)
 	})
 }

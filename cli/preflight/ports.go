@@ -18,7 +18,7 @@ import (
 // the total number of probes linear in the size of the cluster.
 const maxProbedPeersPerNode = 8
 
-const checkFirewalls = "Check that host firewalls and security groups allow the WireGuard and gossip ports in docs/install/requirements.md."
+const firewallRemedy = "Check that host firewalls and security groups allow the WireGuard and gossip ports in docs/install/requirements.md."
 
 // probePorts starts a responder on each node that has free ports, and then lets the nodes probe each other.
 func (c *clusterFacts) probePorts(ctx context.Context, runner *nodepod.Runner) {
@@ -130,7 +130,7 @@ func (c *clusterFacts) checkPorts(f findings, n *node) {
 		}
 	}
 	if n.probeErr != nil {
-		f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the port probes could not run: "+singleLine(n.probeErr), checkFirewalls)
+		f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the port probes could not run: "+joinErrorLines(n.probeErr), firewallRemedy)
 	}
 	c.checkProbeResults(f, n)
 }
@@ -148,7 +148,7 @@ func (c *clusterFacts) checkProbeResults(f findings, n *node) {
 		switch {
 		case i < 0 || c.nodes[i].responderPod == "":
 		case path.Tunneled:
-			f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the new ports were not probed where traffic between nodes uses Kith's tunnel (encryptNodes or sites)", checkFirewalls)
+			f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the new ports were not probed where traffic between nodes uses Kith's tunnel (encryptNodes or sites)", firewallRemedy)
 		case n.isInSiteOf(c.nodes[i]):
 			checkNeighborPath(f, n, path)
 		default:

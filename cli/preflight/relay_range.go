@@ -16,7 +16,7 @@ func (c *clusterFacts) checkRelayRange(f findings) {
 	if slices.ContainsFunc(c.nodes, func(n *node) bool { return n.Endpoint != "" || n.Labels[overlay.SiteLabel] != "" }) {
 		add = f.addError
 	}
-	for _, cidr := range c.addresses.Services {
+	for _, cidr := range c.addresses.ServiceCIDRs {
 		if cidr.Overlaps(overlay.RelayRange()) {
 			add(problems.PreflightServiceCIDRReserved, "",
 				fmt.Sprintf("the Service range %s overlaps Kith's relay addresses %s, and is unreachable in a cluster with a hub", cidr, overlay.RelayRange()),

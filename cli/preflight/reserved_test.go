@@ -15,7 +15,7 @@ func TestServiceRangeAmongRelayAddressesIsAnErrorWithSites(t *testing.T) {
 		{"250.0.0.0/16", "edge", "error ServiceCIDRReserved"},
 	} {
 		s, f, got := factsWithoutProblems(), findings{}, ""
-		s.addresses.Services = kithtest.Prefixes(tt.services)
+		s.addresses.ServiceCIDRs = kithtest.Prefixes(tt.services)
 		s.nodes[0].Labels = map[string]string{overlay.SiteLabel: tt.site}
 		s.checkRelayRange(f)
 		for _, p := range f.sorted() {
@@ -35,7 +35,7 @@ func TestIPVSRulesOutLiveMigrationFromCanalOnly(t *testing.T) {
 	}{{canal, true, "OutageRequired"}, {canal, false, "MigrationRequired"}, {Flannel, true, "MigrationRequired"}} {
 		s := factsWithoutProblems()
 		addFlannel(s)
-		s.pluginDaemonSets, s.nodes[1].facts.IPVS = []Daemon{{Plugin: tt.plugin}}, tt.ipvs
+		s.pluginDaemonSets, s.nodes[1].facts.IPVS = []PluginDaemonSet{{Plugin: tt.plugin}}, tt.ipvs
 		if got := s.evaluate().Problems; len(got) != 1 || string(got[0].Code) != tt.want {
 			t.Errorf("%s, IPVS %t: got %v, want %s", tt.plugin, tt.ipvs, got, tt.want)
 		}

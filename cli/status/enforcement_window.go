@@ -18,8 +18,8 @@ func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus) {
 	lines := map[string][]string{}
 	for _, n := range nodes {
 		at := n.Report.Audit.Clock
-		for _, t := range n.Report.Audit.Terms {
-			if description := (policy.Term{From: t.From, Until: t.Until}).Says(at); description != "" {
+		for _, t := range n.Report.Audit.Windows {
+			if description := (policy.EnforcementWindow{From: t.From, Until: t.Until}).Describe(at); description != "" {
 				line := t.Policy + ": " + description
 				lines[line] = append(lines[line], n.Node)
 			}

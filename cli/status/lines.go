@@ -8,9 +8,9 @@ import (
 	"github.com/kithnet/kith/cli/internal/output"
 )
 
-// singleLine replaces line breaks and tabs with spaces, so that a node's text cannot forge a row or a problem.
-// output.Plain replaces the other control characters.
-func singleLine(text string) string {
+// breaksToSpaces replaces line breaks and tabs with spaces, so that a node's text cannot forge a row or a problem.
+// output.Sanitize replaces the other control characters.
+func breaksToSpaces(text string) string {
 	return strings.Map(func(r rune) rune {
 		if strings.ContainsRune("\n\t\v\f", r) {
 			return ' '
@@ -21,13 +21,13 @@ func singleLine(text string) string {
 
 // printLine writes exactly one line, whatever the arguments contain.
 func printLine(w io.Writer, format string, args ...any) {
-	fmt.Fprintln(w, singleLine(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(w, breaksToSpaces(fmt.Sprintf(format, args...)))
 }
 
 // printRow writes exactly one row for a tabwriter, whatever the cells contain.
 func printRow(w io.Writer, cells ...any) {
 	for i, cell := range cells {
-		cells[i] = singleLine(fmt.Sprint(cell))
+		cells[i] = breaksToSpaces(fmt.Sprint(cell))
 	}
 	output.Row(w, cells...)
 }

@@ -15,13 +15,13 @@ import (
 
 // nodePair describes the connectivity from one node to another. `kith status --matrix -o json` prints a list of them.
 type nodePair struct {
-	From   string         `json:"from"`
-	To     string         `json:"to"`
-	Gossip agentapi.State `json:"gossip"`
+	From   string               `json:"from"`
+	To     string               `json:"to"`
+	Gossip agentapi.MemberState `json:"gossip"`
 	// LastHandshake is the time of the latest WireGuard handshake, or zero if there has been none.
 	LastHandshake time.Time `json:"lastHandshake"`
 	// Probes holds the results of probing through the tunnel. It is nil if the tunnel is not probed.
-	Probes *agentapi.Way `json:"probes,omitempty"`
+	Probes *agentapi.TunnelPath `json:"probes,omitempty"`
 	// Via is the name of the node (hub) that relays the tunnel. It is empty if the path is direct.
 	Via string `json:"via,omitempty"`
 }
@@ -54,7 +54,7 @@ func pairsFrom(r agentapi.Report) []nodePair {
 			*latest = p.LastHandshake
 		}
 	}
-	for _, p := range r.Ways {
+	for _, p := range r.TunnelPaths {
 		pairTo(p.Node).Probes = &p
 	}
 	delete(to, r.Node)

@@ -14,7 +14,7 @@ func missingPodCIDRFamilies(nodes []cluster.NodeStatus) (all []observation) {
 	podCIDRs := map[string][]netip.Prefix{}
 	for _, n := range nodes {
 		if n.Object != nil {
-			podCIDRs[n.Node] = overlaykube.Node(n.Object).Requested
+			podCIDRs[n.Node] = overlaykube.ToMeshNode(n.Object).RequestedPodCIDRs
 		}
 	}
 	for p, lacking := range problems.MissingPodCIDRFamilies(podCIDRs) {

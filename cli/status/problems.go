@@ -160,12 +160,12 @@ func unconfirmedTunnels(r *agentapi.Report, ready map[string]bool, found []agent
 		if !queried {
 			running = !slices.ContainsFunc(r.Members, func(m agentapi.Member) bool { return m.Node == peer && m.State != agentapi.Alive })
 		}
-		hasAnswered := slices.ContainsFunc(r.Ways, func(w agentapi.Way) bool { return w.Node == peer && w.RoundTrip > 0 })
+		hasResponded := slices.ContainsFunc(r.TunnelPaths, func(w agentapi.TunnelPath) bool { return w.Node == peer && w.RoundTrip > 0 })
 		hasError := slices.ContainsFunc(found, func(p agentapi.Problem) bool {
 			about, isNode := p.NodeName()
 			return isNode && about == peer && problems.IsNetworkError(p)
 		})
-		if running && !hasAnswered && !hasError {
+		if running && !hasResponded && !hasError {
 			all = append(all, problems.WithDefaults(agentapi.Problem{
 				Code: problems.CodeTunnelUnconfirmed, Object: "node " + peer, Detail: "it has not answered a probe through the WireGuard tunnel yet",
 			}))

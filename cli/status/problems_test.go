@@ -35,20 +35,20 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 			diagnose(r, agentapi.CodeGossipPortBlocked, agentapi.SeverityError)
 		}},
 		{"blocked gossip without a diagnostic", "error GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State = agentapi.Unknown }},
-		{"no probe answered yet", "unknown TunnelUnconfirmed", func(r *agentapi.Report) { r.Ways[0].RoundTrip = 0 }},
+		{"no probe answered yet", "unknown TunnelUnconfirmed", func(r *agentapi.Report) { r.TunnelPaths[0].RoundTrip = 0 }},
 		{"joining", "unknown TunnelUnconfirmed, warning GossipMemberDown", func(r *agentapi.Report) {
 			r.Members[0].State = agentapi.Unknown
 			r.Started = now
-			r.Peers, r.Ways = nil, nil
+			r.Peers, r.TunnelPaths = nil, nil
 		}},
 		{"suspect", "warning GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State = agentapi.Suspect }},
 		{"no tunnel", "error TunnelMissing", func(r *agentapi.Report) { r.Peers = nil }},
 		{"partition", "error PeersSilent", func(r *agentapi.Report) {
-			r.Members[0].State, r.Ways[0].SilentSince = agentapi.Dead, now.Add(-time.Minute)
+			r.Members[0].State, r.TunnelPaths[0].SilentSince = agentapi.Dead, now.Add(-time.Minute)
 		}},
 		{"brief silence, slow clock", "", func(r *agentapi.Report) {
 			r.Audit.Clock = now.Add(-time.Hour)
-			r.Ways[0].SilentSince = r.Audit.Clock.Add(-time.Second)
+			r.TunnelPaths[0].SilentSince = r.Audit.Clock.Add(-time.Second)
 		}},
 	} {
 		nodes := []cluster.NodeStatus{{Node: "n3", Report: new(healthyReport("n3"))}}
@@ -58,7 +58,7 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 			r.Audit.Clock = now
 			r.Members = []agentapi.Member{{Node: "n3", State: agentapi.Alive}}
 			r.Peers = []agentapi.Peer{{Node: "n3"}}
-			r.Ways = []agentapi.Way{{Node: "n3", RoundTrip: time.Millisecond}}
+			r.TunnelPaths = []agentapi.TunnelPath{{Node: "n3", RoundTrip: time.Millisecond}}
 			tt.change(&r)
 			nodes = append(nodes, cluster.NodeStatus{Node: name, Report: &r})
 		}
@@ -106,7 +106,7 @@ func TestCNIDirectoriesAreNotSuspectedRightAfterAStart(t *testing.T) {
 		r.Audit.Clock = time.Now()
 		r.Started = r.Audit.Clock.Add(-agentAge)
 		nodes := []cluster.NodeStatus{{Node: "n1", Report: &r, NetworkError: "NetworkReady=false"}}
-		text := Gaps(nodes, nil)[0].Detail + "\n" + New(nodes).Problems[0].Remedy
+		text := PendingChecks(nodes, nil)[0].Detail + "\n" + New(nodes).Problems[0].Remedy
 		if strings.Contains(text, "cni.confDir") != want {
 			t.Errorf("after %s: got %q, want advice on cni.confDir: %t", agentAge, text, want)
 		}

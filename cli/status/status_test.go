@@ -19,7 +19,7 @@ func healthyReport(node string) agentapi.Report {
 		Members:    []agentapi.Member{{Node: node, Address: netip.MustParseAddr("192.0.2.1"), State: agentapi.Alive}},
 		Keys:       agentapi.Keys{Generation: 6, Settled: 6},
 		Identities: 12, Policies: 3, Audit: agentapi.Audit{Policies: 1}, Subjects: 4, Attachments: 9,
-		Apply: agentapi.Apply{Duration: 1234567, Writes: 10, Transactions: 2}}
+		Apply: agentapi.ApplyStats{Duration: 1234567, Writes: 10, Transactions: 2}}
 }
 
 func TestNodePairMatrixMatchesGolden(t *testing.T) {
@@ -29,16 +29,16 @@ func TestNodePairMatrixMatchesGolden(t *testing.T) {
 	one.Members = append(one.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive}, agentapi.Member{Node: "node-3", State: agentapi.Alive}, agentapi.Member{Node: "node-4", State: agentapi.Dead})
 	// A node can have several WireGuard peer entries. The latest handshake is shown.
 	one.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}, {Node: "node-2"}, {Node: "node-3"}}
-	one.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 1234567, Loss: 0.05, MTU: 1440},
+	one.TunnelPaths = []agentapi.TunnelPath{{Node: "node-2", RoundTrip: 1234567, Loss: 0.05, MTU: 1440},
 		{Node: "node-3", Loss: 1, MTU: 1296, SilentSince: now.Add(-35 * time.Second)}}
 	two.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
 	many := healthyReport("node-1")
 	for n := range maxPeerLines + 1 {
 		name := fmt.Sprintf("other-%03d", n)
 		many.Members = append(many.Members, agentapi.Member{Node: name, State: agentapi.Alive})
-		many.Ways = append(many.Ways, agentapi.Way{Node: name, RoundTrip: time.Millisecond, MTU: 1440})
+		many.TunnelPaths = append(many.TunnelPaths, agentapi.TunnelPath{Node: name, RoundTrip: time.Millisecond, MTU: 1440})
 	}
-	many.Ways[7].Loss = 0.5
+	many.TunnelPaths[7].Loss = 0.5
 	for name, nodes := range map[string][]cluster.NodeStatus{
 		"matrix":       {{Node: "node-1", Report: &one}, {Node: "node-2", Report: &two}, {Node: "node-3", Error: "timed out after 10s"}},
 		"matrix-large": {{Node: "node-1", Report: &many}},
@@ -61,15 +61,15 @@ func TestStatusTableMatchesGolden(t *testing.T) {
 		{Node: "node-4"}}
 	good.Members = append(good.Members, agentapi.Member{Node: "node-2", State: agentapi.Dead})
 	good.Members = append(good.Members, agentapi.Member{Node: "node-3", State: agentapi.Alive})
-	good.Ways = []agentapi.Way{{Node: "node-2", Loss: 1, SilentSince: now.Add(-time.Hour)},
-		{Node: "node-3", Loss: 1, SilentSince: now.Add(-35 * time.Second), PeerRemade: now.Add(-20 * time.Second)}}
+	good.TunnelPaths = []agentapi.TunnelPath{{Node: "node-2", Loss: 1, SilentSince: now.Add(-time.Hour)},
+		{Node: "node-3", Loss: 1, SilentSince: now.Add(-35 * time.Second), PeerRecreated: now.Add(-20 * time.Second)}}
 	good.Keys = agentapi.Keys{Generation: 7, Settled: 6, WaitsFor: []string{"node-3", "node-4"}}
 	bad.Ready, bad.Reasons = false, []string{"the policies are not listed yet", "the device kith0 is missing"}
 	bad.Apply.Error = "add chain in_1: no buffer space available"
 	bad.Device.Kind = "userspace"
 	fresh.Device, fresh.Keys = agentapi.Device{}, agentapi.Keys{}
-	fresh.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}}
-	bad.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}, {Policy: "shop/open", From: now.Add(time.Hour)}}
+	fresh.Audit.Windows = []agentapi.EnforcementWindow{{Policy: "shop/closed", Until: now.Add(time.Minute)}}
+	bad.Audit.Windows = []agentapi.EnforcementWindow{{Policy: "shop/closed", Until: now.Add(time.Minute)}, {Policy: "shop/open", From: now.Add(time.Hour)}}
 	good.Audit.Clock, fresh.Audit.Clock = now, now
 	bad.Audit.Clock = now.Add(time.Minute)
 	many := healthyReport("node-1")

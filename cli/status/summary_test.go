@@ -48,7 +48,7 @@ func meshStatus(size int, now time.Time, faults func(from, to int) pathFault) (f
 
 func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
 	r.Audit.Clock = now
-	m, p, w := agentapi.Member{Node: to, State: agentapi.Alive}, agentapi.Peer{Node: to, LastHandshake: now}, agentapi.Way{Node: to, RoundTrip: time.Millisecond, MTU: 1440}
+	m, p, w := agentapi.Member{Node: to, State: agentapi.Alive}, agentapi.Peer{Node: to, LastHandshake: now}, agentapi.TunnelPath{Node: to, RoundTrip: time.Millisecond, MTU: 1440}
 	if f&faultGossipDead != 0 {
 		m.State = agentapi.Dead
 	}
@@ -67,7 +67,7 @@ func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
 		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError, Object: "node " + to})
 	}
 	if r.Members = append(r.Members, m); f&faultNoTunnel == 0 {
-		r.Peers, r.Ways = append(r.Peers, p), append(r.Ways, w)
+		r.Peers, r.TunnelPaths = append(r.Peers, p), append(r.TunnelPaths, w)
 	}
 }
 

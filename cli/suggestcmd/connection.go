@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// ForConnection returns a NetworkPolicy that allows one connection in the direction that s specifies: egress from its
+// PolicyForConnection returns a NetworkPolicy that allows one connection in the direction that s specifies: egress from its
 // source, or ingress to its destination.
-func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
+func PolicyForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	name := s.Peer.Name
 	peer := policy.Peer{
 		Pods: labels.SelectorFromSet(s.PeerLabels), OwnNamespace: s.Peer.Namespace == s.Pod.Namespace,
@@ -31,7 +31,7 @@ func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 		name, peer = strings.NewReplacer(".", "-", "_", "-").Replace(string(s.Domain)), policy.Peer{Domains: []policy.Domain{s.Domain}}
 	case s.Block.IsValid():
 		name = strings.Trim(strings.ReplaceAll(s.Block.Addr().String(), ":", "-"), "-")
-		peer = policy.Peer{Block: &policy.Block{CIDR: s.Block}}
+		peer = policy.Peer{Block: &policy.IPBlock{CIDR: s.Block}}
 	}
 	rule := policy.Rule{Peers: []policy.Peer{peer}, AllPorts: s.Port == 0}
 	if s.Port > 0 {
@@ -46,8 +46,8 @@ func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	return toNetworkPolicy(p)
 }
 
-// YAML renders NetworkPolicies as documents that each begin with a separator.
-func YAML(policies []networkingv1.NetworkPolicy) (string, error) {
+// RenderNetworkPolicies renders NetworkPolicies as documents that each begin with a separator.
+func RenderNetworkPolicies(policies []networkingv1.NetworkPolicy) (string, error) {
 	var out strings.Builder
 	for _, p := range policies {
 		text, err := yamlDocuments([]any{p}, []suggest.Policy{{}})

@@ -15,7 +15,7 @@ import (
 // remain strings for kubectl.
 func TestYAMLQuotesLabelValuesThatLookLikeOtherTypes(t *testing.T) {
 	for _, value := range []string{"yes", "on", "n", "true", "1", "1e3", "null", ""} {
-		text, err := YAML([]networkingv1.NetworkPolicy{ForConnection(why.Suggestion{Labels: map[string]string{"app": value}})})
+		text, err := RenderNetworkPolicies([]networkingv1.NetworkPolicy{PolicyForConnection(why.Suggestion{Labels: map[string]string{"app": value}})})
 		if err != nil {
 			t.Fatal(err)
 		}

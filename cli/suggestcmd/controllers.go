@@ -69,24 +69,24 @@ func (in *Input) addController(kind names.Kind, u *unstructured.Unstructured) er
 }
 
 // idleWorkloadNotes describes the workloads of the targeted namespaces that have neither a pod nor a record.
-func (in Input) idleWorkloadNotes(q suggest.Question) (notes []string) {
+func (in Input) idleWorkloadNotes(req suggest.Request) (notes []string) {
 	isKnown := map[suggest.Target]bool{}
 	for _, p := range in.Cluster.Pods {
 		isKnown[suggest.TargetOf(p.Namespace, p.Name, p.Labels)] = true
 	}
 	for _, r := range in.Traffic.Records {
-		for _, who := range []*flow.Who{r.Source.Who, r.Destination.Who} {
-			if who != nil {
-				isKnown[suggest.TargetOf(who.Namespace, who.Pod, who.Labels)] = true
+		for _, owner := range []*flow.Owner{r.Source.Owner, r.Destination.Owner} {
+			if owner != nil {
+				isKnown[suggest.TargetOf(owner.Namespace, owner.Pod, owner.Labels)] = true
 			}
 		}
 	}
 	connections := "its connections"
-	if q.ByNamespace {
+	if req.ByNamespace {
 		connections += " to other namespaces or the outside"
 	}
 	for _, w := range in.idleWorkloads {
-		if !isKnown[w] && slices.Contains(q.Targets, suggest.Target{Namespace: w.Namespace}) {
+		if !isKnown[w] && slices.Contains(req.Targets, suggest.Target{Namespace: w.Namespace}) {
 			notes = append(notes, fmt.Sprintf("%s has no pod and no recorded traffic, so no rule allows %s: let it run first", w, connections))
 		}
 	}

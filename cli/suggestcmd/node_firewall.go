@@ -155,7 +155,7 @@ func (d *FirewallDraft) addService(s *corev1.Service) {
 		if len(s.Spec.ExternalIPs) == 0 { // source ranges do not apply to external IPs
 			port.from = clients
 		}
-		if d.protectedUse(port) != "" {
+		if d.internalProgram(port) != "" {
 			port.to = cidrList(d.ownAddresses(s))
 		}
 		if s.Spec.Type == corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 {
@@ -213,10 +213,10 @@ func (d *FirewallDraft) addPod(p *corev1.Pod) {
 	}
 }
 
-// protectedUse names the program that listens on a port of the nodes, if the program normally has no clients outside
+// internalProgram names the program that listens on a port of the nodes, if the program normally has no clients outside
 // the cluster. A rule without destinations opens its port on every address, so such a rule for a Service on the same
 // port would also expose the program.
-func (d *FirewallDraft) protectedUse(p exposedPort) string {
+func (d *FirewallDraft) internalProgram(p exposedPort) string {
 	const firstEphemeralPort, lastEphemeralPort = 32768, 60999
 	switch {
 	case p.to != "":
@@ -276,7 +276,7 @@ func (d *FirewallDraft) YAML() []byte {
 		var scopes []scope
 		open := map[scope][]string{}
 		for _, p := range section.ports.sorted() {
-			if use := d.protectedUse(p); use != "" {
+			if use := d.internalProgram(p); use != "" {
 				closed = append(closed, section.ports.line(p)+"; a rule would expose "+use)
 			} else {
 				scopes, open[p.scope] = append(scopes, p.scope), append(open[p.scope], section.ports.line(p))

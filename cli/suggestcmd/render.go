@@ -54,13 +54,13 @@ func apiObject(p policy.Policy) any {
 	return toClusterNetworkPolicy(p)
 }
 
-// Manifests renders policies as YAML documents, each preceded by comment.
-func Manifests(all []policy.Policy, comment string) ([]byte, error) {
+// RenderManifests renders policies as YAML documents, each preceded by comment.
+func RenderManifests(all []policy.Policy, comment string) ([]byte, error) {
 	var objects []any
 	for _, p := range all {
 		objects = append(objects, apiObject(p))
 	}
-	return yamlDocuments(objects, slices.Repeat([]suggest.Policy{{For: comment}}, len(all)))
+	return yamlDocuments(objects, slices.Repeat([]suggest.Policy{{Description: comment}}, len(all)))
 }
 
 // yamlDocuments renders API objects as YAML documents. The YAML comments for objects[i] are generated from all[i].
@@ -94,9 +94,9 @@ func commentedYAML(o any, p suggest.Policy) (*yaml.Node, error) {
 	}
 	root := document.Content[0]
 	normalizeStyle(root)
-	root.HeadComment = p.For
+	root.HeadComment = p.Description
 	for _, direction := range []policy.Direction{policy.Ingress, policy.Egress} {
-		rules := p.In(direction)
+		rules := p.RulesFor(direction)
 		if rules == nil {
 			continue
 		}

@@ -42,8 +42,8 @@ func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSour
 	if err != nil {
 		return Input{}, err
 	}
-	live := manifest.Live(snapshot.Manifests())
-	live.Listed = frontends
+	live := manifest.LiveSource(snapshot.Manifests())
+	live.LiveLists = frontends
 	found, err := manifest.Read(live)
 	if err != nil {
 		return Input{}, err
@@ -66,7 +66,7 @@ func readPodCIDRs(ctx context.Context, k *cluster.Client) []netip.Prefix {
 		return settings.PodCIDRs()
 	}
 	addresses, _ := overlaykube.ReadCluster(ctx, k.API)
-	return addresses.Pods
+	return addresses.PodRanges
 }
 
 // noteMissingAccess records what the snapshot lacks outside the readable namespaces.
@@ -113,59 +113,59 @@ func (in Input) HasGaps() bool {
 
 // Generate returns the policies for the targets and options in q, and their manifests. As a safety check, it parses the
 // generated manifests and verifies that the parsed policies allow the recorded connections.
-func (in Input) Generate(q suggest.Question, format output.Format) (suggest.Result, []byte, error) {
-	q.Cluster, q.Records = in.Cluster, in.Traffic.Records
-	q.PartialNamespaces, q.CoverageJudged = in.partialNamespaces, true
-	q.Frontends, q.ConfiguredPodCIDRs = in.Frontends, in.Suggest.PodCIDRs
-	q.Templates, q.NamespacePolicies = in.Suggest.Templates, in.Suggest.NamespacePolicies
-	q.HasProxyOnNodes = slices.ContainsFunc(in.Hosts, func(e matrix.End) bool { return software.IsIngressController(e.Labels) })
-	q.HasDNSCache = in.HasDNSCache()
-	result, err := suggest.Suggest(q)
+func (in Input) Generate(req suggest.Request, format output.Format) (suggest.Result, []byte, error) {
+	req.Cluster, req.Records = in.Cluster, in.Traffic.Records
+	req.PartialNamespaces, req.OmitCoverageNotes = in.partialNamespaces, true
+	req.Frontends, req.ConfiguredPodCIDRs = in.Frontends, in.Suggest.PodCIDRs
+	req.Templates, req.NamespacePolicies = in.Suggest.Templates, in.Suggest.NamespacePolicies
+	req.HasProxyOnNodes = slices.ContainsFunc(in.HostNetworkEndpoints, func(e matrix.Endpoint) bool { return software.IsIngressController(e.Labels) })
+	req.HasDNSCache = in.HasDNSCache()
+	result, err := suggest.Suggest(req)
 	if err != nil {
 		return result, nil, err
 	}
-	result.Notes = append(result.Notes, in.idleWorkloadNotes(q)...)
+	result.Notes = append(result.Notes, in.idleWorkloadNotes(req)...)
 	text, err := renderPolicies(result.Policies, format, in.OmittedKinds)
 	if err != nil || len(result.Policies) == 0 {
 		return result, text, err
 	}
-	again, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion", MaxElements: in.MaxElements})
+	parsed, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion", MaxElements: in.MaxElements})
 	if err != nil {
 		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
 	}
-	return result, text, result.Check(again.Cluster.Policies)
+	return result, text, result.Check(parsed.Cluster.Policies)
 }
 
-// Explain lists the connections that the policies do not allow, and states which period they were generated from. Each
+// PrintSummary lists the connections that the policies do not allow, and states which period they were generated from. Each
 // line starts with prefix.
-func (in Input) Explain(to io.Writer, prefix string, r suggest.Result) {
+func (in Input) PrintSummary(to io.Writer, prefix string, r suggest.Result) {
 	var lines []string
 	for _, note := range r.Notes {
 		lines = append(lines, "note: "+note)
 	}
-	if len(r.Left) > 0 {
+	if len(r.Omissions) > 0 {
 		lines = append(lines, "Recorded but not allowed:")
 	}
-	for _, l := range r.Left {
+	for _, l := range r.Omissions {
 		lines = append(lines, "  "+l.String())
 	}
-	for _, question := range r.Undecided {
-		lines = append(lines, "Undecided: "+question)
+	for _, text := range r.Undecided {
+		lines = append(lines, "Undecided: "+text)
 	}
 	switch {
-	case r.Seen == 0 && len(r.Policies) == 0:
+	case r.AllowedCount == 0 && len(r.Policies) == 0:
 		lines = append(lines, "No recorded connections are suitable for generating policies.")
-	case len(r.Policies) == 0 && len(r.Left) > 0:
+	case len(r.Policies) == 0 && len(r.Omissions) > 0:
 		lines = append(lines, "No policies were generated: the current ones isolate the workloads and allow their other recorded connections.")
 	case len(r.Policies) == 0:
 		lines = append(lines, "No new policies are needed: the current ones isolate the workloads and allow their recorded connections.")
 	case in.Traffic.Uses(cluster.FromHistory):
 		lines = append(lines, fmt.Sprintf("Policies: %d", len(r.Policies)))
 	default:
-		lines = append(lines, fmt.Sprintf("Policies: %d, generated from connections since %s: %d", len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen))
+		lines = append(lines, fmt.Sprintf("Policies: %d, generated from connections since %s: %d", len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.AllowedCount))
 	}
-	if r.Widened > 0 {
-		lines = append(lines, fmt.Sprintf("Rules that go beyond the recording: %d, each with its reason in a YAML comment", r.Widened))
+	if r.WidenedCount > 0 {
+		lines = append(lines, fmt.Sprintf("Rules that go beyond the recording: %d, each with its reason in a YAML comment", r.WidenedCount))
 	}
 	lines = slices.Concat(lines, in.Traffic.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(in.unchecked))
 	if in.HasGaps() && len(r.Policies) > 0 {

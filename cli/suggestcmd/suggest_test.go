@@ -47,17 +47,17 @@ func snapshotWithout(t *testing.T, resource string) cluster.Snapshot {
 func threeClientsOfWeb() (in Input) {
 	in.Cluster.Namespaces = []identity.Namespace{{Name: "shop"}, {Name: "jobs"}}
 	ip := netip.MustParseAddr("10.42.0.1")
-	addPod := func(namespace, app string) flow.Party {
+	addPod := func(namespace, app string) flow.Endpoint {
 		ip = ip.Next()
 		labels := map[string]string{"app": app}
 		in.Cluster.Pods = append(in.Cluster.Pods, identity.Pod{Namespace: namespace, Name: app, Labels: labels, Addresses: []netip.Addr{ip}})
-		return flow.Party{Address: ip, Port: 80, Who: &flow.Who{Namespace: namespace, Pod: app, Labels: labels}}
+		return flow.Endpoint{Address: ip, Port: 80, Owner: &flow.Owner{Namespace: namespace, Pod: app, Labels: labels}}
 	}
 	web := addPod("shop", "web")
 	for _, app := range []string{"backup", "export", "report"} {
 		in.Traffic.Records = append(in.Traffic.Records, flow.Record{
-			End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: addPod("jobs", app), Destination: web,
-			Count: 100, Ending: &flow.Ending{Answered: true},
+			Direction: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: addPod("jobs", app), Destination: web,
+			Count: 100, FinalStats: &flow.FinalStats{Answered: true},
 		})
 	}
 	return in
@@ -74,7 +74,7 @@ func TestSelectorWidthDependsOnPermissionsAndNotOnWording(t *testing.T) {
 		snapshot, in := snapshotWithout(t, tt.forbidden), threeClientsOfWeb()
 		snapshot.Unchecked = []string{tt.wording}
 		in.noteMissingAccess(snapshot, []string{"shop"})
-		question := suggest.Question{Targets: []suggest.Target{{Namespace: "shop"}}, Directions: []policy.Direction{policy.Ingress}}
+		question := suggest.Request{Targets: []suggest.Target{{Namespace: "shop"}}, Directions: []policy.Direction{policy.Ingress}}
 		_, text, err := in.Generate(question, "yaml")
 		if err != nil || len(text) == 0 {
 			t.Fatalf("got %q and the error %v, want a policy", text, err)

@@ -26,12 +26,12 @@ type TargetResolver struct {
 func NewTargetResolver(r lookup.Resolver, found manifest.Manifests, records []flow.Record) TargetResolver {
 	t := TargetResolver{Resolver: r, Known: found.Catalog, hostNetwork: map[string]bool{}}
 	t.Known.Objects = slices.Clone(t.Known.Objects)
-	for _, e := range found.Hosts {
+	for _, e := range found.HostNetworkEndpoints {
 		t.hostNetwork[e.Name] = true
 	}
 	seen := map[[2]string]bool{}
 	for _, record := range records {
-		for _, p := range []flow.Party{record.Source, record.Destination} {
+		for _, p := range []flow.Endpoint{record.Source, record.Destination} {
 			if pod, ok := lookup.RecordedPod(p); ok && !seen[[2]string{pod.Namespace, pod.Name}] {
 				seen[[2]string{pod.Namespace, pod.Name}] = true
 				t.Known.Objects = append(t.Known.Objects, pod)

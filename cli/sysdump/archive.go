@@ -164,16 +164,16 @@ func (a *Archive) addInventory(node string, all agentapi.Inventory, err error) {
 	if err != nil {
 		a.noteMissing(node+": kernel state", err)
 	}
-	for _, p := range all.Parts {
-		if !isSafeFileName(p.File) {
-			a.noteMissing(node, fmt.Errorf("skipped a file with the unsafe name %q", p.File))
+	for _, p := range all.Files {
+		if !isSafeFileName(p.Name) {
+			a.noteMissing(node, fmt.Errorf("skipped a file with the unsafe name %q", p.Name))
 			continue
 		}
 		if p.Missing != "" {
-			a.noteMissing(node+": "+p.File, errors.New(p.Missing))
+			a.noteMissing(node+": "+p.Name, errors.New(p.Missing))
 		}
 		if p.Text != "" {
-			a.addFile("nodes/"+node+"/"+p.File, []byte(p.Text))
+			a.addFile("nodes/"+node+"/"+p.Name, []byte(p.Text))
 		}
 	}
 }

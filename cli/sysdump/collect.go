@@ -90,7 +90,7 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 			return nil
 		})
 		a.addFlows(g.Node, func(do func(flow.Record) error) error {
-			return k.Records(ctx, g, flow.Query{Last: maxFlowRecords}, do)
+			return k.StreamRecords(ctx, g, flow.Query{Last: maxFlowRecords}, do)
 		})
 		return nil
 	})

@@ -57,7 +57,7 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, keptFields: []string{"addressType", "endpoints", "ports"}},
 	}, enforced, []resourceDump{
 		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
-		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSet},
+		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSetName},
 		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: standbyDaemonSet},
 		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), keptFields: []string{"spec.nodeName", "status"}, namePattern: "kith-*"},
 		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), keptFields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},

@@ -38,24 +38,24 @@ func bridgedNames(u *unstructured.Unstructured) []string {
 }
 
 // baseName returns the name of the policy that a trial's object belongs to.
-func baseName(name string) string { return strings.TrimSuffix(name, Suffix) }
+func baseName(name string) string { return strings.TrimSuffix(name, CopySuffix) }
 
 // scope is a part of the enforcement that is independent of all others.
 type scope struct {
-	resource  cluster.Resource // the NetworkPolicies of one namespace, or the NodeFirewalls
-	direction string           // Ingress or Egress
-	period    policy.Term      // no object starts or expires within it
-	audited   bool             // the namespace is in audit mode
+	resource  cluster.Resource         // the NetworkPolicies of one namespace, or the NodeFirewalls
+	direction string                   // Ingress or Egress
+	period    policy.EnforcementWindow // no object starts or expires within it
+	audited   bool                     // the namespace is in audit mode
 }
 
 // isolates reports whether u, which may be nil, restricts the pod or node with the given labels.
 func (s scope) isolates(u *unstructured.Unstructured, subject labels.Set) bool {
-	if u == nil || !windowOf(u).Covers(s.period.From) {
+	if u == nil || !windowOf(u).Contains(s.period.From) {
 		return false
 	}
 	mode := u.GetAnnotations()[identity.ModeKey]
 	inheritsAudit := mode == "" && s.audited
-	if policy.Audits(mode) || inheritsAudit {
+	if policy.IsAuditMode(mode) || inheritsAudit {
 		return false
 	}
 	directions := []any{"Ingress"}
@@ -169,28 +169,28 @@ func (s scope) newBridge(members objectSet) *unstructured.Unstructured {
 		spec["policyTypes"] = []any{s.direction}
 	}
 	annotations := map[string]string{identity.ModeKey: "enforce", bridgeAnnotation: strings.Join(slices.Sorted(maps.Keys(members)), " ")}
-	annotations[policy.FromKey] = s.period.From.UTC().Format(time.RFC3339)
+	annotations[policy.EnforceFromKey] = s.period.From.UTC().Format(time.RFC3339)
 	if !s.period.Until.IsZero() {
-		annotations[policy.UntilKey] = s.period.Until.UTC().Format(time.RFC3339)
+		annotations[policy.EnforceUntilKey] = s.period.Until.UTC().Format(time.RFC3339)
 	}
 	bridge.SetAnnotations(annotations)
 	return bridge
 }
 
 // periods divides the time from start on at each point where an object of the writes starts or expires.
-func periods(writes []write, start time.Time) (all []policy.Term) {
+func periods(writes []write, start time.Time) (all []policy.EnforcementWindow) {
 	var ends []time.Time
 	for _, w := range writes {
-		ends = slices.Concat(ends, windowOf(w.before).Ends(), windowOf(w.after).Ends())
+		ends = slices.Concat(ends, windowOf(w.before).Boundaries(), windowOf(w.after).Boundaries())
 	}
 	slices.SortFunc(ends, time.Time.Compare)
 	for _, end := range ends {
 		if end.After(start) {
-			all = append(all, policy.Term{From: start, Until: end})
+			all = append(all, policy.EnforcementWindow{From: start, Until: end})
 			start = end
 		}
 	}
-	return append(all, policy.Term{From: start})
+	return append(all, policy.EnforcementWindow{From: start})
 }
 
 // additiveResources returns the trial's resources that can have bridges.
@@ -218,8 +218,8 @@ func (t *trial) planBridges(ctx context.Context, sequence []write, from time.Tim
 			for _, direction := range []string{"Ingress", "Egress"} {
 				s := scope{resource: r, direction: direction, period: period, audited: slices.Contains(t.auditedNamespaces, r.Namespace)}
 				for _, bridge := range s.bridges(writes, subjects) {
-					if period.From.Equal(t.began) {
-						bridge = withAnnotation(*bridge, policy.FromKey, "") // it must apply at once, by any clock
+					if period.From.Equal(t.startedAt) {
+						bridge = withAnnotation(*bridge, policy.EnforceFromKey, "") // it must apply at once, by any clock
 					}
 					all = append(all, t.bridgeCreation(r, bridge), t.deletion(r, bridge))
 				}
@@ -291,7 +291,7 @@ func (t *trial) abandonedBridges(ctx context.Context, until time.Time) (writes [
 			isReplaced := until.IsZero() || !window.Until.IsZero()
 			switch {
 			case len(names) == 0:
-			case window.Lapsed(t.began), isReplaced && !slices.ContainsFunc(names, isForeign):
+			case window.Expired(t.startedAt), isReplaced && !slices.ContainsFunc(names, isForeign):
 				writes = append(writes, w)
 			default:
 				fmt.Fprintf(t.out, "warning: %s, from an unfinished kith policy apply, allows the traffic of %s until they are applied and kept\n",
@@ -317,7 +317,7 @@ func Leftovers(ctx context.Context, k *cluster.Client) (warnings []string) {
 	for _, r := range resources {
 		_ = k.Each(ctx, r, func(u *unstructured.Unstructured) error {
 			originals := bridgedNames(u)
-			if u.GetAnnotations()[trialAnnotation] == "lapses" && strings.HasSuffix(u.GetName(), Suffix) {
+			if u.GetAnnotations()[trialAnnotation] == "lapses" && strings.HasSuffix(u.GetName(), CopySuffix) {
 				originals = []string{baseName(u.GetName())}
 			}
 			if len(originals) > 0 && windowOf(u).Until.IsZero() {

@@ -30,9 +30,9 @@ func (o Options) printFindings(ctx context.Context, k *cluster.Client, files lin
 	// The change may be urgent, so all pages of all lists share the timeout of one request.
 	ctx, cancel := cluster.WithTimeout(ctx, k.Timeout)
 	defer cancel()
-	declared, err := k.Declarations(ctx, namespaces...)
+	declared, err := k.ReadLintInput(ctx, namespaces...)
 	if err == nil {
-		source := manifest.Live(declared.Lists)
+		source := manifest.LiveSource(declared.Lists)
 		source.Lint, source.PodCIDRs = true, []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")} // for workloads without pods
 		live, err = manifest.Read(source)
 	}
@@ -46,7 +46,7 @@ func (o Options) printFindings(ctx context.Context, k *cluster.Client, files lin
 	}
 	after := live.Lint.WithPolicies(files, time.Now())
 	fmt.Fprint(o.Err, lintreport.Text(lint.WarningsOfChange(live.Lint, after, slices.Collect(maps.Keys(files.Policies)))))
-	if found := lint.Introduced(live.Lint, after); len(found) > 0 {
-		fmt.Fprintf(o.Out, "%s\n\n%s", lintreport.Introduction(found), lintreport.Text(found))
+	if found := lint.NewFindings(live.Lint, after); len(found) > 0 {
+		fmt.Fprintf(o.Out, "%s\n\n%s", lintreport.NewFindingsHeading(found), lintreport.Text(found))
 	}
 }

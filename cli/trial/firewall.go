@@ -43,7 +43,7 @@ func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, object
 // firewallPolicies converts the NodeFirewalls of the input.
 func firewallPolicies(found []manifest.NodeFirewall) (all []*trialPolicy, err error) {
 	for _, f := range found {
-		f.Management.Kept = nil // the trial replaces that list, so its clients prove nothing
+		f.Management.LastConfirmed = nil // the trial replaces that list, so its clients prove nothing
 		p := &trialPolicy{key: policy.Name{Name: f.Name}, manifest: f.Manifest, resource: cluster.NodeFirewalls(), firewall: &f.Object}
 		if err := p.checkAnnotations(); err != nil {
 			return nil, err

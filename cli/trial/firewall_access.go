@@ -42,7 +42,7 @@ type accessCheck struct {
 	// unconfirmed has the trial's objects whose management list is not confirmed in the cluster yet.
 	unconfirmed []nodefirewall.Object
 	// logins are the nodes' ports for SSH and the like.
-	logins logins
+	logins loginEndpoints
 	// exposedAt is when exposures was read.
 	exposedAt time.Time
 	// publicPorts has the management ports that are open to all on a node with a restriction.
@@ -81,9 +81,9 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 func (a *accessCheck) checkNothingExpires(objects []nodefirewall.Object) error {
 	restricts := nodefirewall.AsWritten(slices.Concat(objects, a.before), nodefirewall.Network{}).Restricted
 	for _, other := range a.before {
-		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.Object) bool { return other.Name == o.Name || other.Name == o.Name+Suffix })
+		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.Object) bool { return other.Name == o.Name || other.Name == o.Name+CopySuffix })
 		if !isReplaced && other.EnforcedAt(time.Now()) && !other.Window.Until.IsZero() && (other.InTrial || restricts) {
-			return fmt.Errorf("NodeFirewall %s is %s, and could hide a lock-out until then: wait, or delete it", other.Name, other.Window.Says(time.Now()))
+			return fmt.Errorf("NodeFirewall %s is %s, and could hide a lock-out until then: wait, or delete it", other.Name, other.Window.Describe(time.Now()))
 		}
 	}
 	return nil
@@ -115,8 +115,8 @@ func (a *accessCheck) findUnconfirmed(objects []nodefirewall.Object) error {
 }
 
 // verify returns nil once all nodes enforce the rules, and the operator and every kubelet still have access. It calls
-// onCut for the nodes' sockets that the rules have cut off.
-func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error {
+// onDenied for the nodes' sockets that the rules have cut off.
+func (a *accessCheck) verify(ctx context.Context, onDenied func(flow.Record)) error {
 	if err := a.awaitRules(ctx); err != nil {
 		return err
 	}
@@ -129,9 +129,9 @@ func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error
 		return err
 	}
 	for i, agent := range a.agents {
-		for _, c := range known[i].Cut {
+		for _, c := range known[i].DeniedConnections {
 			if !a.isDead(agent.Node, c) {
-				onCut(cutRecord(agent.Node, c))
+				onDenied(denialRecord(agent.Node, c))
 			}
 		}
 	}
@@ -151,8 +151,8 @@ func (a *accessCheck) verify(ctx context.Context, onCut func(flow.Record)) error
 
 // isDead reports whether the client of a socket no longer exists, and prints the socket if so. The agent has asked each
 // idle client for an ACK before the trial.
-func (a *accessCheck) isDead(node string, c agentapi.CutConnection) bool {
-	dead := c.Idle > agentapi.NudgeAfter+time.Since(a.exposedAt)
+func (a *accessCheck) isDead(node string, c agentapi.DeniedConnection) bool {
+	dead := c.Idle > agentapi.IdleProbeAfter+time.Since(a.exposedAt)
 	if dead {
 		fmt.Fprintf(a.out, "The connection from %s to %s:%d does not count: it has been idle for %s, and its client did not answer before the trial.\n",
 			c.Client.Addr(), node, c.Dialed.Port(), c.Idle.Round(time.Second))
@@ -247,7 +247,7 @@ func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.E
 	for _, o := range a.unconfirmed {
 		what := fmt.Sprintf("to a management port of a node that NodeFirewall %s selects, from an address in its management.from that is not a node", o.Name)
 		err := a.awaitNewConnection(ctx, known, what, func(agent cluster.Agent, c agentapi.ManagementConnection) bool {
-			return o.Management.Lists(c.Client.Addr()) && o.Selects(agent.Object.Labels)
+			return o.Management.Admits(c.Client.Addr()) && o.Selects(agent.Object.Labels)
 		})
 		if err != nil {
 			return err

@@ -67,7 +67,7 @@ func (d *firewallDenials) add(r flow.Record) (count int) {
 	protocol := map[string]identity.Protocol{"TCP": identity.TCP, "UDP": identity.UDP, "SCTP": identity.SCTP}[r.Protocol]
 	before := d.filtersBefore[r.Node].Decide(nodefirewall.Connection{Client: client, Protocol: protocol, Dialed: dialed, Server: dialed})
 	key := fmt.Sprintln(r.Node, client, r.Protocol, dialed.Port(), r.Firewall)
-	if _, known := d.distinct[key]; known || r.Destination.Who != nil && !before.Allowed {
+	if _, known := d.distinct[key]; known || r.Destination.Owner != nil && !before.Allowed {
 		return 0
 	}
 	d.distinct[key] = r
@@ -83,14 +83,14 @@ func (d *firewallDenials) addAndPrint(w io.Writer, r flow.Record) {
 	}
 }
 
-// cutRecord returns the record that a connection would cause with its next packet.
-func cutRecord(node string, c agentapi.CutConnection) flow.Record {
+// denialRecord returns the record that a connection would cause with its next packet.
+func denialRecord(node string, c agentapi.DeniedConnection) flow.Record {
 	r := flow.Record{
 		Time: time.Now(), Node: node, Verdict: flow.Denied, Protocol: "TCP", Firewall: flow.TargetConnection,
-		Source: flow.Party{Address: c.Client.Addr()}, Destination: flow.Party{Address: c.Dialed.Addr(), Port: c.Dialed.Port(), Who: &flow.Who{Node: node}},
+		Source: flow.Endpoint{Address: c.Client.Addr()}, Destination: flow.Endpoint{Address: c.Dialed.Addr(), Port: c.Dialed.Port(), Owner: &flow.Owner{Node: node}},
 	}
 	if c.Management {
-		r.Why = &flow.Why{Tier: nodefirewall.ManagementTier}
+		r.Decision = &flow.Decision{Tier: nodefirewall.ManagementTier}
 	}
 	return r
 }
@@ -98,7 +98,7 @@ func cutRecord(node string, c agentapi.CutConnection) flow.Record {
 // isExpected reports whether a denial is no reason to roll back. Port scans are expected, and so are new clients that a
 // management list refuses. Cut SSH connections are expected too, because some password guesser always has one open.
 func (d *firewallDenials) isExpected(r flow.Record) bool {
-	toManagement := r.Why != nil && r.Tier == nodefirewall.ManagementTier
+	toManagement := r.Decision != nil && r.Tier == nodefirewall.ManagementTier
 	if r.Firewall == flow.TargetConnection {
 		return toManagement && r.Destination.Port == nodefirewall.SSHPort
 	}

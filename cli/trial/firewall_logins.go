@@ -21,9 +21,9 @@ import (
 // maxSecondaryPerNode limits the secondary addresses of a node that a trial connects to.
 const maxSecondaryPerNode = 8
 
-// logins describes the management ports other than the control plane's, such as SSH. One node that accepts the
+// loginEndpoints describes the management ports other than the control plane's, such as SSH. One node that accepts the
 // operator on such a port is enough, because nodes always reach each other.
-type logins struct {
+type loginEndpoints struct {
 	// listed and secondary are the listening endpoints on the Nodes' own addresses, and on those of a VPN or the like.
 	listed, secondary []netip.AddrPort
 	// reachable has the endpoints that accepted a connection from this machine before the trial.
@@ -43,7 +43,7 @@ func nodeAddresses(node *corev1.Node) (listed, secondary []netip.Addr) {
 	return listed, overlay.ParseSecondaryAddresses(node.Annotations[overlay.SecondaryAddressesAnnotation])
 }
 
-func (a *accessCheck) findLogins(ctx context.Context, objects []nodefirewall.Object) (l logins) {
+func (a *accessCheck) findLogins(ctx context.Context, objects []nodefirewall.Object) (l loginEndpoints) {
 	own, _ := net.InterfaceAddrs()
 	isOwn := func(addr netip.Addr) bool { // such as that of docker0
 		return slices.ContainsFunc(own, func(o net.Addr) bool { return strings.HasPrefix(o.String(), addr.String()+"/") })

@@ -22,9 +22,9 @@ func oneNodeCheck(before ...nodefirewall.Object) *accessCheck {
 func TestOnlyDenialsOfLikelyClientsFailATrial(t *testing.T) {
 	denied := func(client string, target flow.FirewallTarget, ports ...uint16) (all []flow.Record) {
 		for _, port := range ports {
-			r := flow.Record{Node: "n", Protocol: "TCP", Firewall: target, Source: flow.Party{Address: netip.MustParseAddr(client)}, Destination: flow.Party{Port: port, Who: &flow.Who{}}}
+			r := flow.Record{Node: "n", Protocol: "TCP", Firewall: target, Source: flow.Endpoint{Address: netip.MustParseAddr(client)}, Destination: flow.Endpoint{Port: port, Owner: &flow.Owner{}}}
 			if port == 22 || port == 6443 {
-				r.Why = &flow.Why{Tier: nodefirewall.ManagementTier}
+				r.Decision = &flow.Decision{Tier: nodefirewall.ManagementTier}
 			}
 			all = append(all, r)
 		}
@@ -115,7 +115,7 @@ func TestClientOfTheReplacedListDoesNotConfirmTheNewOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	for client, want := range map[string]bool{"10.1.0.1": false, "10.2.0.1": true} {
-		if got := policies[0].firewall.Management.Lists(netip.MustParseAddr(client)); got != want {
+		if got := policies[0].firewall.Management.Admits(netip.MustParseAddr(client)); got != want {
 			t.Errorf("%s: got listed %t, want %t", client, got, want)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // checkCanBeKept returns an error if the arranged writes of a trial's start, or those that would keep the changed
 // policies, need temporary objects that the agents or the API server refuse.
 func (t *trial) checkCanBeKept(ctx context.Context, changed []*trialPolicy, start []write) error {
-	keep, err := t.arrange(ctx, t.expiry, t.planKeep(changed))
+	keep, err := t.orderWrites(ctx, t.expiry, t.planKeep(changed))
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (t *trial) orderingHazards(writes []write) (hazards []string) {
 		isLowerTier := func(other write) bool { return isPolicy(other) && other.layer() != adminLayer }
 		hasList := func(other write) bool { return specField[[]any](other.object(), "management", "from") != nil }
 		hasPorts := specField[[]any](w.object(), "management", "ports") != nil
-		replacesTrial := windowOf(w.before).Until.After(t.began) && !hasSameContent(w.before, w.after)
+		replacesTrial := windowOf(w.before).Until.After(t.startedAt) && !hasSameContent(w.before, w.after)
 		var hazard string
 		switch {
 		case w.layer() == adminLayer && slices.ContainsFunc(allRules(w.object()), isPassRule) && hasOther(isLowerTier):

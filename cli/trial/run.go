@@ -42,7 +42,7 @@ const (
 func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	settings, settingsErr := k.AgentSettings(ctx)
 	o.Source.MaxElements = settings.ElementLimit()
-	o.Source.Keep, o.Source.NodeFirewalls = true, true
+	o.Source.KeepSources, o.Source.NodeFirewalls = true, true
 	o.Source.Lint = true
 	found, err := manifest.Read(o.Source)
 	if err != nil {
@@ -65,7 +65,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
-	t := &trial{Client: k, began: plan.start, expiry: plan.expiry, firstExpiry: plan.firstExpiry, policies: objects, firewalls: firewalls, out: o.Out}
+	t := &trial{Client: k, startedAt: plan.start, expiry: plan.expiry, firstExpiry: plan.firstExpiry, policies: objects, firewalls: firewalls, out: o.Out}
 	t.reports = func(ctx context.Context) ([]cluster.NodeStatus, error) { return k.ExecReports(ctx, cluster.Automatic) }
 	ready := readReadiness(ctx, k, t.watchedResources())
 	if ready.err != nil {
@@ -113,48 +113,48 @@ func (o Options) checkPoliciesCanExpire(objects []*trialPolicy, settings configv
 
 // awaitConfirmation prints the problems observed during the trial, and makes the policies permanent if they are
 // confirmed.
-func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation) (Outcome, error) {
+func (o Options) awaitConfirmation(ctx context.Context, t *trial, c confirmation) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	j.problems = t.watchProblems(watching, j.readyBefore, j.plan.start)
-	j.keepIfNoProblems = o.KeepIfQuiet
-	j.report = func(text string) { fmt.Fprintln(o.Out, text) }
+	c.problems = t.watchProblems(watching, c.readyBefore, c.plan.start)
+	c.keepIfNoProblems = o.KeepIfQuiet
+	c.report = func(text string) { fmt.Fprintln(o.Out, text) }
 	if o.KeepIfQuiet { // non-interactive: do not read standard input
-		j.findMissedProblems = t.newMissedProblemCheck(watching, j.plan)
+		c.findMissedProblems = t.newMissedProblemCheck(watching, c.plan)
 	} else {
-		j.answers = readAnswer(o.In)
-		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", formatLocalTime(j.plan.confirmBy), formatLocalTime(j.plan.firstExpiry))
+		c.answers = readAnswer(o.In)
+		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", formatLocalTime(c.plan.confirmBy), formatLocalTime(c.plan.firstExpiry))
 	}
-	keep, problems, err := t.wait(ctx, j)
+	keep, problems, err := t.wait(ctx, c)
 	if err != nil {
 		fmt.Fprintf(o.Out, "Cannot confirm: %v\n", err)
 		problems++
 	}
-	if !keep && err == nil && j.wasDeclined(ctx) {
+	if !keep && err == nil && c.wasDeclined(ctx) {
 		stop()
-		return Unconfirmed, o.undoTrial(ctx, t, j.plan, problems)
+		return Unconfirmed, o.undoTrial(ctx, t, c.plan, problems)
 	}
 	if !keep {
-		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", problems, formatLocalTime(j.plan.firstExpiry))
+		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", problems, formatLocalTime(c.plan.firstExpiry))
 		return Unconfirmed, nil
 	}
 	defer interrupt.Cleanup(ctx, "making the confirmed policies permanent")()
-	var unaware []string
+	var lagging []string
 	if !o.KeepIfQuiet { // with KeepIfQuiet, findMissedProblems has already checked that all nodes received the policies
-		unaware = t.awaitDelivery(ctx, min(deliveryTimeout, time.Until(j.plan.confirmBy)))
+		lagging = t.awaitDelivery(ctx, min(deliveryTimeout, time.Until(c.plan.confirmBy)))
 	}
 	defer t.releaseKept(context.WithoutCancel(ctx))
 	// A signal must not leave half of the confirmed policies to expire.
 	if err := t.makePermanent(context.WithoutCancel(ctx)); err != nil {
 		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s, but temporary ones may remain, so run the command again",
-			err, formatLocalTime(j.plan.firstExpiry))
+			err, formatLocalTime(c.plan.firstExpiry))
 	}
-	late := append(t.awaitPermanent(ctx, j.plan.firstExpiry), unaware...)
+	late := append(t.awaitPermanent(ctx, c.plan.firstExpiry), lagging...)
 	if len(late) > 0 {
 		return Unconfirmed, fmt.Errorf("policies kept, but these nodes did not receive the confirmation in time and will not enforce them until they do: %s", strings.Join(late, ", "))
 	}
 	if t.firewalls != nil {
-		if err := t.firewalls.awaitPermanent(ctx, j.plan.firstExpiry); err != nil {
+		if err := t.firewalls.awaitPermanent(ctx, c.plan.firstExpiry); err != nil {
 			return Unconfirmed, fmt.Errorf("policies kept, but %w", err)
 		}
 	}
@@ -202,7 +202,7 @@ func (o Options) policiesToTry(found manifest.Manifests) ([]*trialPolicy, error)
 	for _, omission := range found.Omissions {
 		fmt.Fprintln(o.Err, "warning: not applied: "+omission)
 	}
-	if others := len(found.Ends) + len(found.Hosts); others > 0 {
+	if others := len(found.Endpoints) + len(found.HostNetworkEndpoints); others > 0 {
 		fmt.Fprintln(o.Err, "note: only policies are applied; other objects in the files are ignored")
 	}
 	var all []*trialPolicy

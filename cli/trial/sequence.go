@@ -119,10 +119,10 @@ func allRules(u *unstructured.Unstructured) []any {
 }
 
 // windowOf returns the enforcement window of u, which may be nil.
-func windowOf(u *unstructured.Unstructured) (window policy.Term) {
+func windowOf(u *unstructured.Unstructured) (window policy.EnforcementWindow) {
 	if u != nil {
-		window.From, _ = policy.ParseTime(u.GetAnnotations()[policy.FromKey])
-		window.Until, _ = policy.ParseTime(u.GetAnnotations()[policy.UntilKey])
+		window.From, _ = policy.ParseTime(u.GetAnnotations()[policy.EnforceFromKey])
+		window.Until, _ = policy.ParseTime(u.GetAnnotations()[policy.EnforceUntilKey])
 	}
 	return window
 }
@@ -138,9 +138,9 @@ func (t *trial) deletion(r cluster.Resource, u *unstructured.Unstructured) write
 	}}
 }
 
-// arrange returns the writes in a safe order, with the bridges that they need. The writes change no verdict before the
+// orderWrites returns the writes in a safe order, with the bridges that they need. The writes change no verdict before the
 // time from.
-func (t *trial) arrange(ctx context.Context, from time.Time, writes []write) ([]write, error) {
+func (t *trial) orderWrites(ctx context.Context, from time.Time, writes []write) ([]write, error) {
 	slices.SortStableFunc(writes, compareWrites)
 	bridges, err := t.planBridges(ctx, writes, from)
 	writes = append(writes, bridges...)
@@ -152,7 +152,7 @@ func (t *trial) arrange(ctx context.Context, from time.Time, writes []write) ([]
 // because all other nodes would meanwhile lose confirmed policies, or enforce declined ones.
 func (t *trial) conclude(ctx context.Context, verb string, from time.Time, writes []write) error {
 	t.catchUpBy = time.Now().Add(min(time.Until(t.firstExpiry)/2, finalCatchUpTimeout))
-	writes, err := t.arrange(ctx, from, writes)
+	writes, err := t.orderWrites(ctx, from, writes)
 	if err == nil {
 		err = t.checkDomainLimit(ctx, writes)
 	}
@@ -192,7 +192,7 @@ func (t *trial) awaitOtherKind(ctx context.Context, next write) error {
 	ctx, cancel := context.WithDeadline(ctx, cmp.Or(t.catchUpBy, time.Now().Add(catchUpTimeout)))
 	defer cancel()
 	if len(t.undelivered) > 0 && t.undelivered[0].isClusterPolicy() != next.isClusterPolicy() {
-		windows := map[string]policy.Term{}
+		windows := map[string]policy.EnforcementWindow{}
 		for _, w := range t.undelivered {
 			windows[w.name().String()] = windowOf(w.after)
 		}
@@ -212,7 +212,7 @@ func (t *trial) awaitOtherKind(ctx context.Context, next write) error {
 
 // awaitWindows waits up to limit for all nodes to report the enforcement windows, which are keyed by policy name. It
 // returns the names of the nodes that have not.
-func (t *trial) awaitWindows(ctx context.Context, windows map[string]policy.Term, limit time.Duration) (late []string) {
+func (t *trial) awaitWindows(ctx context.Context, windows map[string]policy.EnforcementWindow, limit time.Duration) (late []string) {
 	for end := time.Now().Add(limit); ; {
 		nodes, err := t.reports(ctx)
 		if ctx.Err() != nil && late != nil {
@@ -236,10 +236,10 @@ func (t *trial) awaitWindows(ctx context.Context, windows map[string]policy.Term
 	}
 }
 
-func hasWindows(report *agentapi.Report, windows map[string]policy.Term) bool {
-	reported := map[string]agentapi.Term{}
-	for _, term := range report.Audit.Terms {
-		reported[term.Policy] = term
+func hasWindows(report *agentapi.Report, windows map[string]policy.EnforcementWindow) bool {
+	reported := map[string]agentapi.EnforcementWindow{}
+	for _, window := range report.Audit.Windows {
+		reported[window.Policy] = window
 	}
 	for name, want := range windows {
 		isPast := !want.From.IsZero() && want.From.Before(report.Audit.Clock) // the agent then drops the start time

@@ -132,7 +132,7 @@ func (c *recordingCluster) catchUp(context.Context) ([]cluster.NodeStatus, error
 	s, report := c.state(), &agentapi.Report{}
 	c.pending = []storedState{s}
 	for _, p := range slices.Concat(s.namespaced, s.clusterWide) {
-		report.Audit.Terms = append(report.Audit.Terms, agentapi.Term{Policy: p.Key().String(), From: p.Term.From, Until: p.Term.Until})
+		report.Audit.Windows = append(report.Audit.Windows, agentapi.EnforcementWindow{Policy: p.Key().String(), From: p.Window.From, Until: p.Window.Until})
 	}
 	return []cluster.NodeStatus{{Node: "n1", Report: report}}, nil
 }
@@ -141,7 +141,7 @@ func (c *recordingCluster) catchUp(context.Context) ([]cluster.NodeStatus, error
 func (c *recordingCluster) newTrial(specs map[string]string) *trial {
 	c.now = c.now.Add(time.Second)
 	c.pending = []storedState{c.state()}
-	tr := &trial{Client: c.client, began: c.now, expiry: c.now.Add(time.Hour), out: io.Discard, reports: c.catchUp}
+	tr := &trial{Client: c.client, startedAt: c.now, expiry: c.now.Add(time.Hour), out: io.Discard, reports: c.catchUp}
 	tr.firstExpiry = time.Now().Add(time.Hour)
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		key, header := policy.Name{Name: name}, "apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy"
@@ -163,7 +163,7 @@ func (c *recordingCluster) newTrial(specs map[string]string) *trial {
 
 // verdicts returns whether a state allows each of the test's connections at the given time.
 func (c *recordingCluster) verdicts(s storedState, at time.Time) (all []bool) {
-	enforced := slices.DeleteFunc(slices.Concat(s.namespaced, s.clusterWide), func(p policy.Policy) bool { return !p.Term.Covers(at) })
+	enforced := slices.DeleteFunc(slices.Concat(s.namespaced, s.clusterWide), func(p policy.Policy) bool { return !p.Window.Contains(at) })
 	world := policy.Cluster{Pods: c.pods, Namespaces: []identity.Namespace{{Name: "shop"}}, Policies: enforced}
 	for i, pod := range c.pods {
 		firewall := nodefirewall.Enforced(nodefirewall.Select(s.firewalls, pod.Labels), nodefirewall.Network{}, at)
@@ -185,12 +185,12 @@ func (c *recordingCluster) checkStep(name string, tr *trial, step func(context.C
 	first := c.state()
 	c.visible = nil
 	c.must(step(c.t.Context()))
-	for _, at := range []time.Time{tr.began, tr.expiry.Add(-time.Second), tr.expiry} {
+	for _, at := range []time.Time{tr.startedAt, tr.expiry.Add(-time.Second), tr.expiry} {
 		before, after := c.verdicts(first, at), c.verdicts(c.state(), at)
 		for _, s := range c.visible {
 			for i, allowed := range c.verdicts(s, at) {
 				if before[i] == after[i] && allowed != before[i] {
-					c.t.Fatalf("%s, %s after the start: connection %d: got allowed %t, want %t", name, at.Sub(tr.began), i, allowed, before[i])
+					c.t.Fatalf("%s, %s after the start: connection %d: got allowed %t, want %t", name, at.Sub(tr.startedAt), i, allowed, before[i])
 				}
 			}
 		}
@@ -252,7 +252,7 @@ func TestNoWriteChangesAVerdictThatOldAndNewPoliciesShare(t *testing.T) {
 					} else {
 						c.checkStep("keep", tr, tr.makePermanent)
 					}
-					c.checkNoObjectNamed(Suffix)
+					c.checkNoObjectNamed(CopySuffix)
 				}
 			})
 		}
@@ -284,7 +284,7 @@ func TestRepeatedCommandCleansUpAfterAnInterruptedOne(t *testing.T) {
 		c.writesLeft = -1
 		c.must(applyAndKeep(c.newTrial(specs)))
 		c.checkNoObjectNamed("kith-bridge")
-		c.checkNoObjectNamed(Suffix)
+		c.checkNoObjectNamed(CopySuffix)
 	}
 }
 

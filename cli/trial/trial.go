@@ -34,9 +34,9 @@ const lastAppliedAnnotation = nodefirewall.LastAppliedAnnotation
 const maxLastAppliedBytes = 250 << 10
 
 const (
-	// Suffix is appended to the name of an existing policy to name the temporary object that holds its new version
+	// CopySuffix is appended to the name of an existing policy to name the temporary object that holds its new version
 	// during a trial.
-	Suffix = nodefirewall.TrialSuffix
+	CopySuffix = nodefirewall.TrialSuffix
 	// trialAnnotation marks the policies that a trial has created or suspended. If a policy has an enforce-from or
 	// enforce-until annotation but not this one, the user or another tool set it, and a trial must not overwrite it.
 	trialAnnotation = nodefirewall.TrialAnnotation
@@ -45,7 +45,7 @@ const (
 // trial is a set of policies that expire unless they are confirmed.
 type trial struct {
 	*cluster.Client
-	began     time.Time // start time, by the slowest node's clock
+	startedAt time.Time // start time, by the slowest node's clock
 	expiry    time.Time // expiry time, by the nodes' clocks
 	policies  []*trialPolicy
 	firewalls *firewallTrial // nil without a NodeFirewall
@@ -69,9 +69,9 @@ type trialPolicy struct {
 	resource  cluster.Resource
 	firewall  *nodefirewall.Object // nil for a policy
 	trialName policy.Name          // name of the object that holds the new version; zero if the policy is unchanged
-	// tried is the object named trialName. suspended is the old version, or nil if there is none to return to.
-	tried, suspended *unstructured.Unstructured
-	overridesAudit   bool // the trial added an annotation to override the namespace's audit mode
+	// trialObject is the object named trialName. suspended is the old version, or nil if there is none to return to.
+	trialObject, suspended *unstructured.Unstructured
+	overridesAudit         bool // the trial added an annotation to override the namespace's audit mode
 }
 
 func (p *trialPolicy) isClusterPolicy() bool { return p.key.Namespace == "" && p.firewall == nil }
@@ -94,10 +94,10 @@ func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
 
 // checkAnnotations returns an error if the manifest's annotations would keep a trial from enforcing it.
 func (p *trialPolicy) checkAnnotations() error {
-	if policy.Audits(p.manifest.GetAnnotations()[identity.ModeKey]) {
+	if policy.IsAuditMode(p.manifest.GetAnnotations()[identity.ModeKey]) {
 		return fmt.Errorf("policy %s is in audit mode: to enforce it, remove the annotation %s from its manifest", p.key, identity.ModeKey)
 	}
-	for _, own := range []string{policy.FromKey, policy.UntilKey} {
+	for _, own := range []string{policy.EnforceFromKey, policy.EnforceUntilKey} {
 		if p.manifest.GetAnnotations()[own] != "" {
 			return fmt.Errorf("policy %s has its own enforcement period: remove the annotation %s from its manifest, or use kubectl apply", p.key, own)
 		}
@@ -165,7 +165,7 @@ func (t *trial) start(ctx context.Context) error {
 	}
 	abandoned, err := t.abandonedBridges(ctx, t.expiry)
 	if err == nil {
-		writes, err = t.arrange(ctx, t.began, writes)
+		writes, err = t.orderWrites(ctx, t.startedAt, writes)
 	}
 	if err == nil {
 		err = t.checkCanBeKept(ctx, changed, writes)
@@ -193,7 +193,7 @@ func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 	if apierrors.IsNotFound(err) {
 		return nil // creating the policy will fail with a clear error
 	}
-	if err == nil && policy.Audits(n.GetAnnotations()[identity.ModeKey]) {
+	if err == nil && policy.IsAuditMode(n.GetAnnotations()[identity.ModeKey]) {
 		t.auditedNamespaces = append(t.auditedNamespaces, o.key.Namespace)
 		o.overridesAudit = o.manifest.GetAnnotations()[identity.ModeKey] == ""
 		o.manifest = *withAnnotation(o.manifest, identity.ModeKey, "enforce")
@@ -207,7 +207,7 @@ func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 // mode.
 func (p *trialPolicy) wasInAuditMode(old *unstructured.Unstructured) bool {
 	mode := old.GetAnnotations()[identity.ModeKey]
-	return policy.Audits(mode) || mode == "" && p.manifest.GetAnnotations()[identity.ModeKey] != ""
+	return policy.IsAuditMode(mode) || mode == "" && p.manifest.GetAnnotations()[identity.ModeKey] != ""
 }
 
 // contentFields returns the top-level fields that users write, other than the metadata.
@@ -268,23 +268,23 @@ func (t *trial) planStart(ctx context.Context, o *trialPolicy) ([]write, error) 
 		return nil, err
 	}
 	until := t.expiry.Format(time.RFC3339)
-	o.tried = withAnnotation(*next, policy.UntilKey, until)
+	o.trialObject = withAnnotation(*next, policy.EnforceUntilKey, until)
 	if old == nil {
-		return []write{t.announced(t.trialWrite(o, nil), "%s created, enforced until %s", o.key, until)}, nil
+		return []write{t.withMessage(t.trialWrite(o, nil), "%s created, enforced until %s", o.key, until)}, nil
 	}
 	switch a := old.GetAnnotations(); {
-	case a[trialAnnotation] == "" && a[policy.FromKey]+a[policy.UntilKey] != "":
+	case a[trialAnnotation] == "" && a[policy.EnforceFromKey]+a[policy.EnforceUntilKey] != "":
 		return nil, errors.New("it has its own enforcement period, which a trial would overwrite: remove the enforce-from and enforce-until annotations, or use kubectl apply")
-	case a[policy.UntilKey] != "":
-		return []write{t.announced(t.trialWrite(o, old), "%s replaced (the previous version was not confirmed), enforced until %s", o.key, until)}, nil
+	case a[policy.EnforceUntilKey] != "":
+		return []write{t.withMessage(t.trialWrite(o, old), "%s replaced (the previous version was not confirmed), enforced until %s", o.key, until)}, nil
 	}
-	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + Suffix}
+	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + CopySuffix}
 	other, err := t.get(ctx, o.resource, as.Name)
 	if err != nil {
 		return nil, err
 	}
 	hasCopy := other != nil && other.GetAnnotations()[trialAnnotation] != ""
-	isStillOnTrial := hasCopy && !windowOf(other).Lapsed(t.began)
+	isStillOnTrial := hasCopy && !windowOf(other).Expired(t.startedAt)
 	isEnforced := o.firewall == nil || isFullyEnforced(nodefirewall.Parse(old))
 	if isEnforced && !o.wasInAuditMode(old) && !isStillOnTrial && hasSameContent(old, next) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
@@ -293,15 +293,15 @@ func (t *trial) planStart(ctx context.Context, o *trialPolicy) ([]write, error) 
 	if other != nil && !hasCopy {
 		return nil, fmt.Errorf("the trial needs the name %s, which another policy uses: rename that policy", as)
 	}
-	o.tried.SetName(as.Name)
-	suspension := t.annotation(o.resource, old, map[string]string{policy.FromKey: until, trialAnnotation: "waits"})
+	o.trialObject.SetName(as.Name)
+	suspension := t.annotationWrite(o.resource, old, map[string]string{policy.EnforceFromKey: until, trialAnnotation: "waits"})
 	suspension.withdraws = true
 	o.suspended = suspension.after
-	return []write{t.trialWrite(o, other), t.announced(suspension, "%s is enforced until %s; %s is suspended until then", as, until, o.key)}, nil
+	return []write{t.trialWrite(o, other), t.withMessage(suspension, "%s is enforced until %s; %s is suspended until then", as, until, o.key)}, nil
 }
 
-// announced returns a write that also prints a line once it has succeeded.
-func (t *trial) announced(w write, format string, args ...any) write {
+// withMessage returns a write that also prints a line once it has succeeded.
+func (t *trial) withMessage(w write, format string, args ...any) write {
 	send := w.send
 	w.send = func(ctx context.Context) error {
 		err := send(ctx)
@@ -313,8 +313,8 @@ func (t *trial) announced(w write, format string, args ...any) write {
 	return w
 }
 
-// annotation returns the write that sets annotations of an object. An empty value removes one.
-func (t *trial) annotation(r cluster.Resource, before *unstructured.Unstructured, values map[string]string) write {
+// annotationWrite returns the write that sets annotations of an object. An empty value removes one.
+func (t *trial) annotationWrite(r cluster.Resource, before *unstructured.Unstructured, values map[string]string) write {
 	annotate := func(u *unstructured.Unstructured) *unstructured.Unstructured {
 		for key, value := range values {
 			u = withAnnotation(*u, key, value)
@@ -339,14 +339,14 @@ func checkUnmodified(current, expected *unstructured.Unstructured) error {
 
 // trialWrite returns the write that stores o.tried in place of before, which may be nil.
 func (t *trial) trialWrite(o *trialPolicy, before *unstructured.Unstructured) write {
-	return write{resource: o.resource, before: before, after: o.tried, send: func(ctx context.Context) error {
-		u := withAnnotation(*o.tried, trialAnnotation, "lapses")
+	return write{resource: o.resource, before: before, after: o.trialObject, send: func(ctx context.Context) error {
+		u := withAnnotation(*o.trialObject, trialAnnotation, "lapses")
 		copyContent(u, &o.manifest) // the last-applied annotation must not have the API server's defaults
 		whole, err := o.withLastApplied(*u)
 		if err != nil {
 			return err
 		}
-		err = t.Put(ctx, o.resource, whole, clientSideApplyManager)
+		err = t.CreateOrReplace(ctx, o.resource, whole, clientSideApplyManager)
 		if mayHaveSucceeded(err) {
 			o.trialName = policy.Name{Namespace: o.key.Namespace, Name: u.GetName()}
 		}
@@ -364,7 +364,7 @@ func mayHaveSucceeded(err error) bool {
 // checkStillOnTrial returns an error if another client has ended or altered the trial of o, which then has not shown
 // the effect of the new version.
 func (t *trial) checkStillOnTrial(ctx context.Context, o *trialPolicy) error {
-	for _, expected := range []*unstructured.Unstructured{o.tried, o.suspended} {
+	for _, expected := range []*unstructured.Unstructured{o.trialObject, o.suspended} {
 		if expected == nil {
 			continue
 		}
@@ -372,7 +372,7 @@ func (t *trial) checkStillOnTrial(ctx context.Context, o *trialPolicy) error {
 		if err != nil {
 			return err
 		}
-		becameAudited := expected == o.tried && policy.Audits(u.GetAnnotations()[identity.ModeKey])
+		becameAudited := expected == o.trialObject && policy.IsAuditMode(u.GetAnnotations()[identity.ModeKey])
 		if windowOf(u) != windowOf(expected) || checkUnmodified(u, expected) != nil || becameAudited {
 			return fmt.Errorf("%s was modified during the trial", policy.Name{Namespace: o.key.Namespace, Name: u.GetName()})
 		}
@@ -400,12 +400,12 @@ func (t *trial) planKeep(applied []*trialPolicy) (writes []write) {
 	// The copies then become permanent first, so that the replacement only withdraws.
 	keepsCopies := len(applied) > 1 && slices.ContainsFunc(applied, (*trialPolicy).isClusterPolicy)
 	for _, o := range applied {
-		kept := withAnnotation(*o.tried, policy.UntilKey, "")
+		kept := withAnnotation(*o.trialObject, policy.EnforceUntilKey, "")
 		kept.SetName(o.key.Name)
-		keep := write{resource: o.resource, before: cmp.Or(o.suspended, o.tried), after: kept}
+		keep := write{resource: o.resource, before: cmp.Or(o.suspended, o.trialObject), after: kept}
 		keep.send = func(ctx context.Context) error { return t.keep(ctx, o) }
 		if o.suspended != nil && o.firewall == nil && keepsCopies {
-			writes = append(writes, t.annotation(o.resource, o.tried, map[string]string{policy.UntilKey: ""}))
+			writes = append(writes, t.annotationWrite(o.resource, o.trialObject, map[string]string{policy.EnforceUntilKey: ""}))
 			keep.withdraws = true
 		}
 		writes = append(writes, keep)
@@ -420,10 +420,10 @@ func (t *trial) keep(ctx context.Context, o *trialPolicy) error {
 		return err
 	}
 	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
-		if err := checkUnmodified(u, cmp.Or(o.suspended, o.tried)); err != nil {
+		if err := checkUnmodified(u, cmp.Or(o.suspended, o.trialObject)); err != nil {
 			return err
 		}
-		for _, key := range []string{policy.FromKey, policy.UntilKey, trialAnnotation, identity.ModeKey} {
+		for _, key := range []string{policy.EnforceFromKey, policy.EnforceUntilKey, trialAnnotation, identity.ModeKey} {
 			*u = *withAnnotation(*u, key, "")
 		}
 		copyContent(u, kept)
@@ -437,7 +437,7 @@ func (t *trial) keep(ctx context.Context, o *trialPolicy) error {
 		return nil
 	})
 	if err == nil && o.suspended != nil {
-		err = t.deletion(o.resource, o.tried).send(ctx)
+		err = t.deletion(o.resource, o.trialObject).send(ctx)
 	}
 	if err != nil {
 		return err
@@ -463,9 +463,9 @@ const deliveryTimeout = 5 * time.Second
 // awaitDelivery waits up to limit for all nodes to receive the trial's policies. It returns the names of the nodes that
 // still lack them.
 func (t *trial) awaitDelivery(ctx context.Context, limit time.Duration) []string {
-	windows := map[string]policy.Term{}
+	windows := map[string]policy.EnforcementWindow{}
 	for _, name := range t.trialNames() {
-		windows[name] = policy.Term{Until: t.expiry}
+		windows[name] = policy.EnforcementWindow{Until: t.expiry}
 	}
 	return t.awaitWindows(ctx, windows, limit)
 }
@@ -479,7 +479,7 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 			concerned = append(concerned, o.key.String())
 		}
 	}
-	keeps := map[string]bool{}
+	confirmed := map[string]bool{}
 	for {
 		nodes, err := t.reports(ctx)
 		late = nil
@@ -487,10 +487,10 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 			late = []string{err.Error()}
 		}
 		for _, n := range nodes {
-			if n.Report != nil && n.Report.Audit.Clock.Before(t.expiry) && !hasEnforcementWindow(n.Report.Audit.Terms, concerned) {
-				keeps[n.Node] = true
+			if n.Report != nil && n.Report.Audit.Clock.Before(t.expiry) && !hasEnforcementWindow(n.Report.Audit.Windows, concerned) {
+				confirmed[n.Node] = true
 			}
-			if !keeps[n.Node] {
+			if !confirmed[n.Node] {
 				late = append(late, n.Node)
 			}
 		}
@@ -503,8 +503,8 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 
 // hasEnforcementWindow reports whether any of the named policies appears in terms, a node's list of the policies that
 // it enforces only from or until a given time.
-func hasEnforcementWindow(terms []agentapi.Term, names []string) bool {
-	return slices.ContainsFunc(terms, func(term agentapi.Term) bool { return slices.Contains(names, term.Policy) })
+func hasEnforcementWindow(windows []agentapi.EnforcementWindow, names []string) bool {
+	return slices.ContainsFunc(windows, func(window agentapi.EnforcementWindow) bool { return slices.Contains(names, window.Policy) })
 }
 
 // withAnnotation returns a copy of u with the annotation set to value, or removed if value is empty.

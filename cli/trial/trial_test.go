@@ -97,7 +97,7 @@ func TestPoliciesAreKeptOnlyIfConfirmedByUserOrAutomatically(t *testing.T) {
 func TestAutomaticConfirmationChecksStoredFlowRecords(t *testing.T) {
 	policies, agents := []string{"shop/api"}, []cluster.Agent{{Node: "n1"}, {Node: "n2"}}
 	denied := func(by string) flow.Record {
-		return flow.Record{Node: "n1", Verdict: flow.Denied, Protocol: "TCP", Why: &flow.Why{IsolatedBy: []string{by}}}
+		return flow.Record{Node: "n1", Verdict: flow.Denied, Protocol: "TCP", Decision: &flow.Decision{IsolatedBy: []string{by}}}
 	}
 	for _, tt := range []struct {
 		name    string
@@ -199,7 +199,7 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 			}
 			app, _, _ := unstructured.NestedString(u.Object, "spec", "podSelector", "matchLabels", "app")
 			a := u.GetAnnotations()
-			if got := strings.TrimSpace(fmt.Sprint(app, " from=", a[policy.FromKey], " until=", a[policy.UntilKey])); got != rest {
+			if got := strings.TrimSpace(fmt.Sprint(app, " from=", a[policy.EnforceFromKey], " until=", a[policy.EnforceUntilKey])); got != rest {
 				t.Errorf("%s: %s is %q, want %q", when, name, got, rest)
 			}
 		}
@@ -284,7 +284,7 @@ func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 		wantStartErr string // substring of the expected error
 		wantKeepErr  string
 	}{
-		{name: "existing policy has an enforcement period", existing: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, wantStartErr: "its own enforcement period"},
+		{name: "existing policy has an enforcement period", existing: []*unstructured.Unstructured{object("api", "old", policy.EnforceUntilKey, "2027-01-01T00:00:00Z")}, wantStartErr: "its own enforcement period"},
 		{name: "trial name is taken by another policy", existing: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, wantStartErr: "shop/api-trial, which another policy uses"},
 		{name: "policy deleted during the trial", duringTrial: func(api fakeAPIServer) { delete(api, at+"api") }, wantKeepErr: "the server says NotFound"},
 		{name: "policy changed during the trial", duringTrial: func(api fakeAPIServer) { api[at+"api"] = object("api", "third", "", "") }, wantKeepErr: "modified during the trial"},
@@ -325,7 +325,7 @@ func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 			}
 		})
 	}
-	if _, err := newTrialPolicy(policy.Name{Name: "api"}, []byte("metadata: {name: api, annotations: {"+policy.FromKey+": x}}")); !errorMatches(err, policy.FromKey) {
+	if _, err := newTrialPolicy(policy.Name{Name: "api"}, []byte("metadata: {name: api, annotations: {"+policy.EnforceFromKey+": x}}")); !errorMatches(err, policy.EnforceFromKey) {
 		t.Errorf("a manifest with its own enforcement period: %v", err)
 	}
 }
@@ -339,10 +339,10 @@ func TestDenialsAreAttributedToTrialPolicies(t *testing.T) {
 		r    flow.Record
 		want bool
 	}{
-		{"isolated by the trial policy", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny", "shop/api-trial"}}}, true},
-		{"isolated by another policy", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}}, false},
-		{"allowed by the suspended version", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/api"}}}, true},
-		{"allowed by another policy in audit mode", flow.Record{Why: &flow.Why{}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/web"}}}, false},
+		{"isolated by the trial policy", flow.Record{Decision: &flow.Decision{IsolatedBy: []string{"shop/deny", "shop/api-trial"}}}, true},
+		{"isolated by another policy", flow.Record{Decision: &flow.Decision{IsolatedBy: []string{"shop/deny"}}}, false},
+		{"allowed by the suspended version", flow.Record{Decision: &flow.Decision{IsolatedBy: []string{"shop/deny"}}, Audit: &flow.Audit{Verdict: flow.Allowed, Decision: flow.Decision{Policy: "shop/api"}}}, true},
+		{"allowed by another policy in audit mode", flow.Record{Decision: &flow.Decision{}, Audit: &flow.Audit{Verdict: flow.Allowed, Decision: flow.Decision{Policy: "shop/web"}}}, false},
 	} {
 		if got := deniedByTrial(tt.r, names); got != tt.want {
 			t.Errorf("%s: got %t, want %t", tt.name, got, tt.want)

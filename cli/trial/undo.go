@@ -19,9 +19,9 @@ func (t *trial) undo(ctx context.Context) error {
 			continue
 		}
 		if o.suspended != nil {
-			writes = append(writes, t.annotation(o.resource, o.suspended, map[string]string{policy.FromKey: "", trialAnnotation: ""}))
+			writes = append(writes, t.annotationWrite(o.resource, o.suspended, map[string]string{policy.EnforceFromKey: "", trialAnnotation: ""}))
 		}
-		writes = append(writes, t.deletion(o.resource, o.tried))
+		writes = append(writes, t.deletion(o.resource, o.trialObject))
 	}
-	return errors.Join(append(errs, t.conclude(ctx, "restore", t.began, writes))...)
+	return errors.Join(append(errs, t.conclude(ctx, "restore", t.startedAt, writes))...)
 }

@@ -119,10 +119,10 @@ func (t *trial) watchProblems(ctx context.Context, before readiness, since time.
 	go func() {
 		known := map[string]bool{}
 		for {
-			for _, sign := range readReadiness(ctx, t.Client, t.watchedResources()).regressionsSince(before) {
-				if !known[sign] && ctx.Err() == nil {
-					known[sign] = true
-					report(sign)
+			for _, problem := range readReadiness(ctx, t.Client, t.watchedResources()).regressionsSince(before) {
+				if !known[problem] && ctx.Err() == nil {
+					known[problem] = true
+					report(problem)
 				}
 			}
 			if !task.Sleep(ctx, readinessPollInterval) {
@@ -163,10 +163,10 @@ func (t *trial) newMissedProblemCheck(ctx context.Context, plan trialPlan) func(
 			return []string{"applying the policies left too little time to observe them: increase --confirm"}
 		}
 	}
-	unaware := make(chan []string, 1)
-	go func() { unaware <- t.awaitDelivery(ctx, time.Until(plan.deliverBy)) }()
+	lagging := make(chan []string, 1)
+	go func() { lagging <- t.awaitDelivery(ctx, time.Until(plan.deliverBy)) }()
 	return func() []string {
-		if nodes := <-unaware; len(nodes) > 0 {
+		if nodes := <-lagging; len(nodes) > 0 {
 			return []string{"these nodes did not report the policies in time, so their effect there is unknown: " + strings.Join(nodes, ", ")}
 		}
 		agents, err := t.Agents(ctx)
@@ -224,8 +224,8 @@ func deniedByTrial(r flow.Record, names []string) bool {
 	tried := func(name string) bool {
 		return slices.Contains(names, name) || strings.Contains(name, "/"+bridgePrefix)
 	}
-	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+Suffix) {
+	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+CopySuffix) {
 		return true
 	}
-	return r.Why != nil && (tried(r.Policy) || slices.ContainsFunc(r.IsolatedBy, tried))
+	return r.Decision != nil && (tried(r.Policy) || slices.ContainsFunc(r.IsolatedBy, tried))
 }

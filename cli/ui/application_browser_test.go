@@ -17,10 +17,10 @@ import (
 func applicationCluster(connections ...string) *fakeCluster {
 	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "production", Namespace: "shop", Policies: []Policy{}}}
 	dns, prometheus := c.addWorkload("kube-system", "Deployment/coredns", 2), c.addWorkload("monitoring", "StatefulSet/prometheus", 1)
-	known := map[string]flow.Party{"envoy": c.addWorkload("ingress", "DaemonSet/envoy", 3)}
-	party := func(name string) flow.Party {
+	known := map[string]flow.Endpoint{"envoy": c.addWorkload("ingress", "DaemonSet/envoy", 3)}
+	party := func(name string) flow.Endpoint {
 		if strings.Contains(name, ".") {
-			return flow.Party{Address: netip.MustParseAddr("192.0.2.80"), Domain: name}
+			return flow.Endpoint{Address: netip.MustParseAddr("192.0.2.80"), Domain: name}
 		}
 		if _, exists := known[name]; !exists {
 			known[name] = c.addWorkload("shop", "Deployment/"+name, 1+len(name)%3)
@@ -34,7 +34,7 @@ func applicationCluster(connections ...string) *fakeCluster {
 		_, _ = fmt.Sscan(strings.NewReplacer("!", "", ">", " ", ":", " ").Replace(text), &from, &to, &port)
 		r := allowedFlow(party(from), party(to), port)
 		if text[0] == '!' {
-			r = asDenied(r, flow.Why{Tier: "NetworkPolicy", IsolatedBy: []string{"shop/default-deny"}})
+			r = asDenied(r, flow.Decision{Tier: "NetworkPolicy", IsolatedBy: []string{"shop/default-deny"}})
 		}
 		c.pastFlows = append(c.pastFlows, r)
 	}

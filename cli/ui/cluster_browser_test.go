@@ -85,11 +85,11 @@ func sampleMesh() Mesh {
 		for j, other := range names {
 			r.Members = append(r.Members, agentapi.Member{Node: other, State: agentapi.Alive})
 			if i != j {
-				way := agentapi.Way{Node: other, RoundTrip: time.Duration(310+70*i*j) * time.Microsecond, MTU: 1420}
+				way := agentapi.TunnelPath{Node: other, RoundTrip: time.Duration(310+70*i*j) * time.Microsecond, MTU: 1420}
 				if i+j == 2 && i > 0 {
 					way.Loss = 0.04
 				}
-				r.Ways = append(r.Ways, way)
+				r.TunnelPaths = append(r.TunnelPaths, way)
 				r.Peers = append(r.Peers, agentapi.Peer{Node: other, Lane: 1, PresharedKey: "agreed", LastHandshake: now.Add(-40 * time.Second)})
 			}
 		}
@@ -102,7 +102,7 @@ func (c *fakeCluster) Denied(_ context.Context, policy string) (Denials, error) 
 	if c.inventory.NoLiveFlows != "" {
 		return Denials{Unavailable: c.inventory.NoLiveFlows}, nil
 	}
-	out := Denials{Records: []flow.Record{}, Silent: []string{}}
+	out := Denials{Records: []flow.Record{}, NodeErrors: []string{}}
 	for _, r := range c.pastFlows {
 		if r.Verdict == flow.Denied && (r.Policy == policy || strings.Contains(fmt.Sprint(r.IsolatedBy), policy)) {
 			out.Records = append(out.Records, r)
@@ -111,18 +111,18 @@ func (c *fakeCluster) Denied(_ context.Context, policy string) (Denials, error) 
 	return out, nil
 }
 
-func (c *fakeCluster) Why(_ context.Context, from, to string) (Way, error) {
+func (c *fakeCluster) Trace(_ context.Context, from, to string) (Trace, error) {
 	pod, _, _ := strings.Cut(to, ":")
-	return Way{
-		From: from, To: to, Verdict: why.Stops, Says: "does not get through",
-		Stations: []Station{
-			{Kind: why.Source, Line: Line{Verdict: why.Passes, Says: from + " (10.244.1.9)"}},
-			{Kind: why.Egress, Line: Line{Verdict: why.Passes, Says: "node-1: no policy isolates " + from + " for egress", Below: []string{"Kith's nftables table accepts it"}}},
-			{Kind: why.Tunnel, Line: Line{Verdict: why.Passes, Says: "node-1 → node-2 on lane 1, last handshake 40s ago, round trip 310µs, loss 0%, MTU 1420"}},
-			{Kind: why.Ingress, Line: Line{Verdict: why.Stops, Says: "node-2: " + pod + " is isolated for ingress by data/postgres and no rule allows it", Below: []string{
+	return Trace{
+		From: from, To: to, Verdict: why.Blocked, Summary: "does not get through",
+		Hops: []Hop{
+			{Kind: why.HopSource, Line: Line{Verdict: why.Passes, Text: from + " (10.244.1.9)"}},
+			{Kind: why.HopEgress, Line: Line{Verdict: why.Passes, Text: "node-1: no policy isolates " + from + " for egress", Details: []string{"Kith's nftables table accepts it"}}},
+			{Kind: why.HopTunnel, Line: Line{Verdict: why.Passes, Text: "node-1 → node-2 on lane 1, last handshake 40s ago, round trip 310µs, loss 0%, MTU 1420"}},
+			{Kind: why.HopIngress, Line: Line{Verdict: why.Blocked, Text: "node-2: " + pod + " is isolated for ingress by data/postgres and no rule allows it", Details: []string{
 				"the closest match is rule 0 of data/postgres:", "  label app of pod " + from + ` is "search", but the rule requires "api" or "cart"`, "Kith's nftables table drops it",
 			}}},
-			{Kind: why.Destination, Line: Line{Verdict: why.Passes, Says: pod + " (10.244.2.7) listens on 5432/TCP"}},
+			{Kind: why.HopDestination, Line: Line{Verdict: why.Passes, Text: pod + " (10.244.2.7) listens on 5432/TCP"}},
 		},
 		Suggested: `---
 apiVersion: networking.k8s.io/v1
@@ -151,40 +151,40 @@ spec:
 	}, nil
 }
 
-func (c *fakeCluster) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
+func (c *fakeCluster) Suggest(_ context.Context, workload string, end flow.Direction) (string, error) {
 	return fmt.Sprintf("# for what %s does: %s\nkind: NetworkPolicy\n", workload, end), nil
 }
 
-func (c *fakeCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
+func (c *fakeCluster) DryRun(_ context.Context, manifests string) (DryRunResult, error) {
 	if !strings.Contains(manifests, "kind: NetworkPolicy") {
-		return Rehearsal{}, errors.New("standard input:1: kind: write NetworkPolicy or ClusterNetworkPolicy")
+		return DryRunResult{}, errors.New("standard input:1: kind: write NetworkPolicy or ClusterNetworkPolicy")
 	}
-	return Rehearsal{Says: "Connections since 09:14: 2148. Of those, pairs that would be denied: 2, and allowed: 1", Parts: []Part{
+	return DryRunResult{Summary: "Connections since 09:14: 2148. Of those, pairs that would be denied: 2, and allowed: 1", Sections: []Section{
 		{Title: "Would be denied", Lines: []Line{
-			{Verdict: why.Stops, Says: "monitoring/prometheus → data/postgres 9187/TCP: 412 times, last at 11:58:03", Below: []string{"ingress: no rule of data/postgres allows it; before: ingress rule 1 of data/postgres"}},
-			{Verdict: why.Stops, Says: "shop/cart → data/postgres 5432/TCP: 96 times, last at 11:57:49", Below: []string{"ingress: no rule of data/postgres allows it; before: ingress rule 0 of data/postgres"}},
+			{Verdict: why.Blocked, Text: "monitoring/prometheus → data/postgres 9187/TCP: 412 times, last at 11:58:03", Details: []string{"ingress: no rule of data/postgres allows it; before: ingress rule 1 of data/postgres"}},
+			{Verdict: why.Blocked, Text: "shop/cart → data/postgres 5432/TCP: 96 times, last at 11:57:49", Details: []string{"ingress: no rule of data/postgres allows it; before: ingress rule 0 of data/postgres"}},
 		}},
 		{Title: "Would be allowed", Lines: []Line{
-			{Verdict: why.Passes, Says: "shop/search → data/postgres 5432/TCP: 9 times, last at 11:58:12", Below: []string{"ingress: ingress rule 0 of data/postgres; before: no rule of data/postgres allows it"}},
+			{Verdict: why.Passes, Text: "shop/search → data/postgres 5432/TCP: 9 times, last at 11:58:12", Details: []string{"ingress: ingress rule 0 of data/postgres; before: no rule of data/postgres allows it"}},
 		}},
 		{Title: "All changes, including those without recorded traffic", Collapsed: true, Lines: []Line{
-			{Verdict: why.Passes, Says: "data/postgres from shop/search: 5432/TCP (used 9 times)"},
+			{Verdict: why.Passes, Text: "data/postgres from shop/search: 5432/TCP (used 9 times)"},
 		}},
 	}}, nil
 }
 
 // addWorkload adds a workload with the given number of pods, and returns the first pod as a flow endpoint.
-func (c *fakeCluster) addWorkload(namespace, workload string, pods int) flow.Party {
+func (c *fakeCluster) addWorkload(namespace, workload string, pods int) flow.Endpoint {
 	kind, name, _ := strings.Cut(workload, "/")
 	c.inventory.Namespaces = append(c.inventory.Namespaces, namespace)
-	var first flow.Party
+	var first flow.Endpoint
 	for i := range pods {
 		n := len(c.inventory.Pods)
 		p := Pod{Namespace: namespace, Workload: workload, Node: fmt.Sprintf("node-%d", n%3+1), Address: fmt.Sprintf("10.%d.%d.%d", 244+n/600, n%3+1, n/3%200+4), Ready: true}
 		p.Name = map[string]string{"Deployment": fmt.Sprintf("%s-7c9d-%03x", name, 0x2b1+97*n), "StatefulSet": fmt.Sprintf("%s-%d", name, i), "DaemonSet": fmt.Sprintf("%s-%03x", name, 0x3c4+97*n)}[kind]
 		c.inventory.Pods = append(c.inventory.Pods, p)
 		if i == 0 {
-			first = flow.Party{Address: netip.MustParseAddr(p.Address), Who: &flow.Who{Namespace: namespace, Pod: p.Name, Workload: workload, Node: p.Node}}
+			first = flow.Endpoint{Address: netip.MustParseAddr(p.Address), Owner: &flow.Owner{Namespace: namespace, Pod: p.Name, Workload: workload, Node: p.Node}}
 		}
 	}
 	return first
@@ -192,24 +192,24 @@ func (c *fakeCluster) addWorkload(namespace, workload string, pods int) flow.Par
 
 // allowedFlow returns the record of an allowed TCP connection. It is recorded at ingress, or at egress for an external
 // destination.
-func allowedFlow(from, to flow.Party, port uint16) flow.Record {
+func allowedFlow(from, to flow.Endpoint, port uint16) flow.Record {
 	to.Port = port
-	r := flow.Record{Time: time.Now(), Node: "node-2", End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: from, Destination: to, Count: 1}
-	if to.Who == nil {
-		r.End = flow.Egress
+	r := flow.Record{Time: time.Now(), Node: "node-2", Direction: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: from, Destination: to, Count: 1}
+	if to.Owner == nil {
+		r.Direction = flow.Egress
 	}
 	return r
 }
 
-func asDenied(r flow.Record, w flow.Why) flow.Record {
-	r.Verdict, r.Why = flow.Denied, &w
+func asDenied(r flow.Record, w flow.Decision) flow.Record {
+	r.Verdict, r.Decision = flow.Denied, &w
 	return r
 }
 
 // shopCluster returns the cluster of a small online shop, with allowed, denied and audited flows.
 func shopCluster() *fakeCluster {
 	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "production", HiddenWhenEmpty: "^kith-test-"}}
-	outside := func(a string) flow.Party { return flow.Party{Address: netip.MustParseAddr(a)} }
+	outside := func(a string) flow.Endpoint { return flow.Endpoint{Address: netip.MustParseAddr(a)} }
 	ingress := c.addWorkload("ingress", "DaemonSet/envoy", 3)
 	web, api, cart := c.addWorkload("shop", "Deployment/web", 4), c.addWorkload("shop", "Deployment/api", 3), c.addWorkload("shop", "Deployment/cart", 2)
 	search, mailer := c.addWorkload("shop", "Deployment/search", 2), c.addWorkload("shop", "Deployment/mailer", 1)
@@ -218,11 +218,11 @@ func shopCluster() *fakeCluster {
 	prometheus, grafana := c.addWorkload("monitoring", "StatefulSet/prometheus", 1), c.addWorkload("monitoring", "Deployment/grafana", 1)
 	dns := c.addWorkload("kube-system", "Deployment/coredns", 2)
 	rule := 0
-	lock := flow.Why{Tier: "Admin", Policy: "no-metadata", Rule: &rule}
+	lock := flow.Decision{Tier: "Admin", Policy: "no-metadata", Rule: &rule}
 	metadata := asDenied(allowedFlow(mailer, outside("169.254.169.254"), 80), lock)
-	isolated := func(p string) flow.Why { return flow.Why{Tier: "NetworkPolicy", IsolatedBy: []string{p}} }
+	isolated := func(p string) flow.Decision { return flow.Decision{Tier: "NetworkPolicy", IsolatedBy: []string{p}} }
 	audited := allowedFlow(prometheus, api, 9090)
-	audited.Audit = &flow.Audit{Verdict: flow.Denied, Why: isolated("shop/default-deny")}
+	audited.Audit = &flow.Audit{Verdict: flow.Denied, Decision: isolated("shop/default-deny")}
 	c.pastFlows = []flow.Record{
 		allowedFlow(outside("203.0.113.7"), ingress, 443), allowedFlow(outside("198.51.100.24"), ingress, 443), allowedFlow(ingress, web, 8080), allowedFlow(ingress, api, 8080),
 		allowedFlow(web, api, 8080), allowedFlow(api, cart, 8080), allowedFlow(api, search, 8080), allowedFlow(api, pay, 8443), allowedFlow(pay, ledger, 5000), allowedFlow(cart, cache, 6379),
@@ -235,7 +235,7 @@ func shopCluster() *fakeCluster {
 		c.pastFlows[i].Count = uint64(1 + i*i%17)
 	}
 	// a pod of a deleted `kith test` namespace, which the page must hide
-	deleted := flow.Party{Who: &flow.Who{Namespace: "kith-test-b2c4d", Pod: "open-1"}}
+	deleted := flow.Endpoint{Owner: &flow.Owner{Namespace: "kith-test-b2c4d", Pod: "open-1"}}
 	c.pastFlows = append(c.pastFlows, asDenied(allowedFlow(deleted, dns, 53), isolated("kith-test-b2c4d/closed")))
 	c.inventory.Policies = []Policy{
 		{Name: "no-metadata", Tier: "Admin", Subjects: c.podsWithPrefix(""), Egress: []string{"allows pods app=agent in kube-system", "denies 169.254.169.254/32"}},
@@ -260,7 +260,7 @@ func (c *fakeCluster) podsWithPrefix(prefix string) (names []string) {
 // three others.
 func largeCluster(workloads int) *fakeCluster {
 	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "city"}}
-	var all []flow.Party
+	var all []flow.Endpoint
 	for i := range workloads {
 		all = append(all, c.addWorkload(fmt.Sprintf("team-%02d", i/20), fmt.Sprintf("Deployment/%s-%d", []string{"web", "api", "worker", "cache", "gateway"}[i%5], i), 1+i%3))
 	}
@@ -268,7 +268,7 @@ func largeCluster(workloads int) *fakeCluster {
 		for n := range 3 {
 			r := allowedFlow(from, all[(i*7+n*131+20)%len(all)], 8080)
 			if i%50 == 0 && n == 0 {
-				r = asDenied(r, flow.Why{Tier: "NetworkPolicy", IsolatedBy: []string{"team/default-deny"}})
+				r = asDenied(r, flow.Decision{Tier: "NetworkPolicy", IsolatedBy: []string{"team/default-deny"}})
 			}
 			c.pastFlows = append(c.pastFlows, r)
 		}

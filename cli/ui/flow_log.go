@@ -13,10 +13,10 @@ const maxLogEntries = 10_000
 // maxBatchEntries is the maximum number of entries in one server-sent event.
 const maxBatchEntries = 500
 
-// logEntry is a flow record or, if Says is set, a text message, such as a warning that a node does not respond.
+// logEntry is a flow record or, if Message is set, a text message, such as a warning that a node does not respond.
 type logEntry struct {
 	flow.Record
-	Says string `json:"says,omitempty"`
+	Message string `json:"says,omitempty"`
 }
 
 // flowLog is a ring buffer of the latest entries. Each entry has a position: a sequence number that starts at 0 and
@@ -32,17 +32,17 @@ func newFlowLog() *flowLog { return &flowLog{added: make(chan struct{})} }
 
 func (l *flowLog) addRecord(x flow.Record) {
 	// Drop the labels: the page does not show them, and they take most of a record's memory.
-	for _, p := range []*flow.Party{&x.Source, &x.Destination} {
-		if p.Who != nil {
-			who := *p.Who
-			who.Labels, p.Who = nil, &who
+	for _, p := range []*flow.Endpoint{&x.Source, &x.Destination} {
+		if p.Owner != nil {
+			owner := *p.Owner
+			owner.Labels, p.Owner = nil, &owner
 		}
 	}
 	l.add(logEntry{Record: x})
 }
 
 func (l *flowLog) addMessage(text string) {
-	l.add(logEntry{Record: flow.Record{Time: time.Now()}, Says: text})
+	l.add(logEntry{Record: flow.Record{Time: time.Now()}, Message: text})
 }
 
 func (l *flowLog) add(e logEntry) {

@@ -35,13 +35,13 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", serveAsset)
 	mux.HandleFunc("GET /events", s.serveEvents)
-	rehearser, rehearses := s.cluster.(Rehearser)
+	dryRunner, supportsDryRun := s.cluster.(DryRunner)
 	handleJSON(mux, "GET /inventory", func(r *http.Request) (any, error) {
 		all, err := s.cluster.Inventory(r.Context())
 		return struct {
 			Inventory
-			Rehearses bool `json:"rehearses"`
-		}{all, rehearses}, err
+			SupportsDryRun bool `json:"rehearses"`
+		}{all, supportsDryRun}, err
 	})
 	handleJSON(mux, "GET /mesh", s.readMesh)
 	if reporter, ok := s.cluster.(NodeReporter); ok {
@@ -49,21 +49,21 @@ func (s *Server) Handler() http.Handler {
 	}
 	handleJSON(mux, "GET /history", s.readHistory)
 	handleJSON(mux, "GET /why", func(r *http.Request) (any, error) {
-		return s.cluster.Why(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
+		return s.cluster.Trace(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
 	})
 	handleJSON(mux, "GET /denied", func(r *http.Request) (any, error) {
 		return s.cluster.Denied(r.Context(), r.URL.Query().Get("policy"))
 	})
-	if rehearses {
+	if supportsDryRun {
 		handleJSON(mux, "GET /suggest", func(r *http.Request) (any, error) {
-			return rehearser.Suggest(r.Context(), r.URL.Query().Get("workload"), flow.End(r.URL.Query().Get("end")))
+			return dryRunner.Suggest(r.Context(), r.URL.Query().Get("workload"), flow.Direction(r.URL.Query().Get("end")))
 		})
 		handleJSON(mux, "POST /rehearse", func(r *http.Request) (any, error) {
 			manifests, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxManifestBytes))
 			if err != nil {
 				return nil, fmt.Errorf("read policies: %w", err)
 			}
-			return rehearser.Rehearse(r.Context(), string(manifests))
+			return dryRunner.DryRun(r.Context(), string(manifests))
 		})
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -177,7 +177,7 @@ func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 		batch, next, missed, more := s.log.readFrom(position)
 		if missed > 0 && known {
 			batch = append([]logEntry{{Record: flow.Record{
-				Time: time.Now(), Lost: missed, Cause: "the browser was disconnected or could not keep up",
+				Time: time.Now(), Lost: missed, LossCause: "the browser was disconnected or could not keep up",
 			}}}, batch...)
 		}
 		known, position = true, next

@@ -23,8 +23,8 @@ func (idleCluster) Inventory(context.Context) (Inventory, error) {
 	return Inventory{Cluster: "lab"}, nil
 }
 func (idleCluster) Mesh(context.Context) (Mesh, error) { return Mesh{}, errors.New("no node answers") }
-func (idleCluster) Why(_ context.Context, from, to string) (Way, error) {
-	return Way{From: from, To: to}, nil
+func (idleCluster) Trace(_ context.Context, from, to string) (Trace, error) {
+	return Trace{From: from, To: to}, nil
 }
 func (idleCluster) Denied(context.Context, string) (Denials, error) { return Denials{}, nil }
 func (idleCluster) Follow(ctx context.Context, _ func(flow.Record), _ func(string)) error {
@@ -97,15 +97,15 @@ func TestHandlerRejectsCrossOriginAndUnauthorizedRequests(t *testing.T) {
 	}
 }
 
-// dryRunCluster is an idleCluster that also implements Rehearser, the interface for dry runs and suggestions.
+// dryRunCluster is an idleCluster that also implements DryRunner, the interface for dry runs and suggestions.
 type dryRunCluster struct{ idleCluster }
 
-func (dryRunCluster) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
+func (dryRunCluster) Suggest(_ context.Context, workload string, end flow.Direction) (string, error) {
 	return workload + " " + string(end), nil
 }
 
-func (dryRunCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
-	return Rehearsal{Says: manifests}, nil
+func (dryRunCluster) DryRun(_ context.Context, manifests string) (DryRunResult, error) {
+	return DryRunResult{Summary: manifests}, nil
 }
 
 // TestDryRunEndpointRequiresSameOriginAndLimitsBodySize checks POST /rehearse, which is the only endpoint that accepts
@@ -128,12 +128,12 @@ func TestDryRunEndpointRequiresSameOriginAndLimitsBodySize(t *testing.T) {
 	}
 }
 
-// TestSlowBrowserIsToldOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls behind
+// TestSlowBrowserIsNotifiedOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls behind
 // is told how many records it missed.
-func TestSlowBrowserIsToldOfDroppedRecords(t *testing.T) {
+func TestSlowBrowserIsNotifiedOfDroppedRecords(t *testing.T) {
 	s := New(idleCluster{})
 	for range 3 * maxLogEntries {
-		s.log.addRecord(flow.Record{Node: "n", Source: flow.Party{Who: &flow.Who{Labels: map[string]string{"app": "web"}}}})
+		s.log.addRecord(flow.Record{Node: "n", Source: flow.Endpoint{Owner: &flow.Owner{Labels: map[string]string{"app": "web"}}}})
 	}
 	if len(s.log.entries) != maxLogEntries || s.log.entries[0].Source.Labels != nil {
 		t.Errorf("got %d retained records, want %d without labels", len(s.log.entries), maxLogEntries)
@@ -142,11 +142,11 @@ func TestSlowBrowserIsToldOfDroppedRecords(t *testing.T) {
 		t.Errorf("a new browser gets %d records, %d missing", len(first), first[0].Lost)
 	}
 	back := readEvents(t, s, fmt.Sprint(maxLogEntries), 1)
-	if back[0].Lost != maxLogEntries || back[0].Cause == "" || len(back) != maxBatchEntries+1 {
+	if back[0].Lost != maxLogEntries || back[0].LossCause == "" || len(back) != maxBatchEntries+1 {
 		t.Errorf("reconnected browser: got %+v, want a record of the lost entries", back[0].Record)
 	}
 	s.log.addMessage("n does not answer")
-	if all := readEvents(t, s, fmt.Sprint(3*maxLogEntries), 1); len(all) != 1 || all[0].Says != "n does not answer" {
+	if all := readEvents(t, s, fmt.Sprint(3*maxLogEntries), 1); len(all) != 1 || all[0].Message != "n does not answer" {
 		t.Errorf("got newest entries %+v, want only the message", all)
 	}
 }

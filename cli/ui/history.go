@@ -35,17 +35,17 @@ type HistoryGap struct {
 // HistoryEntry is a distinct connection, evaluated in one direction. Fields that a flow.Record also has share its JSON
 // names, so that the page can show both alike.
 type HistoryEntry struct {
-	FirstSeen   time.Time    `json:"firstSeen"`
-	Time        time.Time    `json:"time"` // when it was last recorded
-	End         flow.End     `json:"end"`
-	Verdict     flow.Verdict `json:"verdict"`
-	Protocol    string       `json:"protocol"`
-	Source      HistoryPeer  `json:"source"`
-	Destination HistoryPeer  `json:"destination"`
-	ServiceName string       `json:"serviceName,omitempty"`
-	Reason      string       `json:"reason,omitempty"`
-	Audit       *flow.Audit  `json:"audit,omitempty"`
-	Scan        bool         `json:"scan,omitempty"` // represents attempts on many ports or peers
+	FirstSeen   time.Time      `json:"firstSeen"`
+	Time        time.Time      `json:"time"` // when it was last recorded
+	End         flow.Direction `json:"end"`
+	Verdict     flow.Verdict   `json:"verdict"`
+	Protocol    string         `json:"protocol"`
+	Source      HistoryPeer    `json:"source"`
+	Destination HistoryPeer    `json:"destination"`
+	ServiceName string         `json:"serviceName,omitempty"`
+	Reason      string         `json:"reason,omitempty"`
+	Audit       *flow.Audit    `json:"audit,omitempty"`
+	Scan        bool           `json:"scan,omitempty"` // represents attempts on many ports or peers
 	// Superseded is true if another entry has the connection's current verdict in this direction.
 	Superseded bool `json:"superseded,omitempty"`
 }

@@ -62,14 +62,14 @@ func (b *browser) checkLinesAvoidBoxes(what string) {
 // third flow is denied.
 func graphCluster(namespaces, workloads int, edges [][2]int) *fakeCluster {
 	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "graph", Policies: []Policy{}}}
-	var all []flow.Party
+	var all []flow.Endpoint
 	for i := range workloads {
 		all = append(all, c.addWorkload(fmt.Sprint("ns-", i%namespaces), fmt.Sprint("Deployment/app-", i), 1))
 	}
 	for i, edge := range edges {
 		r := allowedFlow(all[edge[0]], all[edge[1]], 80)
 		if i%3 == 2 {
-			r = asDenied(r, flow.Why{})
+			r = asDenied(r, flow.Decision{})
 		}
 		c.pastFlows = append(c.pastFlows, r)
 	}

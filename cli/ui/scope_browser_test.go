@@ -135,7 +135,7 @@ func testTablesSplitNoWord(t *testing.T, b *browser) {
 	c := shopCluster()
 	long := c.addWorkload("customer-analytics-pipeline-production-eu-central", "Deployment/realtime-recommendation-feature-extractor-canary", 1)
 	unbroken := c.addWorkload(strings.Repeat("n", 63), "StatefulSet/"+strings.Repeat("w", 52), 1)
-	denial := asDenied(allowedFlow(long, unbroken, 65535), flow.Why{IsolatedBy: []string{long.Namespace + "/default-deny-all-ingress-and-egress"}})
+	denial := asDenied(allowedFlow(long, unbroken, 65535), flow.Decision{IsolatedBy: []string{long.Namespace + "/default-deny-all-ingress-and-egress"}})
 	denial.Time, denial.Count = denial.Time.Add(-48*time.Hour), 123456
 	c.pastFlows = append([]flow.Record{denial}, c.pastFlows...)
 	c.pastFlows[len(c.pastFlows)-2].ServiceName = "data/postgres"
@@ -175,7 +175,7 @@ func testIPFamilies(t *testing.T, b *browser) {
 	c := &fakeCluster{liveFlows: make(chan flow.Record), histories: map[string]History{"shop": shopHistory()}}
 	c.inventory.Policies = []Policy{}
 	ipv4 := allowedFlow(c.addWorkload("monitoring", "StatefulSet/prometheus", 1), c.addWorkload("shop", "Deployment/cart", 1), 9090)
-	ipv6 := asDenied(ipv4, flow.Why{Policy: "ipv4-only"})
+	ipv6 := asDenied(ipv4, flow.Decision{Policy: "ipv4-only"})
 	ipv6.Source.Address, ipv6.Destination.Address = netip.MustParseAddr("fd00::1"), netip.MustParseAddr("fd00::2")
 	ipv6.Time, ipv4.Time = time.Now().Add(-time.Minute), time.Now()
 	for _, records := range [][]flow.Record{{ipv6, ipv4}, {ipv6}} {

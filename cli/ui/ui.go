@@ -31,8 +31,8 @@ import (
 type Cluster interface {
 	Inventory(context.Context) (Inventory, error)
 	Mesh(context.Context) (Mesh, error)
-	// Why traces a connection. from and to have the syntax of the arguments of `kith why`.
-	Why(ctx context.Context, from, to string) (Way, error)
+	// Trace traces a connection. from and to have the syntax of the arguments of `kith why`.
+	Trace(ctx context.Context, from, to string) (Trace, error)
 	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
 	Denied(ctx context.Context, policy string) (Denials, error)
 	// Follow streams flow records until ctx is done. It calls onRecord for each record, and warn with a message about
@@ -40,14 +40,14 @@ type Cluster interface {
 	Follow(ctx context.Context, onRecord func(flow.Record), warn func(string)) error
 }
 
-// Rehearser is an optional interface of a Cluster, for dry runs and suggestions of policies. Without it, the page hides
+// DryRunner is an optional interface of a Cluster, for dry runs and suggestions of policies. Without it, the page hides
 // those features.
-type Rehearser interface {
-	// Rehearse evaluates the policies in manifests against the recorded flows, without applying them.
-	Rehearse(ctx context.Context, manifests string) (Rehearsal, error)
+type DryRunner interface {
+	// DryRun evaluates the policies in manifests against the recorded flows, without applying them.
+	DryRun(ctx context.Context, manifests string) (DryRunResult, error)
 	// Suggest returns least-privilege policies, as YAML, that allow a workload's recorded flows in one direction.
 	// workload has the form namespace/kind/name.
-	Suggest(ctx context.Context, workload string, end flow.End) (string, error)
+	Suggest(ctx context.Context, workload string, end flow.Direction) (string, error)
 }
 
 // NodeReporter is an optional interface of a Cluster. It returns one node's full report, which the page needs when Mesh
@@ -76,13 +76,13 @@ type Inventory struct {
 
 // Pod describes a pod for the page. Workload has the same form as in flow records, so that the page can match the two.
 type Pod struct {
-	Namespace string `json:"namespace"`
-	Name      string `json:"name"`
-	Workload  string `json:"workload,omitempty"` // kind/name
-	Node      string `json:"node,omitempty"`
-	Address   string `json:"address,omitempty"`
-	Trouble   string `json:"trouble,omitempty"`
-	Ready     bool   `json:"ready"`
+	Namespace         string `json:"namespace"`
+	Name              string `json:"name"`
+	Workload          string `json:"workload,omitempty"` // kind/name
+	Node              string `json:"node,omitempty"`
+	Address           string `json:"address,omitempty"`
+	UnreachableReason string `json:"trouble,omitempty"`
+	Ready             bool   `json:"ready"`
 	// HistoryWorkload is the pod's workload as a History names it, if that differs from Workload.
 	HistoryWorkload string `json:"historyWorkload,omitempty"`
 }
@@ -103,8 +103,8 @@ type Policy struct {
 // Mesh is the state of all nodes. In a large cluster, their reports are summarized.
 type Mesh struct {
 	Nodes []Node `json:"nodes"`
-	// Trouble lists the problems that `kith status` reports, as text.
-	Trouble []string `json:"trouble"`
+	// ProblemTexts lists the problems that `kith status` reports, as text.
+	ProblemTexts []string `json:"trouble"`
 	// Problems is Trouble in structured form.
 	Problems []Problem `json:"problems,omitempty"`
 	// Unavailable explains why the user cannot see the mesh. If it is set, the other fields are empty.
@@ -124,50 +124,50 @@ type Node struct {
 	Report *agentapi.Report `json:"report,omitempty"`
 }
 
-// Denials holds records of denied flows. Silent has a message for each node that did not respond.
+// Denials holds records of denied flows. NodeErrors has a message for each node that did not respond.
 type Denials struct {
-	Records []flow.Record `json:"records"`
-	Silent  []string      `json:"silent"`
+	Records    []flow.Record `json:"records"`
+	NodeErrors []string      `json:"silent"`
 	// Unavailable explains why the denials are unknown. If it is set, the other fields are empty.
 	Unavailable string `json:"unavailable,omitempty"`
 }
 
-// Way is the trace of a connection: its verdict and the hops on its path.
-type Way struct {
-	From     string      `json:"from"`
-	To       string      `json:"to"`
-	Verdict  why.Verdict `json:"verdict"`
-	Says     string      `json:"says"`
-	Stations []Station   `json:"stations"`
-	Notes    []string    `json:"notes,omitempty"`
-	// Seen has a line for each recent flow record of the connection.
-	Seen []string `json:"seen,omitempty"`
+// Trace is the trace of a connection: its verdict and the hops on its path.
+type Trace struct {
+	From    string      `json:"from"`
+	To      string      `json:"to"`
+	Verdict why.Verdict `json:"verdict"`
+	Summary string      `json:"says"`
+	Hops    []Hop       `json:"stations"`
+	Notes   []string    `json:"notes,omitempty"`
+	// RecentRecords has a line for each recent flow record of the connection.
+	RecentRecords []string `json:"seen,omitempty"`
 	// Suggested has the policies that would allow the connection, as YAML.
 	Suggested string `json:"suggested,omitempty"`
 }
 
-// Station is one hop in the trace of a connection.
-type Station struct {
-	Kind why.Kind `json:"kind"`
+// Hop is one hop in the trace of a connection.
+type Hop struct {
+	Kind why.HopKind `json:"kind"`
 	Line
 }
 
-// Line is one line of a result: a verdict, its text (Says), and the details shown below it.
+// Line is one line of a result: a verdict, its text (Text), and the details shown below it.
 type Line struct {
 	Verdict why.Verdict `json:"verdict"`
-	Says    string      `json:"says"`
-	Below   []string    `json:"below,omitempty"`
+	Text    string      `json:"says"`
+	Details []string    `json:"below,omitempty"`
 }
 
-// Rehearsal is the result of a dry run: the effect that applying some policies would have.
-type Rehearsal struct {
-	Says  string   `json:"says"`
-	Parts []Part   `json:"parts"`
-	Notes []string `json:"notes,omitempty"` // warnings, such as incomplete flow records
+// DryRunResult is the result of a dry run: the effect that applying some policies would have.
+type DryRunResult struct {
+	Summary  string    `json:"says"`
+	Sections []Section `json:"parts"`
+	Notes    []string  `json:"notes,omitempty"` // warnings, such as incomplete flow records
 }
 
-// Part is a titled section of a dry run's result.
-type Part struct {
+// Section is a titled section of a dry run's result.
+type Section struct {
 	Title string `json:"title"`
 	Lines []Line `json:"lines"`
 	// Collapsed hides the lines until the user opens the section.

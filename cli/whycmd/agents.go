@@ -31,8 +31,8 @@ func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
 
 // runLocalWhy runs `kith why --local` for ask.Flow in the agent's container on ask.Node, and decodes the output into
 // response.
-func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any, flags ...string) error {
-	f, port := ask.Flow, "icmp"
+func (a agentClient) runLocalWhy(ctx context.Context, request why.Request, response any, flags ...string) error {
+	f, port := request.Flow, "icmp"
 	if f.Port != 0 {
 		port = fmt.Sprintf("%d/%s", f.Port, identity.Protocol(f.Protocol))
 	}
@@ -41,7 +41,7 @@ func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any,
 		extraTime = agentapi.ProbeTimeout
 	}
 	args := []string{f.Source.String(), "[" + f.Destination.String() + "]:" + port}
-	return a.execWhy(ctx, ask.Node, extraTime, response, append(args, flags...))
+	return a.execWhy(ctx, request.Node, extraTime, response, append(args, flags...))
 }
 
 // execWhy runs `kith why --local` with args on a node. It extends the request timeout by extraTime.
@@ -85,38 +85,38 @@ func LocalLookup(ctx context.Context, socket, request string) (agentapi.LookupRe
 // combines the responses. An agent that does not respond appears in the result with its error.
 //
 // It also returns j as corrected by the responses.
-func (a agentClient) checkPath(ctx context.Context, j why.Journey) (why.Result, why.Journey) {
-	answers := a.queryAll(ctx, j.Asks())
-	if len(answers) > 0 {
-		if local, isLocal := j.WithLocalDestination(answers[0]); isLocal {
-			j, answers = local, a.queryAll(ctx, local.Asks())
-		} else if observed, differs := j.WithObservedSource(answers[0]); differs {
-			j, answers = observed, append(answers[:1], a.queryAll(ctx, observed.Asks()[1:])...)
+func (a agentClient) checkPath(ctx context.Context, trace why.Trace) (why.Result, why.Trace) {
+	responses := a.queryAll(ctx, trace.Requests())
+	if len(responses) > 0 {
+		if local, isLocal := trace.WithLocalDestination(responses[0]); isLocal {
+			trace, responses = local, a.queryAll(ctx, local.Requests())
+		} else if observed, differs := trace.WithObservedSource(responses[0]); differs {
+			trace, responses = observed, append(responses[:1], a.queryAll(ctx, observed.Requests()[1:])...)
 		}
 	}
-	if ask, ok := j.GatewayAsk(answers); ok {
-		answers[0].Gateway = new(a.query(ctx, ask))
+	if request, ok := trace.GatewayRequest(responses); ok {
+		responses[0].Gateway = new(a.query(ctx, request))
 	}
-	return j.Arrive(answers, time.Now()), j
+	return trace.Complete(responses, time.Now()), trace
 }
 
-func (a agentClient) queryAll(ctx context.Context, asks []why.Ask) []why.Answer {
-	answers := make([]why.Answer, len(asks))
+func (a agentClient) queryAll(ctx context.Context, requests []why.Request) []why.Response {
+	responses := make([]why.Response, len(requests))
 	var group sync.WaitGroup
-	for i, ask := range asks {
-		group.Go(func() { answers[i] = a.query(ctx, ask) })
+	for i, request := range requests {
+		group.Go(func() { responses[i] = a.query(ctx, request) })
 	}
 	group.Wait()
-	return answers
+	return responses
 }
 
-func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
+func (a agentClient) query(ctx context.Context, request why.Request) why.Response {
 	var report LocalReport
-	err := a.runLocalWhy(ctx, ask, &report, FlowFlags(ask.Flow)...)
+	err := a.runLocalWhy(ctx, request, &report, FlowFlags(request.Flow)...)
 	if err != nil {
-		return why.Answer{Error: err.Error()}
+		return why.Response{Error: err.Error()}
 	}
-	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
+	return why.Response{Report: report.Report, NodeTrace: &report.NodeTrace, Flows: report.Flows}
 }
 
 // FlowFlags returns the flags with which `kith why --local` gets the fields of f that its arguments cannot express.
@@ -131,10 +131,10 @@ func FlowFlags(f agentapi.Flow) (flags []string) {
 	return flags
 }
 
-func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.Probe) {
-	ask, err := j.ProbeRequest()
+func (a agentClient) probe(ctx context.Context, trace why.Trace) (result agentapi.Probe) {
+	request, err := trace.ProbeRequest()
 	if err == nil {
-		err = a.runLocalWhy(ctx, ask, &result, "--probe")
+		err = a.runLocalWhy(ctx, request, &result, "--probe")
 	}
 	if err != nil {
 		return agentapi.Probe{Outcome: agentapi.ProbeInconclusive, Detail: err.Error()}
@@ -145,7 +145,7 @@ func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.
 // LocalReport is the output of `kith why --local -o json`: the kernel's verdict for a flow, the agent's status report,
 // and the latest matching flow records.
 type LocalReport struct {
-	agentapi.Passage
+	agentapi.NodeTrace
 	Report *agentapi.Report `json:"report,omitempty"`
 	Flows  []flow.Record    `json:"flows,omitempty"`
 }
@@ -154,12 +154,12 @@ type LocalReport struct {
 func (r LocalReport) Verdict() why.Verdict {
 	v := why.Passes
 	for _, c := range r.Checks {
-		if v != why.Stops && c.Result != agentapi.CheckPassed {
+		if v != why.Blocked && c.Result != agentapi.CheckPassed {
 			v = checkVerdict(c)
 		}
 	}
-	if !r.Passes {
-		return why.Stops
+	if !r.Accepted {
+		return why.Blocked
 	}
 	return v
 }
@@ -169,7 +169,7 @@ func checkVerdict(c agentapi.Check) why.Verdict {
 	case agentapi.CheckPassed:
 		return why.Passes
 	case agentapi.CheckFailed:
-		return why.Stops
+		return why.Blocked
 	}
 	return why.Unclear
 }
@@ -180,7 +180,7 @@ func ProbeVerdict(p agentapi.Probe) why.Verdict {
 	case agentapi.ProbeConnected:
 		return why.Passes
 	case agentapi.ProbeFailed:
-		return why.Stops
+		return why.Blocked
 	}
 	return why.Unclear
 }
@@ -191,7 +191,7 @@ const recentFlowLimit = 4
 // Local queries this node's agent about a flow. Only the kernel's verdict is required: the status report and the flow
 // records are omitted if they are unavailable.
 func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalReport, err error) {
-	if local.Passage, err = client.Passage(ctx, socket, f); err != nil {
+	if local.NodeTrace, err = client.NodeTrace(ctx, socket, f); err != nil {
 		return local, err
 	}
 	if report, err := client.Status(ctx, socket); err == nil {

@@ -42,7 +42,7 @@ func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
 			continue
 		}
 		err = r.Suggest()
-		if text, _ := suggestcmd.YAML(r.Suggested); !strings.Contains(text, tt.suggested) {
+		if text, _ := suggestcmd.RenderNetworkPolicies(r.Suggested); !strings.Contains(text, tt.suggested) {
 			t.Errorf("%s → %s: want a suggestion with %q, got %v and:\n%s", tt.from, tt.to, tt.suggested, err, text)
 		}
 	}

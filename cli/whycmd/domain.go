@@ -73,7 +73,7 @@ func (d *resolution) subject() string {
 }
 
 // applyTo returns q with the addresses and names of a successful lookup.
-func (d *resolution) applyTo(q why.Question) why.Question {
+func (d *resolution) applyTo(q why.Query) why.Query {
 	t, names := &q.To, d.result.Names
 	if d.OfSource {
 		t = &q.From
@@ -89,11 +89,11 @@ func (d *resolution) applyTo(q why.Question) why.Question {
 }
 
 // successHop returns the hop for a successful lookup.
-func (d *resolution) successHop() why.Station {
+func (d *resolution) successHop() why.Hop {
 	const maxListed = 4
 	r := d.result
-	s := why.Station{
-		Kind: why.DNS, Node: d.Node, Verdict: why.Passes, Says: fmt.Sprintf("%s resolves %s to %s", d.client(), d.subject(), phrase.List(r.Addresses, maxListed)),
+	s := why.Hop{
+		Kind: why.HopDNS, Node: d.Node, Verdict: why.Passes, Summary: fmt.Sprintf("%s resolves %s to %s", d.client(), d.subject(), phrase.List(r.Addresses, maxListed)),
 		Notes: []string{strings.TrimSuffix("from "+r.Detail+": "+strings.Join(r.Names, " → "), ": ")},
 	}
 	switch {
@@ -109,13 +109,13 @@ func (d *resolution) successHop() why.Station {
 }
 
 // failureHop returns the hop for a lookup that found no address.
-func (d *resolution) failureHop() why.Station {
-	s := why.Station{Kind: why.DNS, Node: d.Node, Verdict: why.Stops, Says: fmt.Sprintf("%s cannot resolve %s: %s", d.client(), d.subject(), d.result.Detail)}
+func (d *resolution) failureHop() why.Hop {
+	s := why.Hop{Kind: why.HopDNS, Node: d.Node, Verdict: why.Blocked, Summary: fmt.Sprintf("%s cannot resolve %s: %s", d.client(), d.subject(), d.result.Detail)}
 	switch {
 	case d.result.Outcome == agentapi.LookupInconclusive, d.OfSource:
-		s.Verdict, s.Says = why.Unclear, fmt.Sprintf("the IP of %s is unknown: %s", d.subject(), d.result.Detail)
+		s.Verdict, s.Summary = why.Unclear, fmt.Sprintf("the IP of %s is unknown: %s", d.subject(), d.result.Detail)
 	case d.assumption != "":
-		s.Verdict, s.Says = why.Unclear, "with the assumed DNS settings, "+s.Says
+		s.Verdict, s.Summary = why.Unclear, "with the assumed DNS settings, "+s.Summary
 	}
 	if len(d.result.Tried) > 0 {
 		s.Notes = append(s.Notes, "tried "+strings.Join(d.result.Tried, ", "))
@@ -127,7 +127,7 @@ func (d *resolution) failureHop() why.Station {
 }
 
 // traceDomain resolves the domain name at one end of q, and then traces the connection to or from its IPs.
-func (r *Report) traceDomain(ctx context.Context, q why.Question, d resolution, lookUp lookupFunc) (err error) {
+func (r *Report) traceDomain(ctx context.Context, q why.Query, d resolution, lookUp lookupFunc) (err error) {
 	if err := d.resolve(ctx, r.agents.client, lookUp); err != nil {
 		d.result = agentapi.LookupResult{Outcome: agentapi.LookupInconclusive, Detail: err.Error()}
 	}
@@ -142,10 +142,10 @@ func (r *Report) traceDomain(ctx context.Context, q why.Question, d resolution, 
 
 // checkClusterName resolves a destination that is written as a cluster DNS name, such as api.shop, from the source pod.
 // The path is already traced from the API server's objects, so a lookup that cannot be made only adds a note.
-func (r *Report) checkClusterName(ctx context.Context, q why.Question, lookUp lookupFunc) error {
+func (r *Report) checkClusterName(ctx context.Context, q why.Query, lookUp lookupFunc) error {
 	host, _, _ := strings.Cut(q.To.Text, ":")
 	// A name without a kind may also be that of a pod with a dot in its name.
-	viaService := q.To.Kind != "" || slices.ContainsFunc(r.Stations, func(s why.Station) bool { return s.Kind == why.Balancing })
+	viaService := q.To.Kind != "" || slices.ContainsFunc(r.Hops, func(s why.Hop) bool { return s.Kind == why.HopService })
 	if !viaService || q.To.Address.IsValid() || !strings.Contains(host, ".") || strings.Contains(host, "/") {
 		return nil
 	}
@@ -167,8 +167,8 @@ func (r *Report) checkClusterName(ctx context.Context, q why.Question, lookUp lo
 	case len(d.result.Addresses) > 0 && d.isShadowed():
 		err = r.traceResolved(ctx, q, d)
 	case len(d.result.Addresses) > 0:
-		r.Stations = slices.Insert(r.Stations, 0, d.successHop())
-	case r.Verdict != why.Stops:
+		r.Hops = slices.Insert(r.Hops, 0, d.successHop())
+	case r.Verdict != why.Blocked:
 		r.plannedPath = unresolved
 		r.stopAtLookup(ctx, q, d)
 	}
@@ -182,24 +182,24 @@ func (d *resolution) isShadowed() bool {
 	if len(d.result.Names) == 0 {
 		return true
 	}
-	asked, _, _ := strings.Cut(strings.ToLower(d.Name)+".", ".svc.")
-	return !strings.HasPrefix(d.result.Names[0]+".", strings.TrimSuffix(asked, ".")+".svc.")
+	queried, _, _ := strings.Cut(strings.ToLower(d.Name)+".", ".svc.")
+	return !strings.HasPrefix(d.result.Names[0]+".", strings.TrimSuffix(queried, ".")+".svc.")
 }
 
 // traceResolved traces the connection to or from the IPs of a successful lookup.
-func (r *Report) traceResolved(ctx context.Context, q why.Question, d resolution) (err error) {
+func (r *Report) traceResolved(ctx context.Context, q why.Query, d resolution) (err error) {
 	if r.snapshot, r.plannedPath, err = planPath(ctx, r.agents.client, d.applyTo(q)); err != nil {
 		return err
 	}
 	r.checkPaths(ctx)
-	r.Stations = slices.Insert(r.Stations, 0, d.successHop())
+	r.Hops = slices.Insert(r.Hops, 0, d.successHop())
 	return nil
 }
 
 // stopAtLookup sets the result for a lookup that found no address.
-func (r *Report) stopAtLookup(ctx context.Context, q why.Question, d resolution) {
+func (r *Report) stopAtLookup(ctx context.Context, q why.Query, d resolution) {
 	hop := d.failureHop()
-	cause := hop.Says
+	cause := hop.Summary
 	if d.result.Outcome == agentapi.LookupUnanswered && !d.OfSource {
 		if blocker := r.traceNameServer(ctx, d, &hop); blocker != "" {
 			cause += ", because the query is blocked: " + blocker
@@ -208,7 +208,7 @@ func (r *Report) stopAtLookup(ctx context.Context, q why.Question, d resolution)
 	hop.Notes = append(hop.Notes, "to trace the connection without DNS, pass an IP address instead of the name")
 	r.otherFamily = nil
 	r.Result = why.Result{
-		From: q.From.Text, To: q.To.Text, Verdict: hop.Verdict, At: why.DNS, Cause: cause, Stations: []why.Station{hop}, Unchecked: r.snapshot.Unchecked,
+		From: q.From.Text, To: q.To.Text, Verdict: hop.Verdict, AtHop: why.HopDNS, Cause: cause, Hops: []why.Hop{hop}, Unchecked: r.snapshot.Unchecked,
 	}
 }
 
@@ -220,7 +220,7 @@ func (r *Report) addLookup(d resolution) {
 
 // traceNameServer traces the path to a name server that did not respond, and adds the findings to hop. It returns what
 // blocks that path, or "".
-func (r *Report) traceNameServer(ctx context.Context, d resolution, hop *why.Station) (cause string) {
+func (r *Report) traceNameServer(ctx context.Context, d resolution, hop *why.Hop) (cause string) {
 	const dnsPort = 53
 	to := netip.AddrPortFrom(d.result.Server, dnsPort).String()
 	if d.result.TCP {
@@ -241,7 +241,7 @@ func (r *Report) traceNameServer(ctx context.Context, d resolution, hop *why.Sta
 		return ""
 	}
 	hop.Notes = append(hop.Notes, "the query "+Outcome(path.Result), fmt.Sprintf("for its path, run: kith why %s %s", d.client(), to))
-	if path.Verdict != why.Stops {
+	if path.Verdict != why.Blocked {
 		return ""
 	}
 	r.blockedQuery = &path

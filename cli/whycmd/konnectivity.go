@@ -16,7 +16,7 @@ import (
 // throughKonnectivity replaces the trace of a direct connection from the API server with one from Konnectivity's agents,
 // if the cluster has any. No API object shows whether the API server uses the agents, so a failure is certain only if
 // the direct connection does not get through either.
-func throughKonnectivity(ctx context.Context, q why.Question, direct Report) (Report, error) {
+func throughKonnectivity(ctx context.Context, q why.Query, direct Report) (Report, error) {
 	isAgent := func(p why.Pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }
 	pods, err := (&objectSelection{client: direct.agents.client}).searchPodMetadata(ctx, metav1.NamespaceSystem, metav1.ListOptions{}, isAgent)
 	if err != nil {
@@ -34,11 +34,11 @@ func throughKonnectivity(ctx context.Context, q why.Question, direct Report) (Re
 	}
 	r, err := run(ctx, direct.agents, q, direct.agents.lookUp)
 	r.Unchecked = append(slices.Clip(r.Unchecked), "whether the API server connects through konnectivity-agent, as this trace assumes")
-	if r.Verdict == why.Stops && direct.Verdict == why.Passes {
+	if r.Verdict == why.Blocked && direct.Verdict == why.Passes {
 		r.Verdict, r.Partial = why.Unclear, false
 		r.Cause = "a direct connection gets through, but one through Konnectivity fails: " + r.Cause
 		for i, family := range r.Families {
-			if family.Verdict == why.Stops {
+			if family.Verdict == why.Blocked {
 				r.Families[i].Verdict, r.Families[i].Partial = why.Unclear, false
 			}
 		}

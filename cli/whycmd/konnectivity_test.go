@@ -48,7 +48,7 @@ func TestTraceFromAPIServerStartsAtKonnectivityAgents(t *testing.T) {
 				t.Errorf("got\n%s\nwant %s and %q", got, tt.sign, tt.want)
 			}
 			err = r.Suggest()
-			if got, _ := suggestcmd.YAML(r.Suggested); !strings.Contains(got, tt.suggested) {
+			if got, _ := suggestcmd.RenderNetworkPolicies(r.Suggested); !strings.Contains(got, tt.suggested) {
 				t.Errorf("got %v and the suggestion\n%s\nwant %q", err, got, tt.suggested)
 			}
 		})

@@ -107,7 +107,7 @@ func formatResult(r why.Result, err error) string {
 
 // forEachQuery calls visit with a `kith why` query for each combination of endpoint kinds (pod, workload, Service,
 // node, IP), including names that do not exist.
-func forEachQuery(t *testing.T, visit func(name string, q why.Question)) {
+func forEachQuery(t *testing.T, visit func(name string, q why.Query)) {
 	for _, from := range []string{"deploy/web", "den/thief", "svc/api", "node/node-1", "10.244.2.7", "203.0.113.7", "thief"} {
 		for _, to := range []string{
 			"api-0:8080", "svc/api:80", "api.shop:80", "svc/late", "node/node-1:30080", "10.244.2.7:8080", "10.244.2.99:80", "10.96.0.99:80",
@@ -122,8 +122,8 @@ func forEachQuery(t *testing.T, visit func(name string, q why.Question)) {
 	}
 }
 
-func formatPlan(_ cluster.Snapshot, j why.Journey, err error) string {
-	return formatResult(j.Arrive(make([]why.Answer, len(j.Asks())), time.Time{}), err)
+func formatPlan(_ cluster.Snapshot, trace why.Trace, err error) string {
+	return formatResult(trace.Complete(make([]why.Response, len(trace.Requests())), time.Time{}), err)
 }
 
 // webDeployment returns a Deployment that owns a pod of the example cluster.
@@ -140,7 +140,7 @@ func TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster(t *testing.T) {
 	for _, server := range []*objectServer{{}, {forbidWorkloads: true}} {
 		k := server.client(t)
 		server.Items = append(server.Items, webDeployment())
-		forEachQuery(t, func(name string, q why.Question) {
+		forEachQuery(t, func(name string, q why.Query) {
 			want := formatPlan(planFromPermittedObjects(t.Context(), k, q))
 			server.listedAllPods.Store(false)
 			if got := formatPlan(planPath(t.Context(), k, q)); got != want || server.listedAllPods.Load() {
@@ -167,7 +167,7 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 			"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": map[string]any{"namespace": "kith-system", "name": "kith"},
 			"spec": map[string]any{"selector": map[string]any{"matchExpressions": []any{map[string]any{"key": "x", "operator": "DoesNotExist"}}}},
 		}})
-		forEachQuery(t, func(name string, q why.Question) {
+		forEachQuery(t, func(name string, q why.Query) {
 			_, _ = Run(t.Context(), k, q) // only the number of pods read matters here
 			counts[name] = server.podsSent.Swap(0)
 		})

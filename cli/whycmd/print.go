@@ -19,7 +19,7 @@ func verdictSymbol(v why.Verdict) string {
 	switch v {
 	case why.Passes:
 		return "✓"
-	case why.Stops:
+	case why.Blocked:
 		return "✗"
 	}
 	return "?"
@@ -28,15 +28,15 @@ func verdictSymbol(v why.Verdict) string {
 // Print writes the path of a connection, with one line per hop and the details below each.
 func Print(w io.Writer, r why.Result) {
 	fmt.Fprintf(w, "%s %s → %s %s\n", verdictSymbol(r.Verdict), r.From, r.To, Outcome(r))
-	for _, s := range r.Stations {
-		if s.Kernel != nil && s.Kernel.Differs {
-			fmt.Fprintf(w, "!!! %s\n", MismatchWarning(s))
+	for _, hop := range r.Hops {
+		if hop.Kernel != nil && hop.Kernel.Differs {
+			fmt.Fprintf(w, "!!! %s\n", MismatchWarning(hop))
 		}
 	}
 	fmt.Fprintln(w)
-	for _, s := range r.Stations {
-		fmt.Fprintf(w, "  %s %-8s %s\n", verdictSymbol(s.Verdict), s.Kind, Summary(s))
-		for _, line := range Details(s) {
+	for _, hop := range r.Hops {
+		fmt.Fprintf(w, "  %s %-8s %s\n", verdictSymbol(hop.Verdict), hop.Kind, Summary(hop))
+		for _, line := range Details(hop) {
 			fmt.Fprintf(w, "%13s%s\n", "", line)
 		}
 	}
@@ -54,13 +54,13 @@ func Print(w io.Writer, r why.Result) {
 	} else if r.Encryption != "" {
 		fmt.Fprintf(w, "\n%s\n", encryptionText(r.Encryption))
 	}
-	if r.Others != "" {
-		fmt.Fprintf(w, "\nThis is %s.\n", r.Others)
+	if r.OtherPaths != "" {
+		fmt.Fprintf(w, "\nThis is %s.\n", r.OtherPaths)
 	}
-	if len(r.Seen) > 0 {
+	if len(r.RecentFlows) > 0 {
 		fmt.Fprintln(w, "\nRecent flow records:")
 	}
-	for _, record := range r.Seen {
+	for _, record := range r.RecentFlows {
 		fmt.Fprintf(w, "  %s\n", record)
 	}
 	if len(r.Unchecked) > 0 {
@@ -101,8 +101,8 @@ func Outcome(r why.Result) string {
 const partialSuffix = " on some paths"
 
 func endsOutside(r why.Result) bool {
-	last := r.Stations[len(r.Stations)-1]
-	return last.Kind == why.Destination && last.Node == ""
+	last := r.Hops[len(r.Hops)-1]
+	return last.Kind == why.HopDestination && last.Node == ""
 }
 
 // familyOutcome is like Outcome, for one IP family of r.
@@ -135,39 +135,39 @@ func FamilyNotes(r why.Result) []string {
 }
 
 // Summary returns the one-line description of a hop. For a policy hop, it includes the node that enforces the policy.
-func Summary(s why.Station) string {
-	if s.Policy != nil {
-		return s.Node + ": " + s.Says
+func Summary(hop why.Hop) string {
+	if hop.Policy != nil {
+		return hop.Node + ": " + hop.Summary
 	}
-	return s.Says
+	return hop.Summary
 }
 
 // Details returns the explanatory lines that are printed below a hop.
-func Details(s why.Station) []string {
+func Details(hop why.Hop) []string {
 	var lines []string
-	if s.Policy != nil && s.Policy.Nearest != nil {
-		n := s.Policy.Nearest
+	if hop.Policy != nil && hop.Policy.Nearest != nil {
+		n := hop.Policy.Nearest
 		rule := fmt.Sprintf("rule %d of %s", n.Rule, n.Policy)
 		if n.Name != "" {
 			rule += fmt.Sprintf(" (%s)", n.Name)
 		}
 		lines = append(lines, "the closest match is "+rule+":")
-		for _, d := range n.Differs {
+		for _, d := range n.Mismatches {
 			lines = append(lines, "  "+d)
 		}
 	}
-	lines = append(lines, s.Notes...)
+	lines = append(lines, hop.Notes...)
 	// Omit the kernel's verdict if the kernel drops a connection that the policies allow only because a domain rule is
 	// still waiting for a DNS response. One of s.Notes explains that case.
-	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) && !isOverruled(*s.Kernel, s.Checks) {
-		lines = append(lines, "Kith's nftables table "+describeKernelVerdict(s.Kernel.DroppedBy))
+	if hop.Kernel != nil && (hop.Kernel.Passes || hop.Verdict != why.Passes) && !isOverruled(*hop.Kernel, hop.Checks) {
+		lines = append(lines, "Kith's nftables table "+describeKernelVerdict(hop.Kernel.DroppedBy))
 	}
 	return lines
 }
 
 // isOverruled reports whether the kernel's verdict accepts a connection that, according to a check, Kith drops for how
 // it arrives. The verdict assumes that a connection arrives in a permitted way, such as through a NodePort.
-func isOverruled(k why.Kernel, checks []agentapi.Check) bool {
+func isOverruled(k why.KernelVerdict, checks []agentapi.Check) bool {
 	return k.Passes && slices.ContainsFunc(checks, func(c agentapi.Check) bool { return c.Cause == agentapi.CauseDroppedByGuard })
 }
 
@@ -181,16 +181,16 @@ func describeKernelVerdict(droppedBy string) string {
 }
 
 // MismatchWarning returns the warning for a hop whose kernel verdict differs from the policies.
-func MismatchWarning(s why.Station) string {
-	if s.Kernel.Passes {
-		return fmt.Sprintf("The kernel of %s allows traffic that the policies deny. Run `kith status` to check the node.", s.Node)
+func MismatchWarning(hop why.Hop) string {
+	if hop.Kernel.Passes {
+		return fmt.Sprintf("The kernel of %s allows traffic that the policies deny. Run `kith status` to check the node.", hop.Node)
 	}
-	return fmt.Sprintf("The kernel of %s drops traffic that the policies allow. Run `kith status` to check the node.", s.Node)
+	return fmt.Sprintf("The kernel of %s drops traffic that the policies allow. Run `kith status` to check the node.", hop.Node)
 }
 
 // PrintLocal writes this node's verdict and checks for a flow.
 func PrintLocal(w io.Writer, local LocalReport) {
-	if !isOverruled(why.Kernel{Passes: local.Passes}, local.Checks) {
+	if !isOverruled(why.KernelVerdict{Passes: local.Accepted}, local.Checks) {
 		fmt.Fprintf(w, "Kith's nftables table on this node %s\n", describeKernelVerdict(local.DroppedBy))
 	}
 	if g := local.EgressGateway; g != nil && g.Failure == "" {
@@ -215,7 +215,7 @@ func PrintSuggestions(w io.Writer, all []networkingv1.NetworkPolicy) error {
 	if len(all) == 0 {
 		return nil
 	}
-	text, err := suggestcmd.YAML(all)
+	text, err := suggestcmd.RenderNetworkPolicies(all)
 	fmt.Fprint(w, "\nThis would allow it:\n\n", text)
 	return err
 }
@@ -233,19 +233,19 @@ func encryptionText(e why.Encryption) string {
 }
 
 func verdictText(v why.Verdict) string {
-	return map[why.Verdict]string{why.Passes: "gets through", why.Stops: "does not get through", why.Unclear: "could not be verified"}[v]
+	return map[why.Verdict]string{why.Passes: "gets through", why.Blocked: "does not get through", why.Unclear: "could not be verified"}[v]
 }
 
 // allowedByPolicies reports whether the egress and ingress policies both allow the connection, and the verdict is
 // unknown only because the nodes' kernels could not be checked.
 func allowedByPolicies(r why.Result) bool {
 	allowed := 0
-	for _, s := range r.Stations {
-		if s.Policy != nil && s.Policy.Allowed && s.Kernel == nil {
+	for _, hop := range r.Hops {
+		if hop.Policy != nil && hop.Policy.Allowed && hop.Kernel == nil {
 			allowed++
 		}
 	}
-	return allowed == 2 && (r.At == why.Egress || r.At == why.Ingress)
+	return allowed == 2 && (r.AtHop == why.HopEgress || r.AtHop == why.HopIngress)
 }
 
 // printProbe writes the result of a real connection attempt, and whether it matches the prediction.
@@ -254,15 +254,15 @@ func printProbe(w io.Writer, p why.Probe) {
 	if f := p.Flow; f.Source.IsValid() {
 		attempt = fmt.Sprintf("%s → %s %s", f.Source, f.Destination, why.Port{Number: f.Port, Protocol: identity.Protocol(f.Protocol)})
 	}
-	fmt.Fprintf(w, "\n  %s %-8s %s: %s\n", verdictSymbol(ProbeVerdict(p.Probe)), why.Probing, attempt, p.Detail)
+	fmt.Fprintf(w, "\n  %s %-8s %s: %s\n", verdictSymbol(ProbeVerdict(p.Probe)), why.HopProbe, attempt, p.Detail)
 	switch {
-	case p.Differs && p.Predicted == why.Stops:
-		fmt.Fprintf(w, "%13sthis differs from the prediction at %q: %s\n", "", p.PredictedAt, p.PredictedCause)
+	case p.Differs && p.Predicted == why.Blocked:
+		fmt.Fprintf(w, "%13sthis differs from the prediction at %q: %s\n", "", p.PredictedHop, p.PredictedCause)
 	case p.Differs:
 		fmt.Fprintf(w, "%13sthis differs from the prediction; check what Kith cannot see: the network outside the nodes,\n", "")
 		fmt.Fprintf(w, "%13stc and eBPF programs, and the server itself\n", "")
 	case p.Predicted == why.Unclear && p.Outcome == agentapi.ProbeFailed:
-		fmt.Fprintf(w, "%13sthe likely cause is at %q: %s\n", "", p.PredictedAt, p.PredictedCause)
+		fmt.Fprintf(w, "%13sthe likely cause is at %q: %s\n", "", p.PredictedHop, p.PredictedCause)
 	case p.Predicted == ProbeVerdict(p.Probe) && p.Predicted != why.Unclear:
 		fmt.Fprintf(w, "%13sthis matches the prediction\n", "")
 	}

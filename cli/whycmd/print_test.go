@@ -20,10 +20,10 @@ func TestTableIsNotSaidToAcceptWhatKithDrops(t *testing.T) {
 	} {
 		detail, wantAccepts := tt.detail, tt.wantAccepts
 		checks := []agentapi.Check{{Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Cause: tt.cause, Detail: detail}}
-		report := LocalReport{Passage: agentapi.Passage{Passes: true, Checks: checks}}
+		report := LocalReport{NodeTrace: agentapi.NodeTrace{Accepted: true, Checks: checks}}
 		var local strings.Builder
 		PrintLocal(&local, report)
-		hop := Details(why.Station{Verdict: why.Stops, Notes: []string{detail}, Checks: checks, Kernel: &why.Kernel{Passes: true}})
+		hop := Details(why.Hop{Verdict: why.Blocked, Notes: []string{detail}, Checks: checks, Kernel: &why.KernelVerdict{Passes: true}})
 		for _, got := range []string{local.String(), strings.Join(hop, "\n")} {
 			if !strings.Contains(got, detail) || strings.Contains(got, "accepts it") != wantAccepts {
 				t.Errorf("got %q, want the check's text, and \"accepts it\": %t", got, wantAccepts)
@@ -34,9 +34,9 @@ func TestTableIsNotSaidToAcceptWhatKithDrops(t *testing.T) {
 
 func TestFirstLineNamesFamiliesThatDiffer(t *testing.T) {
 	result := func(family why.Family, v why.Verdict) why.Result {
-		cause := map[why.Verdict]string{why.Stops: "denied", why.Unclear: "no agent"}[v]
+		cause := map[why.Verdict]string{why.Blocked: "denied", why.Unclear: "no agent"}[v]
 		return why.Result{
-			Verdict: v, Cause: cause, Stations: []why.Station{{Kind: why.Destination, Node: "n-1"}},
+			Verdict: v, Cause: cause, Hops: []why.Hop{{Kind: why.HopDestination, Node: "n-1"}},
 			Families: []why.FamilyResult{{Family: family, Verdict: v, Cause: cause}},
 		}
 	}
@@ -45,11 +45,11 @@ func TestFirstLineNamesFamiliesThatDiffer(t *testing.T) {
 		want       string
 	}{
 		{why.Passes, why.Passes, "✓ gets through"},
-		{why.Stops, why.Stops, "✗ does not get through: denied"},
-		{why.Passes, why.Stops, "✓ gets through over IPv4, but does not get through over IPv6: denied"},
+		{why.Blocked, why.Blocked, "✗ does not get through: denied"},
+		{why.Passes, why.Blocked, "✓ gets through over IPv4, but does not get through over IPv6: denied"},
 		{why.Passes, why.Unclear, "✓ gets through over IPv4, but could not be verified over IPv6: no agent"},
-		{why.Stops, why.Passes, "? gets through over IPv6, but does not get through over IPv4: denied"},
-		{why.Stops, why.Unclear, "? does not get through over IPv4: denied; it could not be verified over IPv6: no agent"},
+		{why.Blocked, why.Passes, "? gets through over IPv6, but does not get through over IPv4: denied"},
+		{why.Blocked, why.Unclear, "? does not get through over IPv4: denied; it could not be verified over IPv6: no agent"},
 	} {
 		r := result(why.IPv4, tt.ipv4).WithOtherFamily(result(why.IPv6, tt.ipv6))
 		if got := verdictSymbol(r.Verdict) + " " + Outcome(r); got != tt.want {

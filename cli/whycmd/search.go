@@ -66,9 +66,9 @@ func (s *objectSelection) searchPodMetadata(ctx context.Context, namespace strin
 
 // explainMissing builds the "not found" error for an endpoint that does not exist. It first reads the objects with
 // similar names, so that the error can suggest them. It returns nil if the endpoint has been created in the meantime.
-func (s *objectSelection) explainMissing(ctx context.Context, w why.World, q why.Question) (err error) {
+func (s *objectSelection) explainMissing(ctx context.Context, model why.Snapshot, q why.Query) (err error) {
 	missing := q.To
-	if _, err := w.Plan(why.Question{From: q.From, To: q.From}); errors.Is(err, why.ErrNobody) {
+	if _, err := model.Plan(why.Query{From: q.From, To: q.From}); errors.Is(err, why.ErrNotFound) {
 		missing = q.From
 	}
 	var similar []why.Pod
@@ -76,7 +76,7 @@ func (s *objectSelection) explainMissing(ctx context.Context, w why.World, q why
 	case "Node": // all nodes have already been read
 	case "Service":
 		err = s.client.EachMetadata(ctx, cluster.Services, byName(missing.Name), func(o *metav1.PartialObjectMetadata) error {
-			w.Services = append(w.Services, convertService(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
+			model.Services = append(model.Services, convertService(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
 			return nil
 		})
 	case "", "Pod":
@@ -87,11 +87,11 @@ func (s *objectSelection) explainMissing(ctx context.Context, w why.World, q why
 	if err != nil {
 		return err
 	}
-	w.Pods = append(w.Pods, similar...)
-	slices.SortStableFunc(w.Pods, func(a, b why.Pod) int { return strings.Compare(a.String(), b.String()) })
-	slices.SortStableFunc(w.Services, func(a, b why.Service) int { return strings.Compare(a.String(), b.String()) })
-	w.Pods = slices.CompactFunc(w.Pods, func(a, b why.Pod) bool { return a.PodKey == b.PodKey })
-	if _, err := w.Plan(q); errors.Is(err, why.ErrNobody) {
+	model.Pods = append(model.Pods, similar...)
+	slices.SortStableFunc(model.Pods, func(a, b why.Pod) int { return strings.Compare(a.String(), b.String()) })
+	slices.SortStableFunc(model.Services, func(a, b why.Service) int { return strings.Compare(a.String(), b.String()) })
+	model.Pods = slices.CompactFunc(model.Pods, func(a, b why.Pod) bool { return a.PodKey == b.PodKey })
+	if _, err := model.Plan(q); errors.Is(err, why.ErrNotFound) {
 		return err
 	}
 	return nil

@@ -89,7 +89,7 @@ func (s *objectSelection) addPods(ctx context.Context, namespace string, selecto
 		if p := convertPod(o); keep == nil || keep(p) {
 			s.pods[p.String()] = trimPod(o)
 			for _, a := range p.Addresses {
-				s.runningPodIPs[a] = s.runningPodIPs[a] || p.Trouble == ""
+				s.runningPodIPs[a] = s.runningPodIPs[a] || p.UnreachableReason == ""
 			}
 		}
 		return nil
@@ -139,7 +139,7 @@ func (s *objectSelection) addAddresses(ctx context.Context, all []netip.Addr, po
 		return nil
 	}
 	return s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
-		return slices.ContainsFunc(all, func(a netip.Addr) bool { return slices.Contains(o.Addresses, a) || slices.Contains(o.Outer, a) })
+		return slices.ContainsFunc(all, func(a netip.Addr) bool { return slices.Contains(o.ClusterIPs, a) || slices.Contains(o.ExternalIPs, a) })
 	})
 }
 
@@ -155,7 +155,7 @@ func (s *objectSelection) addNodePort(ctx context.Context, node string, port why
 		}),
 		s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
 			return slices.ContainsFunc(o.Ports, func(p why.ServicePort) bool {
-				return p.Node == port.Number || p.Number == port.Number && len(o.Outer) > 0
+				return p.NodePort == port.Number || p.Number == port.Number && len(o.ExternalIPs) > 0
 			})
 		}))
 }

@@ -20,30 +20,30 @@ const serviceProxyLabel = "service.kubernetes.io/service-proxy-name"
 func convertService(o *corev1.Service, endpoints []discoveryv1.EndpointSlice) why.Service {
 	s := why.Service{
 		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Selector: o.Spec.Selector,
-		Headless:      o.Spec.ClusterIP == corev1.ClusterIPNone,
-		NearOnly:      o.Spec.InternalTrafficPolicy != nil && *o.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
-		OuterNearOnly: o.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
+		Headless:             o.Spec.ClusterIP == corev1.ClusterIPNone,
+		InternalTrafficLocal: o.Spec.InternalTrafficPolicy != nil && *o.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
+		ExternalTrafficLocal: o.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 	}
 	if o.Spec.Type == corev1.ServiceTypeExternalName {
-		s.External = o.Spec.ExternalName
+		s.ExternalName = o.Spec.ExternalName
 	}
 	for _, ip := range append([]string{o.Spec.ClusterIP}, o.Spec.ClusterIPs...) {
-		s.Addresses = appendIP(s.Addresses, ip)
+		s.ClusterIPs = appendIP(s.ClusterIPs, ip)
 	}
 	for _, ip := range o.Spec.ExternalIPs {
-		s.Outer = appendIP(s.Outer, ip)
+		s.ExternalIPs = appendIP(s.ExternalIPs, ip)
 	}
 	if name, isSet := o.Labels[serviceProxyLabel]; isSet {
-		s.Proxy = cmp.Or(name, "unnamed")
+		s.ProxyName = cmp.Or(name, "unnamed")
 	}
 	s.HasSessionAffinity = o.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
 	addLoadBalancer(&s, o)
 	for _, p := range o.Spec.Ports {
 		port := why.ServicePort{
-			Name: p.Name, Protocol: convertProtocol(p.Protocol), Number: uint16(p.Port), Target: p.TargetPort.String(), Node: uint16(p.NodePort),
+			Name: p.Name, Protocol: convertProtocol(p.Protocol), Number: uint16(p.Port), TargetPort: p.TargetPort.String(), NodePort: uint16(p.NodePort),
 		}
-		if port.Target == "0" || port.Target == "" {
-			port.Target = fmt.Sprint(p.Port)
+		if port.TargetPort == "0" || port.TargetPort == "" {
+			port.TargetPort = fmt.Sprint(p.Port)
 		}
 		s.Ports = append(s.Ports, port)
 	}
@@ -58,7 +58,7 @@ func convertService(o *corev1.Service, endpoints []discoveryv1.EndpointSlice) wh
 func addLoadBalancer(s *why.Service, o *corev1.Service) {
 	s.IsLoadBalancer = o.Spec.Type == corev1.ServiceTypeLoadBalancer
 	for _, ingress := range o.Status.LoadBalancer.Ingress {
-		s.Outer = appendIP(s.Outer, ingress.IP)
+		s.ExternalIPs = appendIP(s.ExternalIPs, ingress.IP)
 		if deref(ingress.IPMode) != corev1.LoadBalancerIPModeProxy {
 			s.LoadBalancerVIPs = appendIP(s.LoadBalancerVIPs, ingress.IP)
 		}
@@ -93,7 +93,7 @@ func Backends(slice discoveryv1.EndpointSlice) []why.Backend {
 		for _, port := range slice.Ports {
 			for _, address := range appendIP(nil, firstAddress(e.Addresses)) {
 				all = append(all, why.Backend{
-					Port: deref(port.Name), Address: address, Number: uint16(deref(port.Port)), Node: deref(e.NodeName),
+					PortName: deref(port.Name), Address: address, Number: uint16(deref(port.Port)), Node: deref(e.NodeName),
 					Ready: e.Conditions.Ready == nil || *e.Conditions.Ready,
 				})
 			}

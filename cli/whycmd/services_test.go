@@ -49,8 +49,8 @@ func TestHeadlessServiceHasAPathToEachEndpoint(t *testing.T) {
 			t.Fatal(err)
 		}
 		const want = "one of 2 paths, of which the policies deny 1"
-		if r, err := Run(t.Context(), k, q); err != nil || r.Others != want {
-			t.Errorf("%s: got %q with the cause %q and the error %v, want %q", to, r.Others, r.Cause, err, want)
+		if r, err := Run(t.Context(), k, q); err != nil || r.OtherPaths != want {
+			t.Errorf("%s: got %q with the cause %q and the error %v, want %q", to, r.OtherPaths, r.Cause, err, want)
 		}
 	}
 }

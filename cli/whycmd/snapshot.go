@@ -23,12 +23,12 @@ import (
 
 // BuildModel converts a snapshot of API objects, including Services and EndpointSlices, into the cluster model that
 // package why evaluates.
-func BuildModel(s cluster.Snapshot) (w why.World, err error) {
-	found, err := manifest.Read(manifest.Live(s.Manifests()))
+func BuildModel(s cluster.Snapshot) (model why.Snapshot, err error) {
+	found, err := manifest.Read(manifest.LiveSource(s.Manifests()))
 	if err != nil {
-		return w, err
+		return model, err
 	}
-	w.Cluster, w.Refused = found.Cluster, found.Refused
+	model.Cluster, model.InvalidPolicies = found.Cluster, found.InvalidPolicies
 	var nodes corev1.NodeList
 	var pods corev1.PodList
 	var services corev1.ServiceList
@@ -39,46 +39,46 @@ func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 		into any
 	}{{s.Nodes, &nodes}, {s.Pods, &pods}, {s.Services, &services}, {s.EndpointSlices, &endpoints}} {
 		if err := json.Unmarshal(list.text, list.into); err != nil && list.text != nil {
-			return w, fmt.Errorf("decode the API server's response: %w", err)
+			return model, fmt.Errorf("decode the API server's response: %w", err)
 		}
 	}
 	_ = json.Unmarshal(s.ServiceCIDRs, &ranges) // empty if the API server does not serve ServiceCIDRs
 	for _, r := range ranges.Items {
 		for _, text := range r.Spec.CIDRs {
 			if cidr, err := netip.ParsePrefix(text); err == nil {
-				w.ServiceCIDRs = append(w.ServiceCIDRs, cidr)
+				model.ServiceCIDRs = append(model.ServiceCIDRs, cidr)
 			}
 		}
 	}
-	w.Gaps = why.Gaps{Unchecked: s.Unchecked, Addresses: s.LacksMoreThanPolicies()}
+	model.Gaps = why.PermissionGaps{Unchecked: s.Unchecked, IncompleteIPs: s.LacksMoreThanPolicies()}
 	if s.Nodes == nil {
-		w.Cluster.Nodes = nodesFromPods(pods.Items)
+		model.Cluster.Nodes = nodesFromPods(pods.Items)
 	}
-	w.Unfit, w.Secondary = map[string]string{}, map[netip.Addr][]string{}
+	model.NodeConditions, model.SecondaryIPOwners = map[string]string{}, map[netip.Addr][]string{}
 	for i, n := range nodes.Items {
-		w.Unfit[n.Name] = unhealthyConditions(&nodes.Items[i])
+		model.NodeConditions[n.Name] = unhealthyConditions(&nodes.Items[i])
 		if slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
 		}) {
-			w.NotReady = append(w.NotReady, n.Name)
+			model.NotReady = append(model.NotReady, n.Name)
 		}
 		for _, a := range secondaryAddresses(n) {
-			w.Secondary[a] = append(w.Secondary[a], n.Name)
+			model.SecondaryIPOwners[a] = append(model.SecondaryIPOwners[a], n.Name)
 		}
 	}
 	waiting := map[identity.PodKey]bool{}
 	for i := range pods.Items {
 		p := convertPod(&pods.Items[i])
-		w.Pods = append(w.Pods, p)
+		model.Pods = append(model.Pods, p)
 		waiting[p.PodKey] = len(p.Addresses) == 0
 	}
 	// manifest.Read gives placeholder IPs to pods that lack one. In a live cluster such a pod really has no IP, so
 	// remove it.
-	w.Cluster.Pods = slices.DeleteFunc(w.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
+	model.Cluster.Pods = slices.DeleteFunc(model.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
 	for i := range services.Items {
-		w.Services = append(w.Services, convertService(&services.Items[i], endpoints.Items))
+		model.Services = append(model.Services, convertService(&services.Items[i], endpoints.Items))
 	}
-	return w, nil
+	return model, nil
 }
 
 func secondaryAddresses(n corev1.Node) []netip.Addr {
@@ -89,7 +89,7 @@ func secondaryAddresses(n corev1.Node) []netip.Addr {
 func nodesFromPods(pods []corev1.Pod) (nodes []policy.Node) {
 	for _, o := range pods {
 		p := convertPod(&o)
-		if p.Trouble != "" {
+		if p.UnreachableReason != "" {
 			continue
 		}
 		i := slices.IndexFunc(nodes, func(n policy.Node) bool { return n.Name == p.Node })
@@ -123,7 +123,7 @@ func unhealthyConditions(o *corev1.Node) string {
 func convertPod(o *corev1.Pod) why.Pod {
 	p := why.Pod{
 		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Labels: o.Labels,
-		Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork, Trouble: unreachableReason(o), Unready: containerFailure(o),
+		Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork, UnreachableReason: unreachableReason(o), NotReadyReason: containerFailure(o),
 	}
 	if owner := metav1.GetControllerOf(o); owner != nil {
 		p.OwnerKind, p.OwnerName = owner.Kind, owner.Name
@@ -149,7 +149,7 @@ func convertPod(o *corev1.Pod) why.Pod {
 }
 
 func convertHostPort(port corev1.ContainerPort) why.HostPort {
-	p := why.HostPort{Protocol: convertProtocol(port.Protocol), Number: uint16(port.HostPort), Target: uint16(port.ContainerPort)}
+	p := why.HostPort{Protocol: convertProtocol(port.Protocol), Number: uint16(port.HostPort), ContainerPort: uint16(port.ContainerPort)}
 	if a, err := netip.ParseAddr(port.HostIP); err == nil && !a.IsUnspecified() {
 		p.Address = a.Unmap()
 	}
@@ -176,8 +176,8 @@ func unreachableReason(o *corev1.Pod) string {
 // status shows none.
 func containerFailure(o *corev1.Pod) string {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
-		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
-			return fmt.Sprintf("its container %s is waiting: %s", c.Name, w.Reason)
+		if model := c.State.Waiting; model != nil && model.Reason != "" && model.Reason != "PodInitializing" {
+			return fmt.Sprintf("its container %s is waiting: %s", c.Name, model.Reason)
 		}
 		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
 			return fmt.Sprintf("its container %s exited with code %d", c.Name, t.ExitCode)

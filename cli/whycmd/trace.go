@@ -32,8 +32,8 @@ func ExplainFailure(ctx context.Context, k *cluster.Client, from, to string) str
 	if err != nil {
 		return ""
 	}
-	for _, s := range r.Stations {
-		if s.Verdict == why.Stops {
+	for _, s := range r.Hops {
+		if s.Verdict == why.Blocked {
 			return strings.TrimPrefix(s.Node+": "+strings.TrimPrefix(r.Cause, s.Node+": "), ": ")
 		}
 	}
@@ -42,7 +42,7 @@ func ExplainFailure(ctx context.Context, k *cluster.Client, from, to string) str
 
 // Parse parses the source and destination arguments of `kith why`. namespace is the default for names that do not
 // include one.
-func Parse(from, to, namespace string) (q why.Question, err error) {
+func Parse(from, to, namespace string) (q why.Query, err error) {
 	if q.From, err = why.ParseTarget(from, namespace); err != nil {
 		return q, err
 	}
@@ -51,7 +51,7 @@ func Parse(from, to, namespace string) (q why.Question, err error) {
 }
 
 // Run plans the path of a connection from the cluster's objects and queries the agents along it.
-func Run(ctx context.Context, k *cluster.Client, q why.Question) (Report, error) {
+func Run(ctx context.Context, k *cluster.Client, q why.Query) (Report, error) {
 	agents := newAgentClient(ctx, k)
 	r, err := run(ctx, agents, q, agents.lookUp)
 	if err != nil || !r.plannedPath.IsFromAPIServer() || endsOutside(r.Result) {
@@ -60,7 +60,7 @@ func Run(ctx context.Context, k *cluster.Client, q why.Question) (Report, error)
 	return throughKonnectivity(ctx, q, r)
 }
 
-func run(ctx context.Context, agents agentClient, q why.Question, lookUp lookupFunc) (r Report, err error) {
+func run(ctx context.Context, agents agentClient, q why.Query, lookUp lookupFunc) (r Report, err error) {
 	r.agents = agents
 	if r.snapshot, r.plannedPath, err = planPath(ctx, agents.client, q); err != nil {
 		return r, err
@@ -132,10 +132,10 @@ func (r *Report) checkPlannedPath(ctx context.Context, maxPods int) {
 		}
 	}
 	others := r.plannedPath.Alternatives()
-	if r.Verdict == why.Stops {
-		others = slices.DeleteFunc(others, why.Journey.IsDenied) // only a path that works would change the result
+	if r.Verdict == why.Blocked {
+		others = slices.DeleteFunc(others, why.Trace.IsDenied) // only a path that works would change the result
 	}
-	if r.Verdict == why.Passes || r.Verdict == why.Stops && len(others) > 0 {
+	if r.Verdict == why.Passes || r.Verdict == why.Blocked && len(others) > 0 {
 		r.checkAlternativePaths(ctx, others[:min(len(others), maxPods-1)])
 	}
 }
@@ -146,7 +146,7 @@ const maxCheckedDestinationPods = 8
 
 // checkAlternativePaths checks the paths to the other pods of the destination Service or workload. If one of them has a
 // worse result, that result replaces the report's.
-func (r *Report) checkAlternativePaths(ctx context.Context, others []why.Journey) {
+func (r *Report) checkAlternativePaths(ctx context.Context, others []why.Trace) {
 	results := make([]why.Result, len(others))
 	var group errgroup.Group
 	group.SetLimit(2) // an agent accepts only a few concurrent requests
@@ -161,20 +161,22 @@ func (r *Report) checkAlternativePaths(ctx context.Context, others []why.Journey
 	for i, result := range results {
 		if result.Verdict == why.Passes {
 			verified++
-		} else if r.Verdict != why.Stops {
+		} else if r.Verdict != why.Blocked {
 			r.Result, r.plannedPath = result, others[i]
 		}
 	}
-	r.Partial = r.Verdict == why.Stops && verified > 0
+	r.Partial = r.Verdict == why.Blocked && verified > 0
 	r.Families[0].Partial = r.Partial
-	if r.Others != "" && verified > 0 {
-		r.Others += fmt.Sprintf("; %d checked on the nodes, %d verified", len(results)+1, verified)
+	if r.OtherPaths != "" && verified > 0 {
+		r.OtherPaths += fmt.Sprintf("; %d checked on the nodes, %d verified", len(results)+1, verified)
 	}
 }
 
 // RunProbe makes a real connection from the source in each IP family, and adds the outcomes to the report.
 func (r *Report) RunProbe(ctx context.Context) {
-	r.inEachFamily(func(r *Report) { r.Result = r.plannedPath.Probed(r.Result, r.agents.probe(ctx, r.plannedPath)) })
+	r.inEachFamily(func(r *Report) {
+		r.Result = r.plannedPath.CompleteWithProbe(r.Result, r.agents.probe(ctx, r.plannedPath))
+	})
 }
 
 // Report is the result of a trace, as printed by `kith why -o json`.
@@ -185,7 +187,7 @@ type Report struct {
 	Lookup *agentapi.LookupResult `json:"lookup,omitempty"`
 
 	snapshot     cluster.Snapshot
-	plannedPath  why.Journey
+	plannedPath  why.Trace
 	agents       agentClient
 	blockedQuery *Report // the trace to the name server, if that path is blocked
 	otherFamily  *Report // the trace in the second IP family, which Result includes
@@ -195,11 +197,11 @@ type Report struct {
 func (r *Report) Suggest() (err error) {
 	if query := r.blockedQuery; query != nil {
 		if r.Suggested, err = PoliciesAllowing(query.snapshot, query.plannedPath); len(r.Suggested) > 0 {
-			r.Stations[0].Notes = append(r.Stations[0].Notes, "the suggestion allows only the query: apply it, and trace the connection again")
+			r.Hops[0].Notes = append(r.Hops[0].Notes, "the suggestion allows only the query: apply it, and trace the connection again")
 		}
 		return err
 	}
-	if r.At == why.Firewall && r.Verdict == why.Stops {
+	if r.AtHop == why.HopFirewall && r.Verdict == why.Blocked {
 		return errors.New("no NetworkPolicy can override the node firewall: add the client or the port to a NodeFirewall")
 	}
 	if r.Suggested, err = PoliciesAllowing(r.snapshot, r.plannedPath); err != nil || r.otherFamily == nil {
@@ -221,14 +223,14 @@ func (r *Report) Suggest() (err error) {
 
 // PoliciesAllowing returns NetworkPolicies that would allow the connection j. As a safety check, it adds them to the
 // snapshot, parses it again, and verifies that the connection is then allowed.
-func PoliciesAllowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolicy, error) {
-	suggestions, err := j.Suggest()
+func PoliciesAllowing(with cluster.Snapshot, trace why.Trace) ([]networkingv1.NetworkPolicy, error) {
+	suggestions, err := trace.Suggest()
 	if err != nil || len(suggestions) == 0 {
 		return nil, err
 	}
 	var all []networkingv1.NetworkPolicy
 	for _, s := range suggestions {
-		p := suggestcmd.ForConnection(s)
+		p := suggestcmd.PolicyForConnection(s)
 		text, err := json.Marshal(p)
 		if err != nil {
 			return nil, fmt.Errorf("encode policy: %w", err)
@@ -236,11 +238,11 @@ func PoliciesAllowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.Netw
 		with.NetworkPolicies = slices.Concat(with.NetworkPolicies, []byte("\n"), text)
 		all = append(all, p)
 	}
-	world, err := BuildModel(with)
+	model, err := BuildModel(with)
 	if err != nil {
 		return nil, fmt.Errorf("validate the suggested policies: %w", err)
 	}
-	if !j.AllowedIn(world.Cluster) {
+	if !trace.AllowedIn(model.Cluster) {
 		return nil, fmt.Errorf("no NetworkPolicy was found that allows this connection")
 	}
 	return all, nil

@@ -68,8 +68,8 @@ const (
 // Failed reports whether some saved rules were not loaded.
 func (o Outcome) Failed() bool { return o != "" && o != Loaded && o != NotNeeded }
 
-// Node has the paths that a node's loader and its agent share.
-type Node struct {
+// Loader has the paths that a node's loader and its agent share.
+type Loader struct {
 	RulesPath, RunDir string
 	// IsLate is true if the kubelet already starts pods, so that a load no longer covers the boot.
 	IsLate bool
@@ -77,13 +77,13 @@ type Node struct {
 
 // Load loads the saved rules with the program nft, unless this boot has had its attempt. It creates no file on a node
 // without saved rules.
-func (n Node) Load(nft func() (path string, err error)) (Outcome, error) {
-	if _, err := os.Stat(n.RulesPath); err != nil {
+func (l Loader) Load(nft func() (path string, err error)) (Outcome, error) {
+	if _, err := os.Stat(l.RulesPath); err != nil {
 		return NotNeeded, nil
 	}
-	return n.once(func() Outcome {
-		if n.countLoad() > maxLoads && os.Remove(n.RulesPath) == nil {
-			_ = os.Remove(n.loadsPath())
+	return l.once(func() Outcome {
+		if l.countLoad() > maxLoads && os.Remove(l.RulesPath) == nil {
+			_ = os.Remove(l.loadsPath())
 			return Outcome(fmt.Sprintf("the rules were deleted, because no agent had started in %d boots", maxLoads))
 		}
 		if hasTable(GuardTable) { // kith-boot.service keeps no record
@@ -92,32 +92,32 @@ func (n Node) Load(nft func() (path string, err error)) (Outcome, error) {
 		if _, err := net.InterfaceByName(meshDevice); err == nil { // nor does an agent of v0.8.0
 			return NotNeeded
 		}
-		outcome := load(ReadFile(n.RulesPath), nft)
-		if outcome == Loaded && n.IsLate {
+		outcome := load(ReadFile(l.RulesPath), nft)
+		if outcome == Loaded && l.IsLate {
 			return "neither systemd nor the container runtime called kith-cni before the kubelet started pods"
 		}
 		return outcome
 	})
 }
 
-func (n Node) loadsPath() string { return filepath.Join(filepath.Dir(n.RulesPath), LoadsFile) }
+func (l Loader) loadsPath() string { return filepath.Join(filepath.Dir(l.RulesPath), LoadsFile) }
 
 // countLoad returns the number of boots since an agent last started, including this one.
-func (n Node) countLoad() int {
-	loads := ReadFile(n.loadsPath()) + "."
-	_ = atomicfile.Write(n.loadsPath(), []byte(loads), 0o600) // a full or read-only disk must not prevent the load
+func (l Loader) countLoad() int {
+	loads := ReadFile(l.loadsPath()) + "."
+	_ = atomicfile.Write(l.loadsPath(), []byte(loads), 0o600) // a full or read-only disk must not prevent the load
 	return len(loads)
 }
 
 // Finish waits for a running attempt, prevents any later one, and returns the outcome. An agent calls it before it
 // reads or writes a table.
-func (n Node) Finish() (Outcome, error) {
-	defer func() { _ = os.Remove(n.loadsPath()) }() // the file is usually missing
-	return n.once(func() Outcome {
+func (l Loader) Finish() (Outcome, error) {
+	defer func() { _ = os.Remove(l.loadsPath()) }() // the file is usually missing
+	return l.once(func() Outcome {
 		switch {
 		case hasTable(GuardTable):
 			return Loaded
-		case ReadFile(n.RulesPath) == "" || hasTable(policyTable):
+		case ReadFile(l.RulesPath) == "" || hasTable(policyTable):
 			return NotNeeded
 		}
 		return "neither systemd nor the container runtime called kith-cni before the agent started"
@@ -125,12 +125,12 @@ func (n Node) Finish() (Outcome, error) {
 }
 
 // once returns the recorded outcome of this boot. If there is none, it records that of attempt.
-func (n Node) once(attempt func() Outcome) (_ Outcome, err error) {
+func (l Loader) once(attempt func() Outcome) (_ Outcome, err error) {
 	bootID, err := os.ReadFile(BootIDPath)
-	if err := errors.Join(err, os.MkdirAll(n.RunDir, 0o755)); err != nil {
+	if err := errors.Join(err, os.MkdirAll(l.RunDir, 0o755)); err != nil {
 		return "", err
 	}
-	file, err := os.OpenFile(filepath.Join(n.RunDir, AttemptFile), os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	file, err := os.OpenFile(filepath.Join(l.RunDir, AttemptFile), os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return "", err
 	}

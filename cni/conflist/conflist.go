@@ -96,7 +96,7 @@ func render(socket string, versions []string) ([]byte, error) {
 }
 
 // Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there are
-// kept. The list offers every CNI version; a Keeper offers only those that the node's runtime can use.
+// kept. The list offers every CNI version; a Reconciler offers only those that the node's runtime can use.
 func Write(dir, socket string) error {
 	_, _, err := updateList(dir, socket, allVersions(), nil)
 	return err

@@ -26,8 +26,8 @@ const (
 type acceptRules struct {
 	rules    []*nftables.Rule
 	comments []string
-	// yields puts the rules after every rule that may drop a packet, instead of at the top of the chain.
-	yields bool
+	// afterDrops puts the rules after every rule that may drop a packet, instead of at the top of the chain.
+	afterDrops bool
 }
 
 func (a *acceptRules) add(c *nftables.Chain, comment string, conditions ...expr.Any) {
@@ -44,18 +44,18 @@ func metaEquals(key expr.MetaKey, value []byte) []expr.Any {
 }
 
 // acceptRulesFor returns Kith's rules for a built-in chain of iptables.
-func (k *Keeper) acceptRulesFor(c *nftables.Chain) acceptRules {
+func (k *Reconciler) acceptRulesFor(c *nftables.Chain) acceptRules {
 	in, out := metaEquals(expr.MetaKeyIIFNAME, []byte(k.ifacePrefix)), metaEquals(expr.MetaKeyOIFNAME, []byte(k.ifacePrefix))
 	if c.Name == "FORWARD" {
-		a, comment := acceptRules{yields: k.Options.HonorForwardRules}, forwardComment
-		if a.yields {
+		a, comment := acceptRules{afterDrops: k.Options.HonorForwardRules}, forwardComment
+		if a.afterDrops {
 			comment = lastForwardComment
 		}
 		a.add(c, comment, in...)
 		a.add(c, comment, out...)
 		return a
 	}
-	a, device := acceptRules{yields: true}, in
+	a, device := acceptRules{afterDrops: true}, in
 	if c.Name == "OUTPUT" {
 		device = out
 	}
@@ -77,7 +77,7 @@ func kithComments(rules []netwalk.Rule) (comments []string) {
 }
 
 // acceptsBothDirections reports whether rules accept all packets from and to Kith's interfaces.
-func (k *Keeper) acceptsBothDirections(rules []netwalk.Rule) bool {
+func (k *Reconciler) acceptsBothDirections(rules []netwalk.Rule) bool {
 	accepts := func(key uint32) bool {
 		return slices.ContainsFunc(rules, func(r netwalk.Rule) bool { return r.AcceptsInterfaces(key, k.ifacePrefix) })
 	}
@@ -86,7 +86,7 @@ func (k *Keeper) acceptsBothDirections(rules []netwalk.Rule) bool {
 
 // placeAcceptRules adds Kith's rules to a built-in chain of iptables if the chain drops by default. It replaces rules
 // that are outdated or misplaced. The rules stay if the chain stops dropping, because ufw does so during each reload.
-func (k *Keeper) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error {
+func (k *Reconciler) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error {
 	rules, end, dropsByDefault := f.FilterChain(c.Name)
 	present := len(kithComments(rules))
 	needed := dropsByDefault && !k.acceptsBothDirections(rules[:end])
@@ -96,7 +96,7 @@ func (k *Keeper) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error
 	want := k.acceptRulesFor(c)
 	first := 0 // Kith's rules belong in rules[first:end]
 	for i, r := range rules[:end] {
-		if want.yields && f.MayDrop(r) {
+		if want.afterDrops && f.MayDrop(r) {
 			first = i + 1
 		}
 	}

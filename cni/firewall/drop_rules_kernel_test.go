@@ -61,8 +61,8 @@ X`, ""},
 			l.run(tt.commands)
 			k := l.newKeeper()
 			defer k.notifications.Close()
-			k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:244::/56")})
-			must(t, k.Keep())
+			k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:244::/56")})
+			must(t, k.Reconcile())
 			got := strings.Join(k.Problems(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 				t.Errorf("problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
@@ -84,8 +84,8 @@ func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 			l.run("nft -f - <<X\ntable inet mine {\nchain f { type filter hook forward priority 0; " + tt.rules + "; }\n}\nX")
 			k := l.newKeeper()
 			defer k.notifications.Close()
-			k.SetNetworks(kithtest.Prefixes("10.244.0.0/16"))
-			must(t, k.Keep())
+			k.SetPodCIDRs(kithtest.Prefixes("10.244.0.0/16"))
+			must(t, k.Reconcile())
 			got := strings.Join(k.Problems(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 				t.Errorf("got problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
@@ -101,13 +101,13 @@ func TestRulesAreReportedWithoutSetNetworks(t *testing.T) {
 		l.run(program + " -t raw -A PREROUTING -s " + network + " -j DROP; " + program + " -t mangle -A FORWARD -i kith+ -p tcp -j DROP")
 		k := l.newKeeper()
 		defer k.notifications.Close()
-		must(t, k.Keep())
+		must(t, k.Reconcile())
 		got := k.Problems()
 		if len(got) != 2 || !strings.Contains(got[0], "mangle FORWARD") || !strings.Contains(got[1], "filter FORWARD") {
 			t.Errorf("%s: got %q, want the rules of the filter and mangle tables", program, got)
 		}
-		k.SetNetworks(nil)
-		must(t, k.Keep())
+		k.SetPodCIDRs(nil)
+		must(t, k.Reconcile())
 		if got := k.Problems(); len(got) > 0 {
 			t.Errorf("%s: got %q without pod CIDRs, want no problem", program, got)
 		}

@@ -45,7 +45,7 @@ const (
 	retryDelay = 5 * time.Second
 )
 
-// Options configures the rules that a Keeper adds to iptables.
+// Options configures the rules that a Reconciler adds to iptables.
 type Options struct {
 	// HonorForwardRules puts Kith's rules after the rules of FORWARD that drop packets, instead of at its top.
 	HonorForwardRules bool
@@ -53,9 +53,9 @@ type Options struct {
 	TunnelPorts []uint16
 }
 
-// Keeper keeps the other firewalls of one network namespace from dropping pod traffic, and reports the rules that drop
+// Reconciler keeps the other firewalls of one network namespace from dropping pod traffic, and reports the rules that drop
 // some of it or no longer apply to it.
-type Keeper struct {
+type Reconciler struct {
 	// Options must not change once Run has started.
 	Options Options
 
@@ -70,9 +70,9 @@ type Keeper struct {
 	changed         task.Signal
 }
 
-// Open returns a Keeper that is subscribed to nftables notifications. namespace is the file descriptor of a network
+// Open returns a Reconciler that is subscribed to nftables notifications. namespace is the file descriptor of a network
 // namespace, or 0 for the current one. prefix is the name prefix of Kith's interfaces.
-func Open(namespace int, prefix string) (*Keeper, error) {
+func Open(namespace int, prefix string) (*Reconciler, error) {
 	conn, err := nftables.New(nftables.WithNetNSFd(namespace))
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
@@ -86,12 +86,12 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	}
 	// These addresses are reserved as placeholders (RFC 7600 and RFC 9780), so rules are unlikely to name them.
 	placeholders := []netip.Prefix{netip.MustParsePrefix("192.0.0.8/32"), netip.MustParsePrefix("100:0:0:1::/64")}
-	return &Keeper{namespaceFD: namespace, ifacePrefix: prefix, conn: conn, notifications: events, podCIDRs: placeholders}, nil
+	return &Reconciler{namespaceFD: namespace, ifacePrefix: prefix, conn: conn, notifications: events, podCIDRs: placeholders}, nil
 }
 
-// SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. Before the first
-// call, the Keeper assumes that no rule names a pod's IP. After it, the Keeper reports only the IP families of networks.
-func (k *Keeper) SetNetworks(networks []netip.Prefix) {
+// SetPodCIDRs sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. Before the first
+// call, the Reconciler assumes that no rule names a pod's IP. After it, the Reconciler reports only the IP families of networks.
+func (k *Reconciler) SetPodCIDRs(networks []netip.Prefix) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if slices.Equal(k.podCIDRs, networks) {
@@ -101,11 +101,11 @@ func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 	_ = k.notifications.SetReadDeadline(time.Unix(0, 1))
 }
 
-// Problems returns the text of each problem in [Keeper.Diagnostics].
-func (k *Keeper) Problems() []string { return agentapi.ProblemTexts(k.Diagnostics()) }
+// Problems returns the text of each problem in [Reconciler.Diagnostics].
+func (k *Reconciler) Problems() []string { return agentapi.ProblemTexts(k.Diagnostics()) }
 
 // Diagnostics returns a warning for each rule that drops some pod traffic, or that Kith's rules bypass.
-func (k *Keeper) Diagnostics() []agentapi.Problem {
+func (k *Reconciler) Diagnostics() []agentapi.Problem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Clone(k.problems)
@@ -113,17 +113,17 @@ func (k *Keeper) Diagnostics() []agentapi.Problem {
 
 // Changed returns a channel that is signaled after another program may have changed its nftables chains or rules. It is
 // signaled only while Run is running.
-func (k *Keeper) Changed() <-chan struct{} { return k.changed.Subscribe() }
+func (k *Reconciler) Changed() <-chan struct{} { return k.changed.Subscribe() }
 
-// Run calls Keep after each firewall change until ctx is canceled. It calls report whenever the problems or the error
+// Run calls Reconcile after each firewall change until ctx is canceled. It calls report whenever the problems or the error
 // differ from those of the previous scan.
-func (k *Keeper) Run(ctx context.Context, report func(changed []string, err error)) error {
+func (k *Reconciler) Run(ctx context.Context, report func(changed []string, err error)) error {
 	stop := context.AfterFunc(ctx, func() { _ = k.notifications.SetReadDeadline(time.Unix(0, 1)) })
 	defer stop()
 	defer k.notifications.Close()
 	previous := ""
 	for {
-		err := k.Keep()
+		err := k.Reconcile()
 		k.changed.Notify()
 		current := strings.Join(k.Problems(), "\n") + fmt.Sprint(err)
 		if current != previous {
@@ -145,7 +145,7 @@ func (k *Keeper) Run(ctx context.Context, report func(changed []string, err erro
 
 // waitForChange blocks until a firewall may have changed, or until the deadline if that is not zero. It returns false
 // if ctx is canceled.
-func (k *Keeper) waitForChange(ctx context.Context, deadline time.Time) bool {
+func (k *Reconciler) waitForChange(ctx context.Context, deadline time.Time) bool {
 	k.mu.Lock()
 	_ = k.notifications.SetReadDeadline(deadline)
 	stale := k.podCIDRsChanged
@@ -184,15 +184,15 @@ func isFirewallChange(msgType uint16, data []byte) bool {
 	return table != "" && !slices.Contains(ignored, table)
 }
 
-// Keep scans all base chains, adds accept rules where it can, and records the problems.
+// Reconcile scans all base chains, adds accept rules where it can, and records the problems.
 // An error in one IP family does not stop the scan of the other.
-func (k *Keeper) Keep() error {
+func (k *Reconciler) Reconcile() error {
 	k.mu.Lock()
 	podCIDRs := k.podCIDRs
 	k.podCIDRsChanged = false
 	k.mu.Unlock()
-	found4, err4 := k.keepFamily(nftables.TableFamilyIPv4, netip.IPv4Unspecified(), podCIDRs)
-	found6, err6 := k.keepFamily(nftables.TableFamilyIPv6, netip.IPv6Unspecified(), podCIDRs)
+	found4, err4 := k.reconcileFamily(nftables.TableFamilyIPv4, netip.IPv4Unspecified(), podCIDRs)
+	found6, err6 := k.reconcileFamily(nftables.TableFamilyIPv6, netip.IPv6Unspecified(), podCIDRs)
 	// A rule of an inet table can apply to both families.
 	found6 = slices.DeleteFunc(found6, func(p agentapi.Problem) bool { return slices.Contains(found4, p) })
 	k.mu.Lock()
@@ -201,7 +201,7 @@ func (k *Keeper) Keep() error {
 	return errors.Join(err4, err6)
 }
 
-func (k *Keeper) keepFamily(family nftables.TableFamily, unspecified netip.Addr, podCIDRs []netip.Prefix) ([]agentapi.Problem, error) {
+func (k *Reconciler) reconcileFamily(family nftables.TableFamily, unspecified netip.Addr, podCIDRs []netip.Prefix) ([]agentapi.Problem, error) {
 	f, err := netwalk.OpenNftables(k.namespaceFD, unspecified)
 	if err != nil {
 		return nil, err

@@ -42,7 +42,7 @@ func must(t testing.TB, err error) {
 
 func newTestNode(t testing.TB) *testNode {
 	l := &testNode{t, kithtest.NewNamespace(t), [2]netns.NsHandle{kithtest.NewNamespace(t), kithtest.NewNamespace(t)}}
-	kithtest.Inside(t, l.node, func() { must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)) })
+	kithtest.InNamespace(t, l.node, func() { must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)) })
 	for i, pod := range l.pods {
 		hostMAC, podMAC := net.HardwareAddr{2, 0, 0, 0, 0, byte(i)}, net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}
 		add := func(link string, address string, mac net.HardwareAddr, to string) {
@@ -62,12 +62,12 @@ func newTestNode(t testing.TB) *testNode {
 			must(t, netlink.RouteReplace(route))
 		}
 		name := "kith-" + strings.Repeat("0", 9) + string(rune('1'+i))
-		kithtest.Inside(t, l.node, func() {
+		kithtest.InNamespace(t, l.node, func() {
 			must(t, netlink.LinkAdd(&netlink.Veth{
 				LinkAttrs: netlink.LinkAttrs{Name: name, HardwareAddr: hostMAC}, PeerName: "eth0", PeerHardwareAddr: podMAC, PeerNamespace: netlink.NsFd(pod),
 			}))
 		})
-		kithtest.Inside(t, pod, func() {
+		kithtest.InNamespace(t, pod, func() {
 			link, err := netlink.LinkByName("eth0")
 			must(t, err)
 			must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: net.ParseIP(podAddress(i)).To4(), Mask: net.CIDRMask(32, 32)}}))
@@ -85,7 +85,7 @@ func newTestNode(t testing.TB) *testNode {
 				}
 			}()
 		})
-		kithtest.Inside(t, l.node, func() { add(name, podAddress(i), podMAC, podAddress(i)+"/32") })
+		kithtest.InNamespace(t, l.node, func() { add(name, podAddress(i), podMAC, podAddress(i)+"/32") })
 	}
 	l.expectReachable(true, "without a firewall")
 	return l
@@ -95,7 +95,7 @@ func newTestNode(t testing.TB) *testNode {
 func (n *testNode) expectReachable(want bool, when string) {
 	n.Helper()
 	var conn net.Conn
-	kithtest.Inside(n, n.pods[0], func() {
+	kithtest.InNamespace(n, n.pods[0], func() {
 		var err error
 		conn, err = net.Dial("udp4", podAddress(1)+":80")
 		must(n, err)
@@ -124,15 +124,15 @@ func (n *testNode) run(command string) string {
 	n.Helper()
 	var out []byte
 	var err error
-	kithtest.Inside(n, n.node, func() { out, err = exec.Command("sh", "-c", command).CombinedOutput() })
+	kithtest.InNamespace(n, n.node, func() { out, err = exec.Command("sh", "-c", command).CombinedOutput() })
 	if err != nil {
 		n.Fatalf("%s: %v\n%s", command, err, out)
 	}
 	return string(out)
 }
 
-// newKeeper returns a Keeper with the agent's default configuration.
-func (n *testNode) newKeeper() *Keeper {
+// newKeeper returns a Reconciler with the agent's default configuration.
+func (n *testNode) newKeeper() *Reconciler {
 	n.Helper()
 	k, err := Open(int(n.node), "kith")
 	must(n, err)
@@ -140,11 +140,11 @@ func (n *testNode) newKeeper() *Keeper {
 	return k
 }
 
-// startKeeper runs a Keeper until the test ends.
-func (n *testNode) startKeeper() *Keeper {
+// startKeeper runs a Reconciler until the test ends.
+func (n *testNode) startKeeper() *Reconciler {
 	n.Helper()
 	k := n.newKeeper()
-	k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
+	k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- k.Run(ctx, func([]string, error) {}) }()
@@ -200,7 +200,7 @@ func TestPodTrafficStaysAllowedInForwardChain(t *testing.T) {
 }
 
 // TestAdminAcceptRulesAreNotMistakenForKithRules adds an administrator's rules that accept only ICMP on Kith's
-// interfaces. The Keeper must still insert its own rules, and must not delete the administrator's.
+// interfaces. The Reconciler must still insert its own rules, and must not delete the administrator's.
 func TestAdminAcceptRulesAreNotMistakenForKithRules(t *testing.T) {
 	l := newTestNode(t)
 	rules := []string{"-A FORWARD -i kith+ -p icmp -j ACCEPT", "-A FORWARD -o kith+ -p icmp -j ACCEPT"}
@@ -208,7 +208,7 @@ func TestAdminAcceptRulesAreNotMistakenForKithRules(t *testing.T) {
 	k := l.newKeeper()
 	for _, change := range []string{"true", "iptables -I FORWARD -j REJECT"} {
 		l.run(change)
-		must(t, k.Keep())
+		must(t, k.Reconcile())
 		saved := l.run("iptables-save -t filter")
 		if got := strings.Count(saved, "kith+"); got != 4 || !strings.Contains(saved, rules[0]) || !strings.Contains(saved, rules[1]) {
 			t.Errorf("after %q: got\n%s\nwant Kith's two rules and the administrator's two", change, saved)
@@ -225,9 +225,9 @@ func TestChainIsNotModifiedIfPodTrafficIsAlreadyAllowed(t *testing.T) {
 	k := l.newKeeper()
 	for _, commands := range []string{"true", dockerRules} {
 		l.run(commands)
-		must(t, k.Keep())
+		must(t, k.Reconcile())
 		before := dumpRules()
-		must(t, k.Keep())
+		must(t, k.Reconcile())
 		if after := dumpRules(); after != before {
 			t.Errorf("the second Keep changed the rules from\n%s\nto\n%s", before, after)
 		}

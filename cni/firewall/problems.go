@@ -16,7 +16,7 @@ const maxNamedRules = 20
 
 // findProblems reports the rules that drop some traffic between pods, and the drop rules that follow Kith's rules in
 // iptables' FORWARD chain. everywhere is the whole IP family.
-func (k *Keeper) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
+func (k *Reconciler) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
 	var afterKith, bypassed, dropping []netwalk.Rule
 	rules, end, _ := f.FilterChain("FORWARD")
 	if first := slices.IndexFunc(rules[:end], netwalk.Rule.IsFromKith); first >= 0 {

@@ -38,7 +38,7 @@ func openJournal(dir string) (*journalFile, error) {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, errors.Join(fmt.Errorf("lock %s (is another agent running?): %w", lock.Name(), err), lock.Close())
 	}
-	_ = atomicfile.Sweep(dir) // ignore errors: temporary files left by a crash only waste space
+	_ = atomicfile.RemoveTempFiles(dir) // ignore errors: temporary files left by a crash only waste space
 	return &journalFile{path: filepath.Join(dir, journalFileName), lock: lock}, nil
 }
 

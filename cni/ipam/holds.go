@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// recentUse is how long a freed IP still becomes part of a new hold. It covers the time until a node's silence is
+// recentUseWindow is how long a freed IP still becomes part of a new hold. It covers the time until a node's silence is
 // noticed, and the time by which that node may have lagged before. A longer period would hold every IP of a node whose
 // pods change quickly, and so prefer none.
-const recentUse = 20 * time.Second
+const recentUseWindow = 20 * time.Second
 
 // hold lists the IPs that were in use when some nodes fell silent. Those nodes keep their last rules, which give each
 // of the IPs the access of its pod at that time. They know no other IP of this node. The type is part
@@ -20,13 +20,13 @@ type hold struct {
 	IPs   []netip.Addr `json:"ips"`
 }
 
-// HoldFor sets a function that returns the names of the nodes that do not follow the changes of pod IPs now. The IPs
+// SetUnsyncedNodesFunc sets a function that returns the names of the nodes that do not follow the changes of pod IPs now. The IPs
 // that were in use when such a node fell silent are allocated only if no other IP is free. The function must not call
 // the store.
-func (s *Store) HoldFor(silentNodes func() []string) {
+func (s *Store) SetUnsyncedNodesFunc(unsyncedNodes func() []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.silentNodes = silentNodes
+	s.unsyncedNodes = unsyncedNodes
 }
 
 // UpdateHolds must be called when a silent node returns, so that its next silence gets a new hold. A node that falls
@@ -38,22 +38,22 @@ func (s *Store) UpdateHolds() error {
 }
 
 func (s *Store) updateHolds() error {
-	if s.silentNodes == nil {
+	if s.unsyncedNodes == nil {
 		return nil
 	}
 	withoutHold := map[string]bool{}
-	for _, node := range s.silentNodes() {
+	for _, node := range s.unsyncedNodes() {
 		withoutHold[node] = true
 	}
 	holds, changed := []hold{}, false
 	for _, h := range s.state.holds {
-		stillSilent := slices.DeleteFunc(slices.Clone(h.Nodes), func(node string) bool { return !withoutHold[node] })
-		changed = changed || len(stillSilent) < len(h.Nodes)
-		for _, node := range stillSilent {
+		stillUnsynced := slices.DeleteFunc(slices.Clone(h.Nodes), func(node string) bool { return !withoutHold[node] })
+		changed = changed || len(stillUnsynced) < len(h.Nodes)
+		for _, node := range stillUnsynced {
 			delete(withoutHold, node)
 		}
-		if len(stillSilent) > 0 {
-			holds = append(holds, hold{Nodes: stillSilent, IPs: h.IPs})
+		if len(stillUnsynced) > 0 {
+			holds = append(holds, hold{Nodes: stillUnsynced, IPs: h.IPs})
 		}
 	}
 	if len(withoutHold) > 0 {
@@ -67,7 +67,7 @@ func (s *Store) updateHolds() error {
 
 // entryTime returns the time for a new journal entry. Only a store with holds needs it.
 func (s *Store) entryTime() time.Time {
-	if s.silentNodes == nil {
+	if s.unsyncedNodes == nil {
 		return time.Time{}
 	}
 	return time.Now()

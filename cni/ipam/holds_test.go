@@ -29,7 +29,7 @@ func inHoldLab(t *testing.T, test func(*holdLab)) {
 
 func (l *holdLab) restart() {
 	l.store = openMemoryStore(l.T, &l.journal, "10.1.0.0/29")
-	l.store.HoldFor(func() []string { return l.silent })
+	l.store.SetUnsyncedNodesFunc(func() []string { return l.silent })
 }
 
 func (l *holdLab) add(id string) string { return mustAllocate(l.T, l.store, id) }
@@ -50,7 +50,7 @@ func (l *holdLab) requireChurnOver(want ...string) {
 	}
 }
 
-func TestIPOfASilentNodesTimeIsHeldAcrossRestarts(t *testing.T) {
+func TestHeldIPStaysHeldAcrossRestarts(t *testing.T) {
 	silence := func(l *holdLab) { l.silent = []string{"n2"} }
 	del, restart := func(l *holdLab) { l.del("trusted") }, (*holdLab).restart
 	wait := func(*holdLab) { time.Sleep(time.Hour) }

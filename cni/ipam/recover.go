@@ -25,8 +25,8 @@ func OpenAndRecover(dir string, findLost func(recorded []cni.Attachment) ([]cni.
 	return open(dir, func(f *journalFile) ([]byte, error) { return f.readAndRecover(findLost) })
 }
 
-// ReuseLast records IPs that the store has never allocated as freed, so that it allocates all unused IPs before them.
-func (s *Store) ReuseLast(addresses []netip.Addr) error {
+// MarkFreed records IPs that the store has never allocated as freed, so that it allocates all unused IPs before them.
+func (s *Store) MarkFreed(addresses []netip.Addr) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	unknown := slices.DeleteFunc(slices.Clone(addresses), s.state.wasAllocated)
@@ -61,17 +61,17 @@ func (f *journalFile) readAndRecover(findLost func([]cni.Attachment) ([]cni.Atta
 		}
 	}
 	if data == nil && !corrupt {
-		f.noteMissing()
-	} else if err := atomicfile.SetAside(f.path); err != nil {
+		f.markMissing()
+	} else if err := atomicfile.MarkDamaged(f.path); err != nil {
 		return nil, fmt.Errorf("keep the damaged journal: %w", err)
 	}
 	return st.encode()
 }
 
-// noteMissing creates an empty ".damaged" file as evidence that the journal was missing. If that file exists, only its
+// markMissing creates an empty ".damaged" file as evidence that the journal was missing. If that file exists, only its
 // time is updated, because it may be the journal that an interrupted recovery set aside. Errors are ignored, because
 // they must not stop the recovery.
-func (f *journalFile) noteMissing() {
+func (f *journalFile) markMissing() {
 	if kept := f.path + atomicfile.DamagedSuffix; errors.Is(os.Chtimes(kept, time.Time{}, time.Now()), os.ErrNotExist) {
 		_ = os.WriteFile(kept, nil, 0o600)
 	}

@@ -39,7 +39,7 @@ type allocationState struct {
 	keyByInterface map[string]cni.Key
 	keyByIP        map[netip.Addr]cni.Key
 	freed          freedQueue
-	// recentlyFreed has the time of release of each IP that was freed since recentUse before the last allocation.
+	// recentlyFreed has the time of release of each IP that was freed since recentUseWindow before the last allocation.
 	recentlyFreed map[netip.Addr]time.Time
 	holds         []hold
 }
@@ -116,7 +116,7 @@ func (st *allocationState) apply(e journalEntry) {
 		st.put(*e.Attachment)
 		if !e.Time.IsZero() {
 			// The difference is negative if the clock went back before a restart.
-			maps.DeleteFunc(st.recentlyFreed, func(_ netip.Addr, at time.Time) bool { return e.Time.Sub(at).Abs() > recentUse })
+			maps.DeleteFunc(st.recentlyFreed, func(_ netip.Addr, at time.Time) bool { return e.Time.Sub(at).Abs() > recentUseWindow })
 		}
 	case opCommit:
 		a := st.records[*e.Key]

@@ -1,6 +1,6 @@
 // Package ipam allocates pod IPs from the node's pod CIDRs, and stores the attachments that use them.
 //
-// Store implements cni.Addresses and cni.Records. Each attachment gets one IP of each family that the node has a CIDR
+// Store implements cni.IPAM and cni.Records. Each attachment gets one IP of each family that the node has a CIDR
 // for.
 //
 // Invariants:
@@ -44,7 +44,7 @@ type Store struct {
 	needsRewrite         bool
 	linesSinceCompaction int
 	skippedIPs           func(cni.Pod) []netip.Addr
-	silentNodes          func() []string
+	unsyncedNodes        func() []string
 	reusedIPs            map[netip.Addr]bool // whether each IP had been used before this process last allocated it
 	// writeErr is the error of the last failed write. A successful rewrite clears it.
 	writeErr       error
@@ -114,9 +114,9 @@ func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 	return nil
 }
 
-// Skip sets a function that returns IPs that must not be allocated to a pod even though they are free in the store,
+// SetExcludedIPsFunc sets a function that returns IPs that must not be allocated to a pod even though they are free in the store,
 // such as the IPs of pods that another CNI plugin started. The function must not call the store.
-func (s *Store) Skip(addresses func(cni.Pod) []netip.Addr) {
+func (s *Store) SetExcludedIPsFunc(addresses func(cni.Pod) []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.skippedIPs = addresses

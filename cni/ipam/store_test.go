@@ -435,7 +435,7 @@ func TestIPsOnSkipListAreNotAllocatedUntilRemoved(t *testing.T) {
 	mustAllocate(t, s, "freed")
 	mustRelease(t, s, "freed")
 	skip := kithtest.Addrs("10.1.0.2", "10.1.0.3", "10.1.0.5")
-	s.Skip(func(cni.Pod) []netip.Addr { return skip })
+	s.SetExcludedIPsFunc(func(cni.Pod) []netip.Addr { return skip })
 	expect := func(addresses ...string) {
 		t.Helper()
 		for _, want := range addresses {

@@ -39,18 +39,18 @@ type recordV1 struct {
 	IfName      string `json:"ifname"`
 }
 
-// Folder is the path of a directory of pending DELs. The directory need not exist yet.
-type Folder string
+// Dir is the path of a directory of pending DELs. The directory need not exist yet.
+type Dir string
 
 // Put records that the attachment is to be deleted.
-func (f Folder) Put(k cni.Key) error {
+func (d Dir) Put(k cni.Key) error {
 	if err := k.Validate(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(string(f), 0o700); err != nil {
+	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
-	names, err := f.listFileNames()
+	names, err := d.listFileNames()
 	if err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
@@ -61,41 +61,41 @@ func (f Folder) Put(k cni.Key) error {
 	if err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
-	if err := atomicfile.Write(f.path(k), data, 0o600); err != nil {
+	if err := atomicfile.Write(d.path(k), data, 0o600); err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
 	return nil
 }
 
 // Has reports whether a DEL of the attachment is pending.
-func (f Folder) Has(k cni.Key) bool {
-	_, err := os.Lstat(f.path(k))
+func (d Dir) Has(k cni.Key) bool {
+	_, err := os.Lstat(d.path(k))
 	return err == nil
 }
 
 // Remove deletes a pending DEL. It succeeds if there is none.
-func (f Folder) Remove(k cni.Key) error {
-	if err := os.Remove(f.path(k)); err != nil && !errors.Is(err, os.ErrNotExist) {
+func (d Dir) Remove(k cni.Key) error {
+	if err := os.Remove(d.path(k)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove pending DEL of %s: %w", k, err)
 	}
 	return nil
 }
 
 // List returns the pending DELs, and an error for each invalid file.
-func (f Folder) List() ([]cni.Key, error) {
-	names, err := f.listFileNames()
+func (d Dir) List() ([]cni.Key, error) {
+	names, err := d.listFileNames()
 	if err != nil {
 		return nil, fmt.Errorf("list pending DELs: %w", err)
 	}
 	var keys []cni.Key
 	var errs []error
 	for _, name := range names {
-		k, err := f.readKey(name)
+		k, err := d.readKey(name)
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("read pending DEL %s: %w", filepath.Join(string(f), name), err))
+			errs = append(errs, fmt.Errorf("read pending DEL %s: %w", filepath.Join(string(d), name), err))
 			continue
 		}
 		keys = append(keys, k)
@@ -103,8 +103,8 @@ func (f Folder) List() ([]cni.Key, error) {
 	return keys, errors.Join(errs...)
 }
 
-func (f Folder) readKey(name string) (cni.Key, error) {
-	file, err := os.Open(filepath.Join(string(f), name))
+func (d Dir) readKey(name string) (cni.Key, error) {
+	file, err := os.Open(filepath.Join(string(d), name))
 	if err != nil {
 		return cni.Key{}, err
 	}
@@ -127,8 +127,8 @@ func (f Folder) readKey(name string) (cni.Key, error) {
 	return k, nil
 }
 
-func (f Folder) listFileNames() ([]string, error) {
-	entries, err := os.ReadDir(string(f))
+func (d Dir) listFileNames() ([]string, error) {
+	entries, err := os.ReadDir(string(d))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
@@ -144,7 +144,7 @@ func (f Folder) listFileNames() ([]string, error) {
 	return names, nil
 }
 
-func (f Folder) path(k cni.Key) string { return filepath.Join(string(f), fileName(k)) }
+func (d Dir) path(k cni.Key) string { return filepath.Join(string(d), fileName(k)) }
 
 func fileName(k cni.Key) string {
 	sum := sha256.Sum256([]byte(k.ContainerID + "/" + k.IfName))

@@ -13,46 +13,46 @@ import (
 func testKey(id string) cni.Key { return cni.Key{ContainerID: id, IfName: "eth0"} }
 
 func TestPutAndRemoveAreIdempotent(t *testing.T) {
-	f := Folder(filepath.Join(t.TempDir(), "run", "pending-del"))
-	if keys, err := f.List(); len(keys) != 0 || err != nil {
+	d := Dir(filepath.Join(t.TempDir(), "run", "pending-del"))
+	if keys, err := d.List(); len(keys) != 0 || err != nil {
 		t.Errorf("List returned unexpected keys %v or error %v", keys, err)
 	}
 	for _, id := range []string{"a", "b", "a"} {
-		if err := f.Put(testKey(id)); err != nil {
+		if err := d.Put(testKey(id)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if keys, err := f.List(); len(keys) != 2 || err != nil || !f.Has(testKey("a")) || f.Has(testKey("c")) {
+	if keys, err := d.List(); len(keys) != 2 || err != nil || !d.Has(testKey("a")) || d.Has(testKey("c")) {
 		t.Errorf("List returned unexpected keys %v or error %v", keys, err)
 	}
-	if info, err := os.Stat(string(f)); err != nil || info.Mode().Perm() != 0o700 {
+	if info, err := os.Stat(string(d)); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("got mode %v and error %v, want 0700", info.Mode(), err)
 	}
 	for range 2 {
-		if err := f.Remove(testKey("a")); err != nil {
+		if err := d.Remove(testKey("a")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if keys, err := f.List(); len(keys) != 1 || keys[0] != testKey("b") || err != nil {
+	if keys, err := d.List(); len(keys) != 1 || keys[0] != testKey("b") || err != nil {
 		t.Errorf("List returned unexpected keys %v or error %v", keys, err)
 	}
 }
 
 func TestPutRejectsInvalidKeys(t *testing.T) {
-	f := Folder(t.TempDir())
+	d := Dir(t.TempDir())
 	for _, bad := range []cni.Key{{}, {ContainerID: "../x", IfName: "eth0"}, {ContainerID: "a", IfName: "a/b"}, testKey(strings.Repeat("x", 600))} {
-		if err := f.Put(bad); err == nil {
+		if err := d.Put(bad); err == nil {
 			t.Errorf("Put(%v) succeeded, want an error", bad)
 		}
 	}
 }
 
 func TestListReportsInvalidFiles(t *testing.T) {
-	f := Folder(t.TempDir())
-	if err := f.Put(testKey("a")); err != nil {
+	d := Dir(t.TempDir())
+	if err := d.Put(testKey("a")); err != nil {
 		t.Fatal(err)
 	}
-	whole, err := os.ReadFile(f.path(testKey("a")))
+	whole, err := os.ReadFile(d.path(testKey("a")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,11 +63,11 @@ func TestListReportsInvalidFiles(t *testing.T) {
 		fileName(testKey("d")): `"` + strings.Repeat("x", 2*maxFileBytes) + `"`,
 		".x.json.tmp-123":      "half",
 	} {
-		if err := os.WriteFile(filepath.Join(string(f), name), []byte(content), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(string(d), name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	keys, err := f.List()
+	keys, err := d.List()
 	if len(keys) != 1 || keys[0] != testKey("a") {
 		t.Errorf("got keys %v, want only a", keys)
 	}
@@ -77,13 +77,13 @@ func TestListReportsInvalidFiles(t *testing.T) {
 }
 
 func TestPutFailsAtMaxFiles(t *testing.T) {
-	f := Folder(t.TempDir())
+	d := Dir(t.TempDir())
 	for i := range maxFiles {
-		if err := os.WriteFile(filepath.Join(string(f), fmt.Sprint(i, fileSuffix)), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(string(d), fmt.Sprint(i, fileSuffix)), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := f.Put(testKey("a")); err == nil || !strings.Contains(err.Error(), "1024 are waiting") {
+	if err := d.Put(testKey("a")); err == nil || !strings.Contains(err.Error(), "1024 are waiting") {
 		t.Errorf("got %v, want an error about the limit", err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // TestFileFormatIsCompatibleWithReleases compares the current format with the file in testdata/v1, which the releases
 // at commits 4c741f4, 81b3b15, 75ce8d8 and c242c0ec all wrote. Never regenerate that file.
 func TestFileFormatIsCompatibleWithReleases(t *testing.T) {
-	key, released, current := cni.Key{ContainerID: "abc", IfName: "eth0"}, Folder("testdata/v1"), Folder(t.TempDir())
+	key, released, current := cni.Key{ContainerID: "abc", IfName: "eth0"}, Dir("testdata/v1"), Dir(t.TempDir())
 	if got, err := released.List(); err != nil || !slices.Equal(got, []cni.Key{key}) {
 		t.Errorf("got keys %v and error %v, want %v", got, err, key)
 	}

@@ -24,7 +24,7 @@ func afterBootRules(command func(*skel.CmdArgs) error) func(*skel.CmdArgs) error
 }
 
 func loadBootRules(runDir string) error {
-	node := bootload.Node{RulesPath: bootload.RulesPath, RunDir: runDir}
+	node := bootload.Loader{RulesPath: bootload.RulesPath, RunDir: runDir}
 	node.IsLate = os.Getenv("CNI_COMMAND") == "ADD" // hostNetwork pods may have started long before
 	outcome, err := node.Load(bootload.FindNft)
 	if outcome.Failed() {

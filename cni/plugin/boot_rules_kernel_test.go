@@ -58,7 +58,7 @@ func TestLoadAtAnAddDoesNotCoverTheBoot(t *testing.T) {
 	n := newTestNode(t, "1.0.0")
 	saveBootRules(t, "add table inet "+bootload.GuardTable+"\n")
 	n.addPod(t, "aaa", kithtest.Sandbox(t))
-	outcome, err := bootload.Node{RulesPath: bootload.RulesPath, RunDir: filepath.Join(n.dir, "run")}.Finish()
+	outcome, err := bootload.Loader{RulesPath: bootload.RulesPath, RunDir: filepath.Join(n.dir, "run")}.Finish()
 	if err != nil || !strings.Contains(string(outcome), "before the kubelet started pods") {
 		t.Errorf("got the outcome %q (%v), want one that tells of the late load", outcome, err)
 	}

@@ -77,7 +77,7 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 // to which a remaining rule leads.
 func delHostPortsOf(ctx context.Context, conf cni.NetConf, add *skel.CmdArgs, containerIDs []string) {
 	// portmap ignores a DEL without mappings, and otherwise deletes all rules of the container.
-	portmap := cni.Delegate{Name: cni.Portmap, Runtime: map[string]json.RawMessage{
+	portmap := cni.Delegate{Name: cni.Portmap, RuntimeConfig: map[string]json.RawMessage{
 		"portMappings": []byte(`[{"hostPort": 1, "containerPort": 1, "protocol": "tcp"}]`),
 	}}
 	path, findErr := invoke.FindInPath(portmap.Name, filepath.SplitList(add.Path))
@@ -97,8 +97,8 @@ func withCleanupError(err, cleanupErr error) error {
 	if cleanupErr == nil || cleanupErr.Error() == err.Error() {
 		return err
 	}
-	spec := cni.ToError(err)
-	return types.NewError(spec.Code, spec.Msg, fmt.Sprintf("%s; cleanup also failed: %v", spec.Details, cleanupErr))
+	cniErr := cni.ToError(err)
+	return types.NewError(cniErr.Code, cniErr.Msg, fmt.Sprintf("%s; cleanup also failed: %v", cniErr.Details, cleanupErr))
 }
 
 // The verbs with which error messages describe a delegate's ADD, CHECK and DEL.
@@ -111,11 +111,11 @@ const (
 // delegateError returns a CNI error that says which action of a delegate failed, and how to fix it.
 func delegateError(action string, d cni.Delegate, err error) error {
 	code := types.ErrInternal
-	var spec *types.Error
-	if errors.As(err, &spec) {
-		code = spec.Code
+	var cniErr *types.Error
+	if errors.As(err, &cniErr) {
+		code = cniErr.Code
 	}
-	what, fix := fmt.Sprintf("cannot %s the pod's %s (%s)", action, d.For, d.Name), delegateRemedy(d)
+	what, fix := fmt.Sprintf("cannot %s the pod's %s (%s)", action, d.Feature, d.Name), delegateRemedy(d)
 	if action == actionSetUp {
 		fix += map[string]string{
 			cni.Portmap:   ", or remove hostPort from the pod",

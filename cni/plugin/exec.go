@@ -33,9 +33,9 @@ func (*delegateExec) ExecPlugin(ctx context.Context, path string, stdin []byte, 
 	if err == nil {
 		return stdout.Bytes(), nil
 	}
-	var spec types.Error
-	if json.Unmarshal(stdout.Bytes(), &spec) == nil && spec.Msg != "" {
-		return nil, &spec
+	var cniErr types.Error
+	if json.Unmarshal(stdout.Bytes(), &cniErr) == nil && cniErr.Msg != "" {
+		return nil, &cniErr
 	}
 	return nil, fmt.Errorf("run %s: %w: %s%s", path, err, stdout.Bytes(), stderr.Bytes())
 }

@@ -45,10 +45,10 @@ func cmdAdd(args *skel.CmdArgs) error {
 	}
 	ctx := context.Background()
 	result, err := addAttachment(ctx, agentClient(conf), newCall(cni.CommandAdd, args))
-	if spec := cni.ToError(err); spec != nil && spec.Code == cni.CodeLeftoverHostPorts {
-		delHostPortsOf(ctx, conf, args, strings.Fields(spec.Details))
+	if cniErr := cni.ToError(err); cniErr != nil && cniErr.Code == cni.CodeLeftoverHostPorts {
+		delHostPortsOf(ctx, conf, args, strings.Fields(cniErr.Details))
 		c := newCall(cni.CommandAdd, args)
-		c.Repeated = true
+		c.IsRetry = true
 		result, err = addAttachment(ctx, agentClient(conf), c)
 	}
 	if err != nil {
@@ -123,7 +123,7 @@ func cmdStatus(args *skel.CmdArgs) error {
 
 func agentClient(conf cni.NetConf) client.Agent {
 	dir := filepath.Join(filepath.Dir(conf.Socket), cni.PendingDir)
-	return client.Agent{Socket: conf.Socket, Pending: pending.Folder(dir)}
+	return client.Agent{Socket: conf.Socket, Pending: pending.Dir(dir)}
 }
 
 func newCall(command cni.Command, args *skel.CmdArgs) cni.Call {

@@ -69,14 +69,14 @@ func newRuntimeConf(id, netns string) *libcni.RuntimeConf {
 
 func cniErrorCode(t *testing.T, err error) uint {
 	t.Helper()
-	var spec *types.Error
-	if err != nil && !errors.As(err, &spec) {
+	var cniErr *types.Error
+	if err != nil && !errors.As(err, &cniErr) {
 		t.Fatalf("got %v, want a CNI error", err)
 	}
-	if spec == nil {
+	if cniErr == nil {
 		return 0
 	}
-	return spec.Code
+	return cniErr.Code
 }
 
 func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
@@ -108,7 +108,7 @@ func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
 			t.Errorf("%s took %v, want at most 1s", step.name, quickest)
 		}
 	}
-	keys, err := pending.Folder(filepath.Join(filepath.Dir(socket), cni.PendingDir)).List()
+	keys, err := pending.Dir(filepath.Join(filepath.Dir(socket), cni.PendingDir)).List()
 	if err != nil || len(keys) != 1 || keys[0] != (cni.Key{ContainerID: "abc", IfName: "eth0"}) {
 		t.Errorf("pending: %v, %v", keys, err)
 	}

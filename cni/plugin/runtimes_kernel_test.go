@@ -111,7 +111,7 @@ func TestPodsStartBehindThinMultusOnOldRuntime(t *testing.T) {
 	}
 	n := newTestNode(t, "1.1.0")
 	earlierPod := n.addPod(t, "aaa", kithtest.Sandbox(t))
-	keeper := &conflist.Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: filepath.Join(n.dir, "run", "agent.sock")}
+	keeper := &conflist.Reconciler{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: filepath.Join(n.dir, "run", "agent.sock")}
 	keeper.Runtime = func() string { return "containerd://1.7.27" }
 	done := make(chan error)
 	go func() { done <- keeper.Run(t.Context()) }()

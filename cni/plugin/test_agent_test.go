@@ -52,10 +52,10 @@ func (g fileGate) Check(_ context.Context, a cni.Attachment) error {
 	return err
 }
 
-// noopConntrackCleaner is a fake cni.Connections that leaves conntrack entries untouched.
+// noopConntrackCleaner is a fake cni.Conntrack that leaves conntrack entries untouched.
 type noopConntrackCleaner struct{}
 
-func (noopConntrackCleaner) End(context.Context, []netip.Addr) error { return nil }
+func (noopConntrackCleaner) DeleteConnections(context.Context, []netip.Addr) error { return nil }
 
 // runTestAgent runs an agent without policy enforcement or a mesh, until SIGTERM.
 func runTestAgent(dir string) {
@@ -76,7 +76,7 @@ func serveTestAgent(dir string) error {
 	if err := store.SetCIDRs(cidrs); err != nil {
 		return err
 	}
-	if err := store.UseTombstones(pending.Folder(filepath.Join(dir, "run", "unsaved-del"))); err != nil {
+	if err := store.UseTombstones(pending.Dir(filepath.Join(dir, "run", "unsaved-del"))); err != nil {
 		return err
 	}
 	gate := filepath.Join(dir, "gate")
@@ -84,14 +84,14 @@ func serveTestAgent(dir string) error {
 		return err
 	}
 	links := veth.New("/proc/sys")
-	if err := errors.Join(links.ForwardIPv4(), links.ForwardIPv6()); err != nil {
+	if err := errors.Join(links.EnableIPv4Forwarding(), links.EnableIPv6Forwarding()); err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	pods := &repair.PodRepairer{Log: log, Links: links, Records: store, SetMAC: func(a cni.Attachment) error { return store.SetPodMAC(a.Key, a.PodMAC) }}
 	deps := cni.Deps{
-		Addresses: store, Records: store, Links: links, Gate: fileGate(gate), Connections: noopConntrackCleaner{},
-		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
+		IPAM: store, Records: store, Links: links, Gate: fileGate(gate), Conntrack: noopConntrackCleaner{},
+		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, ConfigKey: "wireguard.port"}},
 		Ready:         func(context.Context) error { return nil },
 		MTU:           func() int { return 1420 },
 		AdoptMAC:      pods.AdoptMAC,
@@ -105,16 +105,16 @@ func serveTestAgent(dir string) error {
 	}
 	s := server.New(server.Options{
 		Deps:    deps,
-		Pending: pending.Folder(filepath.Join(dir, "run", cni.PendingDir)),
+		Pending: pending.Dir(filepath.Join(dir, "run", cni.PendingDir)),
 		Log:     log,
-		Limit:   5 * time.Second,
+		Timeout: 5 * time.Second,
 	})
 	watch, err := links.WatchPods()
 	if err != nil {
 		return err
 	}
 	go func() { _ = watch.Run(ctx) }()
-	go func() { _ = pods.Run(ctx, watch, s.TryHold) }()
+	go func() { _ = pods.Run(ctx, watch, s.TryLock) }()
 	return s.Serve(ctx, l)
 }
 

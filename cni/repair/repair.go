@@ -1,6 +1,6 @@
 // Package repair restores pod veths and the node's forwarding sysctls after another process has changed them.
 //
-// A Repairer waits for change notifications, reads the host-side veths (SidesReader), compares them with the
+// A Repairer waits for change notifications, reads the host-side veths (HostSideReader), compares them with the
 // attachments (Records), and restores them (Links). It reports what it cannot fix as problems. PodRepairer does the
 // same for the pod side, where it adopts a new MAC address instead of reverting it.
 //
@@ -9,7 +9,7 @@
 //   - A deleted attachment is never restored: its record is checked under a lock that excludes CNI operations.
 //   - An object that keeps being changed is reported, and repaired with exponential backoff.
 //
-// Out of scope: the desired state of a veth (see cni.Damages), and which process changed it.
+// Out of scope: the desired state of a veth (see cni.FindDrift), and which process changed it.
 package repair
 
 import (
@@ -54,12 +54,12 @@ type Links interface {
 	SandboxExists(netns string) bool
 	// Forwarding reports whether the node-wide forwarding sysctls for IPv4 and IPv6 are on.
 	Forwarding() (ipv4, ipv6 bool, err error)
-	ForwardIPv4() error
-	ForwardIPv6() error
+	EnableIPv4Forwarding() error
+	EnableIPv6Forwarding() error
 }
 
-// SidesReader reads the host-side veths, and signals when one may have changed.
-type SidesReader interface {
+// HostSideReader reads the host-side veths, and signals when one may have changed.
+type HostSideReader interface {
 	Read(context.Context) (map[string]cni.HostSide, error)
 	Changed() <-chan struct{}
 }
@@ -105,23 +105,23 @@ func New(log *slog.Logger, links Links, records Records) *Repairer {
 	return &Repairer{log: log, links: links, records: records, history: map[string]repairHistory{}}
 }
 
-// Ended notifies r that a CNI operation has finished, so that r retries any repair that it skipped because of the
+// OperationEnded notifies r that a CNI operation has finished, so that r retries any repair that it skipped because of the
 // operation.
-func (r *Repairer) Ended() { r.operationEnded.Notify() }
+func (r *Repairer) OperationEnded() { r.operationEnded.Notify() }
 
-// Forward enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the node's setting
+// EnsureIPv6Forwarding enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the node's setting
 // is left alone.
-func (r *Repairer) Forward(podCIDRs []netip.Prefix) error {
+func (r *Repairer) EnsureIPv6Forwarding(podCIDRs []netip.Prefix) error {
 	if !slices.ContainsFunc(podCIDRs, func(cidr netip.Prefix) bool { return cidr.Addr().Is6() }) {
 		return nil
 	}
 	r.hasIPv6Pods.Store(true)
-	return r.links.ForwardIPv6()
+	return r.links.EnableIPv6Forwarding()
 }
 
 // Run repairs host-side veths and forwarding until ctx is canceled. tryLock blocks CNI operations on an attachment
 // until release is called, and returns false if one is in progress.
-func (r *Repairer) Run(ctx context.Context, sides SidesReader, tryLock func(cni.Key) (release func(), locked bool)) error {
+func (r *Repairer) Run(ctx context.Context, sides HostSideReader, tryLock func(cni.Key) (release func(), locked bool)) error {
 	r.tryLock = tryLock
 	changed, ended := sides.Changed(), r.operationEnded.Subscribe()
 	for {
@@ -146,16 +146,16 @@ func (r *Repairer) Run(ctx context.Context, sides SidesReader, tryLock func(cni.
 
 // repairAll repairs forwarding and all damaged veths. It returns when to retry delayed or failed repairs, or the zero
 // time.
-func (r *Repairer) repairAll(ctx context.Context, sides SidesReader) (retryAt time.Time) {
+func (r *Repairer) repairAll(ctx context.Context, sides HostSideReader) (retryAt time.Time) {
 	scheduleRetry := func(at time.Time) {
 		if !at.IsZero() && (retryAt.IsZero() || at.Before(retryAt)) {
 			retryAt = at
 		}
 	}
 	ipv4, ipv6, err := r.links.Forwarding()
-	scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv4.ip_forward", ipv4, r.links.ForwardIPv4}, err))
+	scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv4.ip_forward", ipv4, r.links.EnableIPv4Forwarding}, err))
 	if r.hasIPv6Pods.Load() {
-		scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv6.conf.all.forwarding", ipv6, r.links.ForwardIPv6}, err))
+		scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv6.conf.all.forwarding", ipv6, r.links.EnableIPv6Forwarding}, err))
 	}
 	// List the records before reading the kernel, so that a pod added in between does not seem to lack its veth.
 	records := r.records.List()
@@ -167,9 +167,9 @@ func (r *Repairer) repairAll(ctx context.Context, sides SidesReader) (retryAt ti
 		scheduleRetry(time.Now().Add(maxBackoff))
 		return retryAt
 	}
-	damages := cni.Damages(records, hostSides)
-	r.pruneHistory(damages)
-	for _, d := range damages {
+	drifts := cni.FindDrift(records, hostSides)
+	r.pruneHistory(drifts)
+	for _, d := range drifts {
 		scheduleRetry(r.repairVeth(ctx, d))
 	}
 	return retryAt
@@ -200,7 +200,7 @@ func (r *Repairer) repairForwarding(f forwardingSysctl, err error) (retryAt time
 
 // repairVeth restores one host-side veth, and returns when to check it again. It rereads the record under the
 // attachment's lock, so that a route is never restored after the pod's DEL.
-func (r *Repairer) repairVeth(ctx context.Context, d cni.Damage) (retryAt time.Time) {
+func (r *Repairer) repairVeth(ctx context.Context, d cni.Drift) (retryAt time.Time) {
 	name := objectName(d.Attachment)
 	if due := r.historyOf(name).nextRepairTime(); time.Now().Before(due) {
 		return due
@@ -280,9 +280,9 @@ func (r *Repairer) historyOf(name string) repairHistory {
 
 // pruneHistory clears the problems of veths that are no longer damaged. It deletes the history of deleted attachments,
 // and of healthy objects after historyTTL.
-func (r *Repairer) pruneHistory(damages []cni.Damage) {
+func (r *Repairer) pruneHistory(drifts []cni.Drift) {
 	damaged, known := map[string]bool{}, map[cni.Key]bool{{}: true}
-	for _, d := range damages {
+	for _, d := range drifts {
 		damaged[objectName(d.Attachment)] = true
 	}
 	for _, a := range r.records.List() {

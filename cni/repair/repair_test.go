@@ -18,14 +18,14 @@ import (
 	"github.com/kithnet/kith/internal/task"
 )
 
-// fakeNode implements Links, SidesReader and Records in memory.
+// fakeNode implements Links, HostSideReader and Records in memory.
 type fakeNode struct {
 	mu               sync.Mutex
 	hostSides        map[string]cni.HostSide
 	records          map[cni.Key]cni.Attachment
 	forwardingOff    map[bool]bool // keyed by family: false for IPv4, true for IPv6
 	sandboxGone      bool
-	repairErr        error // returned by Restore, ForwardIPv4 and ForwardIPv6
+	repairErr        error // returned by Restore, EnableIPv4Forwarding and EnableIPv6Forwarding
 	restoreTimes     []time.Time
 	changed          task.Signal
 	operationRunning bool // a CNI operation holds the attachment's lock
@@ -40,12 +40,12 @@ func newFakeNode(a cni.Attachment) *fakeNode {
 }
 
 func healthyHostSide(a cni.Attachment) cni.HostSide {
-	h := cni.HostSide{Up: true, MAC: a.HostMAC, Settings: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbours: map[netip.Addr]cni.MAC{}}
-	for _, s := range a.HostSettings() {
-		h.Settings[s.Path(a.HostInterface)] = s.Value
+	h := cni.HostSide{Up: true, MAC: a.HostMAC, Sysctls: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbors: map[netip.Addr]cni.MAC{}}
+	for _, s := range a.HostSysctls() {
+		h.Sysctls[s.Path(a.HostInterface)] = s.Value
 	}
 	for _, addr := range a.Addresses {
-		h.Routes[addr], h.Neighbours[addr] = true, a.PodMAC
+		h.Routes[addr], h.Neighbors[addr] = true, a.PodMAC
 	}
 	return h
 }
@@ -81,8 +81,8 @@ func (n *fakeNode) Forwarding() (ipv4, ipv6 bool, err error) {
 	defer n.mu.Unlock()
 	return !n.forwardingOff[false], !n.forwardingOff[true], nil
 }
-func (n *fakeNode) ForwardIPv4() error { return n.enableForwarding(false) }
-func (n *fakeNode) ForwardIPv6() error { return n.enableForwarding(true) }
+func (n *fakeNode) EnableIPv4Forwarding() error { return n.enableForwarding(false) }
+func (n *fakeNode) EnableIPv6Forwarding() error { return n.enableForwarding(true) }
 
 func (n *fakeNode) enableForwarding(ipv6 bool) error {
 	return withLock(n, func() error { n.forwardingOff[ipv6] = false; return n.repairErr })
@@ -189,7 +189,7 @@ func TestVethIsRestoredOnChangeNotificationWithoutPolling(t *testing.T) {
 func TestSysctlThatChangesWithoutAnEventIsRestored(t *testing.T) {
 	withRepairer(t, func(t *testing.T, _ *Repairer, w *fakeNode, a cni.Attachment) {
 		side := healthyHostSide(a)
-		side.Settings[cni.Setting{Family: "ipv4", Name: "accept_source_route"}.Path(a.HostInterface)] = "1"
+		side.Sysctls[cni.Sysctl{Family: "ipv4", Name: "accept_source_route"}.Path(a.HostInterface)] = "1"
 		w.update(func() { w.hostSides[a.HostInterface] = side })
 		advanceTime(quietPassInterval + maxPassInterval)
 		if n := w.restoreCount(); n != 1 {
@@ -210,7 +210,7 @@ func TestForwardingIsReEnabledOnlyForIPFamiliesThatPodsUse(t *testing.T) {
 		if !off(true) {
 			t.Error("IPv6 forwarding was enabled without an IPv6 pod CIDR")
 		}
-		if err := u.Forward(kithtest.Prefixes("10.1.0.0/24", "fd00:1::/64")); err != nil {
+		if err := u.EnsureIPv6Forwarding(kithtest.Prefixes("10.1.0.0/24", "fd00:1::/64")); err != nil {
 			t.Error(err)
 		}
 		w.update(func() { w.forwardingOff[true] = true })
@@ -243,7 +243,7 @@ func TestRepairWaitsForRunningCNIOperation(t *testing.T) {
 			t.Error("restored while an operation ran")
 		}
 		w.update(func() { w.operationRunning = false })
-		u.Ended()
+		u.OperationEnded()
 		advanceTime(time.Second)
 		if w.restoreCount() != 1 {
 			t.Error("not restored after the operation")
@@ -287,7 +287,7 @@ func TestFailedRepairIsReportedUntilResolved(t *testing.T) {
 			t.Errorf("got problems %q after a successful retry, want only the contention warning", p)
 		}
 		w.update(func() { delete(w.records, a.Key) })
-		u.Ended()
+		u.OperationEnded()
 		advanceTime(time.Second)
 		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) > 0 {
 			t.Errorf("got problems %q for a deleted pod, want none", p)
@@ -307,7 +307,7 @@ func TestMissingVethIsReportedOnlyIfSandboxExists(t *testing.T) {
 			}
 		}
 		w.update(func() { delete(w.records, a.Key) })
-		u.Ended()
+		u.OperationEnded()
 		advanceTime(time.Second)
 		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) > 0 {
 			t.Errorf("got problems %q for a deleted pod, want none", p)

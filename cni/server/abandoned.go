@@ -27,7 +27,7 @@ func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request, scope clea
 			continue
 		}
 		if err := s.releaseIfAbandoned(ctx, a.Key); err != nil {
-			s.logAbout(a).Error("failed to release an attachment whose sandbox ended without a CNI DEL", "error", err)
+			s.attachmentLog(a).Error("failed to release an attachment whose sandbox ended without a CNI DEL", "error", err)
 		}
 	}
 }
@@ -70,6 +70,6 @@ func (s *Server) releaseIfAbandoned(ctx context.Context, k cni.Key) error {
 	if err := cni.Del(ctx, s.Deps, k); err != nil {
 		return err
 	}
-	s.logAbout(a).Info("released an attachment whose sandbox ended without a CNI DEL")
+	s.attachmentLog(a).Info("released an attachment whose sandbox ended without a CNI DEL")
 	return nil
 }

@@ -44,7 +44,7 @@ func TestAddReleasesOnlyAbandonedAttachments(t *testing.T) {
 			}
 			s := n.newServer(0)
 			if has("locked") {
-				release, _ := s.TryHold(old.Key)
+				release, _ := s.TryLock(old.Key)
 				defer release()
 			}
 			if _, err := s.add(t.Context(), cni.Request{Key: cni.Key{ContainerID: "new", IfName: "eth0"}, Pod: tt.newPod}); (err != nil) != (has("exhausted") && !tt.wantReleased) {

@@ -120,7 +120,7 @@ func (l fakeLinks) SandboxExists(netns string) bool { return !l.endedSandboxes[n
 
 type fakeConnections struct{}
 
-func (fakeConnections) End(context.Context, []netip.Addr) error { return nil }
+func (fakeConnections) DeleteConnections(context.Context, []netip.Addr) error { return nil }
 
 // fakeGate implements cni.Gate, which blocks a pod's traffic until its policies are applied.
 type fakeGate struct{ *fakeNode }
@@ -190,11 +190,11 @@ func (p fakePending) Remove(k cni.Key) error {
 func (n *fakeNode) newServer(limit time.Duration) *Server {
 	return New(Options{
 		Deps: cni.Deps{
-			Addresses: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Connections: fakeConnections{},
+			IPAM: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Conntrack: fakeConnections{},
 			Ready: func(context.Context) error { return n.readyErr },
 			MTU:   func() int { return 1420 },
 		},
-		Pending: fakePending{n}, Log: slog.New(slog.DiscardHandler), Limit: limit,
+		Pending: fakePending{n}, Log: slog.New(slog.DiscardHandler), Timeout: limit,
 	})
 }
 

@@ -30,7 +30,7 @@ func parseRequest(body io.Reader, command cni.Command) (cni.Request, error) {
 }
 
 func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
-	finished := s.Adding(r.Pod)
+	finished := s.OnAdd(r.Pod)
 	defer func() { finished(err) }()
 	if s.Started != nil {
 		select {
@@ -65,15 +65,15 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 // keep an IP from being allocated, and precede a new pod's rules for the same port.
 func (s *Server) cleanAndAdd(ctx context.Context, r cni.Request, scope cleanupScope) (any, error) {
 	s.releaseAbandoned(ctx, r, scope)
-	if scope == allPods && !r.Repeated {
+	if scope == allPods && !r.IsRetry {
 		if ids := s.leftoverHostPorts(ctx, r.Config.Name); len(ids) > 0 {
 			return nil, types.NewError(cni.CodeLeftoverHostPorts, "abandoned sandboxes still have host ports", strings.Join(ids, " "))
 		}
 	}
 	deps, last := s.Deps, time.Now()
-	if s.Stepped != nil {
-		deps.Passed = func(step cni.Step) {
-			s.Stepped(step, time.Since(last))
+	if s.OnStep != nil {
+		deps.OnStep = func(step cni.Step) {
+			s.OnStep(step, time.Since(last))
 			last = time.Now()
 		}
 	}
@@ -82,7 +82,7 @@ func (s *Server) cleanAndAdd(ctx context.Context, r cni.Request, scope cleanupSc
 
 func (s *Server) del(ctx context.Context, r cni.Request) (any, error) {
 	if r.AddError != "" {
-		s.Adding(r.Pod)(errors.New(r.AddError))
+		s.OnAdd(r.Pod)(errors.New(r.AddError))
 	}
 	unlock, err := s.locks.lockContainer(ctx, r.ContainerID)
 	if err != nil {
@@ -114,7 +114,7 @@ func (s *Server) gc(ctx context.Context, r cni.Request) (any, error) {
 	err = cni.GC(ctx, s.Deps, r)
 	for _, a := range before {
 		if _, kept := s.Deps.Records.Get(a.Key); !kept {
-			s.logAbout(a).Warn("the runtime's CNI GC deleted an attachment")
+			s.attachmentLog(a).Warn("the runtime's CNI GC deleted an attachment")
 		}
 	}
 	return nil, err

@@ -4,7 +4,7 @@
 // result for ADD. Any other status comes with a JSON CNI error.
 //
 // Invariants:
-//   - Operations on one container never overlap, and none runs while TryHold locks it. GC runs exclusively.
+//   - Operations on one container never overlap, and none runs while TryLock locks it. GC runs exclusively.
 //   - An operation is canceled, and an ADD rolled back, if its client disconnects or it times out.
 //   - DELs that the plugin recorded while the agent was down are completed before any request is served. The server
 //     also checks for them periodically.
@@ -35,8 +35,8 @@ import (
 
 const (
 	maxBodyBytes = 4 << 20
-	// DefaultLimit is the default timeout of an operation. It is long because ADD waits for the pod's policies.
-	DefaultLimit       = 60 * time.Second
+	// DefaultTimeout is the default timeout of an operation. It is long because ADD waits for the pod's policies.
+	DefaultTimeout     = 60 * time.Second
 	pendingDelInterval = 30 * time.Second
 	shutdownTimeout    = 5 * time.Second
 )
@@ -55,18 +55,18 @@ type Options struct {
 	Log     *slog.Logger
 	// LegacyHostPorts, if not nil, returns the IDs of a network's containers that have host ports in iptables-legacy.
 	LegacyHostPorts func(network string) []string
-	// Limit is the timeout of each operation. Zero means DefaultLimit.
-	Limit time.Duration
-	// Ended, if not nil, is called after each ADD, DEL, CHECK and GC has released its lock.
-	Ended func()
-	// Done, if not nil, is called after each operation with its duration and error.
-	Done func(cni.Command, time.Duration, error)
-	// Stepped, if not nil, is called after each step of an ADD with the step's duration.
-	Stepped func(cni.Step, time.Duration)
-	// Adding, if not nil, is called when an ADD starts, and returns a function that is called with the ADD's result. If
+	// Timeout is the timeout of each operation. Zero means DefaultTimeout.
+	Timeout time.Duration
+	// OnUnlock, if not nil, is called after each ADD, DEL, CHECK and GC has released its lock.
+	OnUnlock func()
+	// OnOperation, if not nil, is called after each operation with its duration and error.
+	OnOperation func(cni.Command, time.Duration, error)
+	// OnStep, if not nil, is called after each step of an ADD with the step's duration.
+	OnStep func(cni.Step, time.Duration)
+	// OnAdd, if not nil, is called when an ADD starts, and returns a function that is called with the ADD's result. If
 	// an ADD succeeds in the agent but then fails in the plugin, both functions are called a second time, with the
 	// plugin's error.
-	Adding func(cni.Pod) (finished func(error))
+	OnAdd func(cni.Pod) (finished func(error))
 	// Started, if not nil, is closed when the agent has started. Every ADD waits for it. Rejecting an early ADD instead
 	// would be slower, because the kubelet retries only after 10 to 15 seconds.
 	Started <-chan struct{}
@@ -81,17 +81,17 @@ type Server struct {
 
 // New returns a Server, which is idle until Serve is called.
 func New(o Options) *Server {
-	o.Limit = cmp.Or(o.Limit, DefaultLimit)
-	if o.Ended == nil {
-		o.Ended = func() {}
+	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
+	if o.OnUnlock == nil {
+		o.OnUnlock = func() {}
 	}
-	if o.Done == nil {
-		o.Done = func(cni.Command, time.Duration, error) {}
+	if o.OnOperation == nil {
+		o.OnOperation = func(cni.Command, time.Duration, error) {}
 	}
-	if o.Adding == nil {
-		o.Adding = func(cni.Pod) func(error) { return func(error) {} }
+	if o.OnAdd == nil {
+		o.OnAdd = func(cni.Pod) func(error) { return func(error) {} }
 	}
-	s := &Server{Options: o, mux: http.NewServeMux(), locks: newOperationLocks(o.Ended)}
+	s := &Server{Options: o, mux: http.NewServeMux(), locks: newOperationLocks(o.OnUnlock)}
 	s.handleOperation("add", cni.CommandAdd, s.add)
 	s.handleOperation("del", cni.CommandDel, s.del)
 	s.handleOperation("check", cni.CommandCheck, s.check)
@@ -103,9 +103,9 @@ func New(o Options) *Server {
 // Handle mounts another handler on the same socket. It must be called before Serve.
 func (s *Server) Handle(pattern string, h http.Handler) { s.mux.Handle(pattern, h) }
 
-// TryHold blocks operations on an attachment's container until release is called. It returns false if an operation is
-// running or a DEL is pending. Options.Ended signals when to try again.
-func (s *Server) TryHold(k cni.Key) (release func(), free bool) {
+// TryLock blocks operations on an attachment's container until release is called. It returns false if an operation is
+// running or a DEL is pending. Options.OnUnlock signals when to try again.
+func (s *Server) TryLock(k cni.Key) (release func(), free bool) {
 	release, free = s.locks.tryLockContainer(k.ContainerID)
 	if free && s.Pending.Has(k) {
 		release()
@@ -160,7 +160,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		select {
 		case err := <-done:
 			return fmt.Errorf("serve %s: %w", l.Addr(), err)
-		case <-task.Beat(pendingDelInterval):
+		case <-task.AfterAligned(pendingDelInterval):
 			s.finishPendingDels(ctx)
 		case <-ctx.Done():
 			return shutDown(srv)
@@ -198,7 +198,7 @@ func (s *Server) finishPendingDels(ctx context.Context) {
 }
 
 func (s *Server) finishPendingDel(ctx context.Context, k cni.Key) error {
-	ctx, cancel := context.WithTimeout(ctx, s.Limit)
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	unlock, err := s.locks.lockContainer(ctx, k.ContainerID)
 	if err != nil {
@@ -218,7 +218,7 @@ func (s *Server) finishPendingDel(ctx context.Context, k cni.Key) error {
 func (s *Server) handleOperation(name string, command cni.Command, do func(context.Context, cni.Request) (any, error)) {
 	s.mux.HandleFunc("POST /cni/"+name, func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
-		ctx, cancel := context.WithTimeout(r.Context(), s.Limit)
+		ctx, cancel := context.WithTimeout(r.Context(), s.Timeout)
 		defer cancel()
 		req, err := parseRequest(http.MaxBytesReader(w, r.Body, maxBodyBytes), command)
 		var result any
@@ -227,7 +227,7 @@ func (s *Server) handleOperation(name string, command cni.Command, do func(conte
 		}
 		elapsed := time.Since(start)
 		s.logOperation(req, elapsed, err)
-		s.Done(command, elapsed, err)
+		s.OnOperation(command, elapsed, err)
 		writeReply(w, result, cni.ToError(err))
 	})
 }
@@ -250,7 +250,7 @@ func (s *Server) logOperation(r cni.Request, elapsed time.Duration, err error) {
 	}
 }
 
-func (s *Server) logAbout(a cni.Attachment) *slog.Logger {
+func (s *Server) attachmentLog(a cni.Attachment) *slog.Logger {
 	return s.Log.With("attachment", a.Key.String(), "pod", a.Pod.Namespace+"/"+a.Pod.Name, "ips", a.Addresses)
 }
 

@@ -52,7 +52,7 @@ func TestDelAndGCRemoveAddedAttachment(t *testing.T) {
 	n := newFakeNode()
 	s := n.newServer(0)
 	done := make(chan string, 10)
-	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Done: func(c cni.Command, elapsed time.Duration, err error) {
+	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, OnOperation: func(c cni.Command, elapsed time.Duration, err error) {
 		done <- fmt.Sprintf("%s %t %v", c, elapsed > 0, err)
 	}}))
 	reply, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a"))
@@ -84,7 +84,7 @@ func TestAddCallbackReceivesAgentAndPluginErrors(t *testing.T) {
 		}
 		return nil
 	}
-	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Adding: func(p cni.Pod) func(error) {
+	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, OnAdd: func(p cni.Pod) func(error) {
 		return func(err error) { results <- fmt.Sprint(p.Name, ": ", err) }
 	}}))
 	undo := newCall(cni.CommandDel, "a")
@@ -113,7 +113,7 @@ func TestOnlyAddWaitsForTheAgentToStart(t *testing.T) {
 			return cni.ErrUnavailable
 		}
 	}
-	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Started: started, Adding: func(cni.Pod) func(error) {
+	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Started: started, OnAdd: func(cni.Pod) func(error) {
 		close(adding)
 		return func(error) {}
 	}}))

@@ -68,7 +68,7 @@ func checkHost(diff *differences, a cni.Attachment) netlink.Link {
 	checkLink(diff, link, a.HostMAC)
 	for _, addr := range a.Addresses {
 		checkRoute(diff, link, hostRoute(link, addr))
-		checkNeighbour(diff, link, permanentNeighbor(link, addr, a.PodMAC))
+		checkNeighbor(diff, link, permanentNeighbor(link, addr, a.PodMAC))
 	}
 	return link
 }
@@ -84,7 +84,7 @@ func checkPod(diff *differences, a cni.Attachment) netlink.Link {
 	checkLink(diff, link, a.PodMAC)
 	for _, addr := range a.Addresses {
 		checkHasAddress(diff, link, addr)
-		checkNeighbour(diff, link, permanentNeighbor(link, cni.Gateway(addr), a.HostMAC))
+		checkNeighbor(diff, link, permanentNeighbor(link, cni.Gateway(addr), a.HostMAC))
 		for _, route := range podRoutes(link, addr) {
 			checkRoute(diff, link, route)
 		}
@@ -117,7 +117,7 @@ func checkHasAddress(diff *differences, link netlink.Link, addr netip.Addr) {
 	}
 }
 
-func checkNeighbour(diff *differences, link netlink.Link, want *netlink.Neigh) {
+func checkNeighbor(diff *differences, link netlink.Link, want *netlink.Neigh) {
 	neighs, err := nldump.Neighbors(link.Attrs().Index, want.Family)
 	if err != nil {
 		diff.add("neighbours on %s: %v", link.Attrs().Name, err)

@@ -14,9 +14,9 @@ import (
 	"github.com/kithnet/kith/internal/linux/sockdiag"
 )
 
-// Listening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and port.
+// IsListening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and port.
 // If a.Netns is empty, it checks the host network namespace. It queries sock_diag for that port only.
-func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (bool, error) {
+func (l *Links) IsListening(a cni.Attachment, protocol uint8, to netip.AddrPort) (bool, error) {
 	sockets, err := listListeners(a, protocol, to.Port())
 	if err != nil {
 		return false, err
@@ -35,7 +35,7 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 }
 
 // ListenAddresses returns the sorted, distinct local addresses of the sockets that listen on a port. It looks in the
-// same network namespace as Listening.
+// same network namespace as IsListening.
 func (l *Links) ListenAddresses(a cni.Attachment, protocol uint8, port uint16) ([]netip.Addr, error) {
 	sockets, err := listListeners(a, protocol, port)
 	var all []netip.Addr

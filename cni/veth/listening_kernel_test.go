@@ -54,15 +54,15 @@ func TestListenerIsFoundByPortProtocolAndBoundAddress(t *testing.T) {
 		{"10.1.0.2:82", unix.IPPROTO_TCP, false}, {"[fd00::2]:83", unix.IPPROTO_TCP, true}, {"10.1.0.2:83", unix.IPPROTO_TCP, false},
 		{"10.1.0.2:53", unix.IPPROTO_UDP, true}, {"10.1.0.2:53", unix.IPPROTO_TCP, false}, {"10.1.0.2:80", unix.IPPROTO_UDP, false},
 	} {
-		if got, err := l.Listening(a, tt.protocol, netip.MustParseAddrPort(tt.to)); err != nil || got != tt.want {
+		if got, err := l.IsListening(a, tt.protocol, netip.MustParseAddrPort(tt.to)); err != nil || got != tt.want {
 			t.Errorf("%s, protocol %d: %t, %v, want %t", tt.to, tt.protocol, got, err, tt.want)
 		}
 	}
-	if got, err := l.Listening(cni.Attachment{}, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err != nil || got {
+	if got, err := l.IsListening(cni.Attachment{}, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err != nil || got {
 		t.Errorf("host namespace: got %t and error %v, want no listener", got, err)
 	}
 	a.Netns = "/nowhere"
-	if _, err := l.Listening(a, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err == nil {
+	if _, err := l.IsListening(a, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err == nil {
 		t.Error("got no error for a missing sandbox")
 	}
 }
@@ -77,7 +77,7 @@ func TestListenerLookupFailsForSocketBoundToNodeInterface(t *testing.T) {
 	if err := errors.Join(unix.BindToDevice(socket, "lo"), unix.Bind(socket, &unix.SockaddrInet4{Port: 9100})); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := l.Listening(cni.Attachment{}, unix.IPPROTO_UDP, netip.MustParseAddrPort("192.0.2.1:9100")); got || err == nil {
+	if got, err := l.IsListening(cni.Attachment{}, unix.IPPROTO_UDP, netip.MustParseAddrPort("192.0.2.1:9100")); got || err == nil {
 		t.Errorf("got %t, %v; want an error", got, err)
 	}
 }
@@ -106,7 +106,7 @@ func TestListenerLookupAgreesWithRealClientsOfBothFamilies(t *testing.T) {
 				for _, ip := range a.Addresses {
 					to := netip.AddrPortFrom(ip, bound.Port())
 					clientErr := reachServer(network, to, server)
-					if got, err := l.Listening(a, protocol, to); err != nil || got != (clientErr == nil) {
+					if got, err := l.IsListening(a, protocol, to); err != nil || got != (clientErr == nil) {
 						t.Errorf("%s %+v: got %t, %v for %s, but a client got the error %v", network, tt, got, err, to, clientErr)
 					}
 				}

@@ -44,10 +44,10 @@ func setUpNode(t *testing.T) *Links {
 		run(t, "ip", "addr", "replace", addr, "dev", "lo")
 	}
 	l := New("/proc/sys")
-	if err := l.ForwardIPv4(); err != nil {
+	if err := l.EnableIPv4Forwarding(); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.ForwardIPv6(); err != nil {
+	if err := l.EnableIPv6Forwarding(); err != nil {
 		t.Fatal(err)
 	}
 	return l

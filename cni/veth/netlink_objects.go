@@ -35,7 +35,7 @@ func hostRoute(link netlink.Link, addr netip.Addr) *netlink.Route {
 		LinkIndex: link.Attrs().Index,
 		Family:    familyOf(addr),
 		Scope:     netlink.SCOPE_LINK,
-		Dst:       netipx.PrefixIPNet(cni.Single(addr)),
+		Dst:       netipx.PrefixIPNet(cni.SingleIPPrefix(addr)),
 	}
 }
 
@@ -46,7 +46,7 @@ func podAddress(addr netip.Addr) *netlink.Addr {
 	if addr.Is6() {
 		flags = unix.IFA_F_NODAD
 	}
-	return &netlink.Addr{IPNet: netipx.PrefixIPNet(cni.Single(addr)), Flags: flags, Scope: int(netlink.SCOPE_UNIVERSE)}
+	return &netlink.Addr{IPNet: netipx.PrefixIPNet(cni.SingleIPPrefix(addr)), Flags: flags, Scope: int(netlink.SCOPE_UNIVERSE)}
 }
 
 // podRoutes returns the link-scope route to the pod's gateway and the default route, in the order in which they must be
@@ -57,7 +57,7 @@ func podRoutes(link netlink.Link, addr netip.Addr) []*netlink.Route {
 		LinkIndex: link.Attrs().Index,
 		Family:    familyOf(addr),
 		Scope:     netlink.SCOPE_LINK,
-		Dst:       netipx.PrefixIPNet(cni.Single(gw)),
+		Dst:       netipx.PrefixIPNet(cni.SingleIPPrefix(gw)),
 	}
 	defaultRoute := &netlink.Route{
 		LinkIndex: link.Attrs().Index,

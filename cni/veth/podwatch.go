@@ -63,7 +63,7 @@ func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 		w.changedNamespaces[m.NamespaceID] = true
 		return true
 	}
-	if m.Header.Type != unix.RTM_NEWLINK || m.Attribute(unix.IFLA_LINK_NETNSID) == nil || strings.HasPrefix(m.LinkName(), cni.HostPrefix) {
+	if m.Header.Type != unix.RTM_NEWLINK || m.Attribute(unix.IFLA_LINK_NETNSID) == nil || strings.HasPrefix(m.LinkName(), cni.HostVethPrefix) {
 		return false
 	}
 	peer := m.Attribute(unix.IFLA_LINK)

@@ -41,7 +41,7 @@ func (r replyRule) netlinkRule() *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Family, rule.Protocol = familyOf(r.podIP), replyRuleProtocol
 	rule.Priority, rule.Table = replyRulePriority, replyTable
-	rule.Src, rule.Dst = netipx.PrefixIPNet(cni.Single(r.podIP)), netipx.PrefixIPNet(r.subnet)
+	rule.Src, rule.Dst = netipx.PrefixIPNet(cni.SingleIPPrefix(r.podIP)), netipx.PrefixIPNet(r.subnet)
 	return rule
 }
 

@@ -105,7 +105,7 @@ func (w *Watch) Read(context.Context) (map[string]cni.HostSide, error) {
 		if err := w.readRoutes(family, names, sides); err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
 		}
-		if err := readNeighbours(family, names, sides); err != nil {
+		if err := readNeighbors(family, names, sides); err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
 	}
@@ -115,14 +115,14 @@ func (w *Watch) Read(context.Context) (map[string]cni.HostSide, error) {
 // readLinkState returns a veth's flags, MAC address and sysctls, without routes and neighbor entries.
 func (w *Watch) readLinkState(link netlink.Link) cni.HostSide {
 	h := cni.HostSide{
-		Up:       link.Attrs().Flags&net.FlagUp != 0,
-		Settings: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbours: map[netip.Addr]cni.MAC{},
+		Up:      link.Attrs().Flags&net.FlagUp != 0,
+		Sysctls: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbors: map[netip.Addr]cni.MAC{},
 	}
 	copy(h.MAC[:], link.Attrs().HardwareAddr)
-	for _, s := range (cni.Attachment{Addresses: []netip.Addr{netip.IPv6Unspecified()}}).HostSettings() {
+	for _, s := range (cni.Attachment{Addresses: []netip.Addr{netip.IPv6Unspecified()}}).HostSysctls() {
 		path := s.Path(link.Attrs().Name)
 		if value, err := w.links.sysctls.get(path); err == nil {
-			h.Settings[path] = value
+			h.Sysctls[path] = value
 		}
 	}
 	return h
@@ -158,7 +158,7 @@ func (w *Watch) readRoutes(family int, names map[int]string, sides map[string]cn
 	return nil
 }
 
-func readNeighbours(family int, names map[int]string, sides map[string]cni.HostSide) error {
+func readNeighbors(family int, names map[int]string, sides map[string]cni.HostSide) error {
 	all, err := nldump.Neighbors(0, family)
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func readNeighbours(family int, names map[int]string, sides map[string]cni.HostS
 		name, ours := names[n.LinkIndex]
 		addr, ok := netip.AddrFromSlice(n.IP)
 		if ours && ok && n.State&netlink.NUD_PERMANENT != 0 && len(n.HardwareAddr) == len(cni.MAC{}) {
-			sides[name].Neighbours[addr.Unmap()] = cni.MAC(n.HardwareAddr)
+			sides[name].Neighbors[addr.Unmap()] = cni.MAC(n.HardwareAddr)
 		}
 	}
 	return nil

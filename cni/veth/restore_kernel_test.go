@@ -49,7 +49,7 @@ func startWatch(t *testing.T, l *Links, only ...uint) watchFixture {
 }
 
 // readDamages reads the host-side veths, and returns how they differ from the given attachments.
-func (w watchFixture) readDamages(all ...cni.Attachment) []cni.Damage {
+func (w watchFixture) readDamages(all ...cni.Attachment) []cni.Drift {
 	w.Helper()
 	sides, err := w.watch.Read(w.Context())
 	if err != nil {
@@ -58,7 +58,7 @@ func (w watchFixture) readDamages(all ...cni.Attachment) []cni.Damage {
 	for i := range all {
 		all[i].Complete = true
 	}
-	return cni.Damages(all, sides)
+	return cni.FindDrift(all, sides)
 }
 
 // drainEvents consumes change signals until there has been none for 100 ms. Notifications arrive in order, so a later
@@ -78,7 +78,7 @@ func (w watchFixture) drainEvents(a cni.Attachment) {
 
 // awaitDamage waits until, after a change signal, the host-side veth differs from the attachment. It returns the
 // differences.
-func (w watchFixture) awaitDamage(a cni.Attachment) []cni.Damage {
+func (w watchFixture) awaitDamage(a cni.Attachment) []cni.Drift {
 	w.Helper()
 	end := time.After(eventTimeout)
 	for {
@@ -162,7 +162,7 @@ func TestDisablingForwardingTriggersChangeNotification(t *testing.T) {
 			if four, six, err := l.Forwarding(); err != nil || four && six {
 				t.Errorf("got unexpected forwarding state: IPv4 %t, IPv6 %t, error %v", four, six, err)
 			}
-			if err := errors.Join(l.ForwardIPv4(), l.ForwardIPv6()); err != nil {
+			if err := errors.Join(l.EnableIPv4Forwarding(), l.EnableIPv6Forwarding()); err != nil {
 				t.Fatal(err)
 			}
 			if four, six, err := l.Forwarding(); err != nil || !four || !six {

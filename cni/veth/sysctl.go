@@ -28,7 +28,7 @@ type sysctlSetting struct {
 }
 
 func (s sysctls) configureHostSide(a cni.Attachment) error {
-	for _, want := range a.HostSettings() {
+	for _, want := range a.HostSysctls() {
 		set := s.set
 		if want.Optional {
 			set = s.setIfExists
@@ -70,14 +70,14 @@ func (l *Links) IgnoreARP(ctx context.Context) error {
 	return failed
 }
 
-// ForwardIPv4 enables IPv4 forwarding on the node.
-func (l *Links) ForwardIPv4() error {
+// EnableIPv4Forwarding enables IPv4 forwarding on the node.
+func (l *Links) EnableIPv4Forwarding() error {
 	return l.sysctls.set([]sysctlSetting{{"ipv4/ip_forward", "1"}})
 }
 
-// ForwardIPv6 enables IPv6 forwarding on the node. It first changes accept_ra from 1 to 2 on each interface, because a
+// EnableIPv6Forwarding enables IPv6 forwarding on the node. It first changes accept_ra from 1 to 2 on each interface, because a
 // forwarding node would otherwise ignore the router advertisements that provide its addresses and routes.
-func (l *Links) ForwardIPv6() error {
+func (l *Links) EnableIPv6Forwarding() error {
 	const forwarding = "ipv6/conf/all/forwarding"
 	if current, err := l.sysctls.get(forwarding); err != nil || current == "1" {
 		return err

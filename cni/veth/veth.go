@@ -203,7 +203,7 @@ func (l *Links) List(context.Context) ([]string, error) {
 
 func isHostSide(link netlink.Link) bool {
 	name := link.Attrs().Name
-	return link.Type() == "veth" && strings.HasPrefix(name, cni.HostPrefix) && len(name) == len(cni.HostPrefix)+10
+	return link.Type() == "veth" && strings.HasPrefix(name, cni.HostVethPrefix) && len(name) == len(cni.HostVethPrefix)+10
 }
 
 // SandboxExists reports whether there is a network namespace at the path. If an error prevents the check, it returns

@@ -299,7 +299,7 @@ func TestEnablingForwardingStillAcceptsRouterAdvertisements(t *testing.T) {
 	run(t, "sysctl", "-qw", "net.ipv6.conf.uplink.accept_ra=1", "net.ipv6.conf.uplink-peer.accept_ra=0")
 	l := New("/proc/sys")
 	for range 2 {
-		if err := l.ForwardIPv6(); err != nil {
+		if err := l.EnableIPv6Forwarding(); err != nil {
 			t.Fatal(err)
 		}
 		got := strings.Fields(run(t, "sysctl", "-n", "net.ipv6.conf.uplink.accept_ra",

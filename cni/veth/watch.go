@@ -86,7 +86,7 @@ func (w *Watch) isRelevant(m linkwatch.Message) bool {
 // address. It ignores carrier changes, which a pod can cause at will by setting its own end down and up.
 func (w *Watch) isRelevantLinkChange(m linkwatch.Message) bool {
 	name, known := m.LinkName(), w.hostSideName(m.Index())
-	if !strings.HasPrefix(name, cni.HostPrefix) && known == "" {
+	if !strings.HasPrefix(name, cni.HostVethPrefix) && known == "" {
 		return false
 	}
 	mac, want := cni.MAC{}, cni.HostMAC()

@@ -30,7 +30,7 @@ func (b *Builder) AddonImages(ctx context.Context) (archives []string, err error
 	}
 	defer unlock()
 	// The packaged programs need the C library or only its loader, in which case ldd lists nothing for them.
-	libc, err := image.Closure(ctx, "/bin/true")
+	libc, err := image.WithSharedLibraries(ctx, "/bin/true")
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@
 // Sources are unmodified Go modules at the versions in versions.go, and a few Debian packages. The module in
 // e2e/upstream pins the dependencies of Kubernetes, etcd and CoreDNS, so that Kith's own dependencies do not change
 // them. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
-// demo and the smoke test, QuickDemo prefers upstream's release binaries (see package released) and distributions'
+// demo and the smoke test, DemoSet prefers upstream's release binaries (see package released) and distributions'
 // packages. No image registry or container engine is needed.
 //
 // Package cluster runs the artifacts.
@@ -38,7 +38,7 @@ type Builder struct {
 	start    time.Time
 	// source of upstream release binaries; if set, a download is tried before building a program
 	released *released.Source
-	// paths of programs from distributions' packages, by name; nil except in QuickDemo
+	// paths of programs from distributions' packages, by name; nil except in DemoSet
 	packaged map[string]string
 }
 
@@ -79,8 +79,8 @@ func RepoRoot() (string, error) {
 	}
 }
 
-// Say writes a progress line, prefixed with the time since the Builder was created.
-func (b *Builder) Say(format string, args ...any) {
+// Logf writes a progress line, prefixed with the time since the Builder was created.
+func (b *Builder) Logf(format string, args ...any) {
 	fmt.Fprintf(b.Progress, "[%5.1fs] %s\n", time.Since(b.start).Seconds(), fmt.Sprintf(format, args...))
 }
 
@@ -98,7 +98,7 @@ func (b *Builder) lockDir(dir string) (func(), error) {
 		return nil, fmt.Errorf("lock the artifacts: %w", err)
 	}
 	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
-		b.Say("waiting for another build of artifacts (%s)", f.Name())
+		b.Logf("waiting for another build of artifacts (%s)", f.Name())
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
 			return nil, fmt.Errorf("lock the artifacts: %w", err)
 		}
@@ -126,7 +126,7 @@ func (b *Builder) buildCached(name, key string, build func(out string) error) (s
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", fmt.Errorf("artifact %s: %w", name, err)
 	}
-	b.Say("building %s", name)
+	b.Logf("building %s", name)
 	start := time.Now()
 	tmp := filepath.Join(dir, "."+name)
 	if err := build(tmp); err != nil {
@@ -135,7 +135,7 @@ func (b *Builder) buildCached(name, key string, build func(out string) error) (s
 	if err := os.Rename(tmp, out); err != nil {
 		return "", fmt.Errorf("artifact %s: %w", name, err)
 	}
-	b.Say("built %s in %.0fs", name, time.Since(start).Seconds())
+	b.Logf("built %s in %.0fs", name, time.Since(start).Seconds())
 	return out, nil
 }
 

@@ -29,7 +29,7 @@ func TestChecksumMismatchFallsBackToBuild(t *testing.T) {
 		sum := sha256.Sum256([]byte(pinned))
 		b.released = released.New(filepath.Join(b.Cache, "released"), []released.File{
 			{URL: server.URL, Sums: map[string]string{runtime.GOARCH: hex.EncodeToString(sum[:])}, Programs: []string{program}},
-		}, b.Say)
+		}, b.Logf)
 		path, err := b.Program(t.Context(), program)
 		if err != nil {
 			t.Fatal(err)
@@ -56,7 +56,7 @@ func TestKubernetesIsNotBuiltWhenDownloadable(t *testing.T) {
 		sum := sha256.Sum256([]byte("/" + name))
 		files = append(files, released.File{URL: server.URL + "/" + name, Sums: map[string]string{runtime.GOARCH: hex.EncodeToString(sum[:])}, Programs: []string{name}})
 	}
-	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Say)
+	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Logf)
 	for _, name := range KubernetesCommands() {
 		path, err := b.Program(t.Context(), name)
 		if err != nil {

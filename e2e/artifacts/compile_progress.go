@@ -14,14 +14,14 @@ import (
 // compiledPackageLine matches the line that go build -v prints when it starts to compile a package.
 var compiledPackageLine = regexp.MustCompile(`(?m)^[\w./-]+\n`)
 
-// manyDownloads makes the go command download 16 modules at a time. Its default is one per CPU.
-const manyDownloads = "GOMAXPROCS=16"
+// parallelDownloadsEnv makes the go command download 16 modules at a time. Its default is one per CPU.
+const parallelDownloadsEnv = "GOMAXPROCS=16"
 
 // goBuild runs go build with the given arguments, and reports every few seconds how many packages it has compiled.
 func (b *Builder) goBuild(ctx context.Context, dir string, env, args []string) error {
 	cmd := newCommand(ctx, dir, env, slices.Concat([]string{"go", "build", "-v"}, args))
 	var output bytes.Buffer
-	cmd.Stderr = io.MultiWriter(&output, &compileCounter{say: b.Say, reported: time.Now()})
+	cmd.Stderr = io.MultiWriter(&output, &compileCounter{logf: b.Logf, reported: time.Now()})
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", strings.Join(cmd.Args, " "), err, compiledPackageLine.ReplaceAll(output.Bytes(), nil))
 	}
@@ -29,7 +29,7 @@ func (b *Builder) goBuild(ctx context.Context, dir string, env, args []string) e
 }
 
 type compileCounter struct {
-	say      func(format string, args ...any)
+	logf     func(format string, args ...any)
 	reported time.Time
 	packages int
 }
@@ -40,7 +40,7 @@ func (c *compileCounter) Write(output []byte) (int, error) {
 		c.packages++
 		if time.Since(c.reported) > 8*time.Second {
 			c.reported = time.Now()
-			c.say("  compiling package %d, %s", c.packages, bytes.TrimSpace(name))
+			c.logf("  compiling package %d, %s", c.packages, bytes.TrimSpace(name))
 		}
 	}
 	return len(output), nil

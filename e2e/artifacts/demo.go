@@ -12,27 +12,27 @@ import (
 	"github.com/kithnet/kith/e2e/released"
 )
 
-// DownloadsEnv is the environment variable that, when set to "off", keeps QuickDemo from downloading upstream's release
+// DownloadsEnv is the environment variable that, when set to "off", keeps DemoSet from downloading upstream's release
 // binaries. It then uses only package managers: apt, go and micromamba.
 const DownloadsEnv = "KITH_DOWNLOADS"
 
-// QuickDemo returns a Set with the contents of Demo, and Kith's image archive. It compiles a program only if neither
+// DemoSet returns a Set with the contents of Demo, and Kith's image archive. It compiles a program only if neither
 // upstream, conda-forge nor Debian provides it. The versions therefore depend on the machine, so all tests except the
-// smoke test use Cluster instead. b.Progress must be safe for concurrent use.
+// smoke test use ClusterSet instead. b.Progress must be safe for concurrent use.
 //
 // Each program comes from the first source that works: upstream's releases with pinned checksums, conda-forge if
 // micromamba is in the PATH, Debian, and Go modules. The demo reuses the programs that the tests have compiled.
-func (b *Builder) QuickDemo(ctx context.Context) (set Set, archive string, err error) {
-	quick := *b
+func (b *Builder) DemoSet(ctx context.Context) (set Set, archive string, err error) {
+	demoBuilder := *b
 	fetched := make(chan error)
-	go func() { fetched <- quick.fetchDemoPrograms(ctx) }()
+	go func() { fetched <- demoBuilder.fetchDemoPrograms(ctx) }()
 	// Only downloads run beside Kith's build. A concurrent build would compile the shared packages a second time.
-	archive, err = b.Kith(ctx)
+	archive, err = b.BuildKithImage(ctx)
 	if err := errors.Join(err, <-fetched); err != nil {
 		return Set{}, "", err
 	}
-	set, err = quick.Cluster(ctx, Demo)
-	set.ContainerdV1 = quick.packaged["containerd"] != ""
+	set, err = demoBuilder.ClusterSet(ctx, Demo)
+	set.ContainerdV1 = demoBuilder.packaged["containerd"] != ""
 	return set, archive, err
 }
 
@@ -53,13 +53,13 @@ func (b *Builder) fetchDemoPrograms(ctx context.Context) error {
 	if os.Getenv(DownloadsEnv) != "off" {
 		files = upstreamReleases()
 	}
-	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Say)
+	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Logf)
 	b.usePackages(ctx, b.packageSources(ctx))
 	if b.findProgram(ctx, "kubelet") == "" && b.findBuilt("kubernetes-servers") == "" {
 		// make test shows the lines with this marker, and writes the others only to its log.
-		b.Say("NOTICE: compiling Kubernetes, because it cannot be downloaded; that takes about 10 minutes on two cores, once")
+		b.Logf("NOTICE: compiling Kubernetes, because it cannot be downloaded; that takes about 10 minutes on two cores, once")
 		upstream := filepath.Join(b.Module, "upstream")
-		_, err = runCommand(ctx, upstream, []string{manyDownloads}, "go", "list", "-deps", "-tags", "upstream,servers", "./kubernetes", "./coredns")
+		_, err = runCommand(ctx, upstream, []string{parallelDownloadsEnv}, "go", "list", "-deps", "-tags", "upstream,servers", "./kubernetes", "./coredns")
 	}
 	return err
 }
@@ -80,7 +80,7 @@ func (b *Builder) packageSources(ctx context.Context) []packageSource {
 		// Debian 12's etcd and kubectl are too old for Kubernetes. These builds from Debian 13 also run on Debian 12.
 		{"Debian 13", []string{"containerd", "containerd-shim-runc-v2", "ctr", "etcd", "kubectl"}, func() (string, error) {
 			return b.unpackOnce("containerd-etcd-kubectl", "usr/bin", func(dir string) error {
-				return debian.UnpackFrom(ctx, dir, "trixie", "containerd", "etcd-server", "kubectl")
+				return debian.UnpackWithoutDependencies(ctx, dir, "trixie", "containerd", "etcd-server", "kubectl")
 			})
 		}},
 	}
@@ -105,10 +105,10 @@ func (b *Builder) usePackages(ctx context.Context, sources []packageSource) {
 			_, err = runCommand(ctx, "", nil, filepath.Join(bin, source.programs[0]), "--version")
 		}
 		if err != nil {
-			b.Say("not using packages from %s: %v", source.name, err)
+			b.Logf("not using packages from %s: %v", source.name, err)
 			continue
 		}
-		b.Say("using %s from %s", strings.Join(missing, ", "), source.name)
+		b.Logf("using %s from %s", strings.Join(missing, ", "), source.name)
 		for _, name := range missing {
 			b.packaged[name] = filepath.Join(bin, name)
 		}

@@ -188,7 +188,7 @@ func (b *Builder) userlandFiles(ctx context.Context, programs ...string) ([]imag
 		}
 		paths = append(paths, path)
 	}
-	files, err := image.Closure(ctx, paths...)
+	files, err := image.WithSharedLibraries(ctx, paths...)
 	if err != nil {
 		return nil, err
 	}

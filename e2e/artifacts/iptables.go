@@ -15,7 +15,7 @@ func iptablesFiles(ctx context.Context) ([]image.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := image.Closure(ctx, append(extensions, program)...)
+	files, err := image.WithSharedLibraries(ctx, append(extensions, program)...)
 	for _, family := range []string{"iptables", "ip6tables"} {
 		for _, suffix := range []string{"", "-save", "-restore"} {
 			files = append(files, image.File{Path: "/usr/sbin/" + family + suffix, Link: program})

@@ -25,13 +25,13 @@ const KithRepository = "ghcr.io/kithnet/kith"
 // registry, and nodes would never pull a newer build with the same tag.
 const KithImage = KithRepository + ":" + KithVersion
 
-// Kith builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. It also
+// BuildKithImage builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. It also
 // writes the manifests and values.yaml to the build directory, each set to this build's image tag.
-func (b *Builder) Kith(ctx context.Context) (string, error) {
+func (b *Builder) BuildKithImage(ctx context.Context) (string, error) {
 	if usePrebuilt() {
 		return b.prebuiltPath(kithArchive)
 	}
-	b.Say("building the Kith image")
+	b.Logf("building the Kith image")
 	root := filepath.Dir(b.Module)
 	unlock, err := b.lockBuild(root)
 	if err != nil {
@@ -51,12 +51,12 @@ func (b *Builder) Kith(ctx context.Context) (string, error) {
 	if err := image.Write(archive, img); err != nil {
 		return "", err
 	}
-	b.Say("wrote %s:%s to %s", KithRepository, tag, archive)
+	b.Logf("wrote %s:%s to %s", KithRepository, tag, archive)
 	return archive, pinManifests(root, tag)
 }
 
-// KithIndex is like Kith, but builds one index for amd64 and arm64, build/kith-image-index.tar.
-func (b *Builder) KithIndex(ctx context.Context) (string, error) {
+// BuildKithIndex is like Kith, but builds one index for amd64 and arm64, build/kith-image-index.tar.
+func (b *Builder) BuildKithIndex(ctx context.Context) (string, error) {
 	root := filepath.Dir(b.Module)
 	unlock, err := b.lockBuild(root)
 	if err != nil {
@@ -75,14 +75,14 @@ func (b *Builder) KithIndex(ctx context.Context) (string, error) {
 	if err := image.WriteIndex(archive, KithRepository+":"+tag, images); err != nil {
 		return "", err
 	}
-	b.Say("wrote %s:%s to %s", KithRepository, tag, archive)
+	b.Logf("wrote %s:%s to %s", KithRepository, tag, archive)
 	return archive, pinManifests(root, tag)
 }
 
-// VersionedIndex builds a multi-architecture image for a release, and writes it to the file archive as
+// BuildReleaseIndex builds a multi-architecture image for a release, and writes it to the file archive as
 // repository:version. The programs in the image report that version. containerd imports the image under its digest,
 // because a release's CLI, manifests and chart refer to the digest.
-func (b *Builder) VersionedIndex(ctx context.Context, archive, repository, version string) error {
+func (b *Builder) BuildReleaseIndex(ctx context.Context, archive, repository, version string) error {
 	unlock, err := b.lockBuild(filepath.Dir(b.Module))
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (b *Builder) VersionedIndex(ctx context.Context, archive, repository, versi
 func (b *Builder) kithImages(ctx context.Context, version string) (images map[string]image.Image, err error) {
 	images = map[string]image.Image{}
 	for _, architecture := range []string{"amd64", "arm64"} {
-		b.Say("building the Kith image for %s", architecture)
+		b.Logf("building the Kith image for %s", architecture)
 		if images[architecture], err = b.kithImage(ctx, filepath.Dir(b.Module), version, architecture); err != nil {
 			return nil, err
 		}
@@ -120,7 +120,7 @@ func buildTag(ctx context.Context, root string) (string, error) {
 	for _, field := range []string{"GoFiles", "IgnoredGoFiles", "EmbedFiles"} {
 		format += "{{range ." + field + "}}{{slice $.Dir (len $.Module.Dir)}}/{{.}}\n{{end}}"
 	}
-	list, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", manyDownloads}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
+	list, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", parallelDownloadsEnv}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
 	if err != nil {
 		return "", fmt.Errorf("list the image's sources: %w", err)
 	}

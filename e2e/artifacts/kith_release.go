@@ -20,8 +20,8 @@ type Release struct {
 // LatestRelease returns the release from which upgrades are supported.
 func LatestRelease() Release { return Release{Commit: "1150133e", Version: "v0.8.0"} }
 
-// Export writes the given paths of a commit, or all of its files, to a directory.
-func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...string) error {
+// ExportCommit writes the given paths of a commit, or all of its files, to a directory.
+func (b *Builder) ExportCommit(ctx context.Context, commit, dir string, paths ...string) error {
 	archive := filepath.Join(dir, "export.tar")
 	defer os.Remove(archive)
 	if _, err := runCommand(ctx, filepath.Dir(b.Module), nil, append([]string{"git", "archive", "-o", archive, commit}, paths...)...); err != nil {
@@ -65,7 +65,7 @@ func (b *Builder) buildFromRelease(ctx context.Context, r Release, name string, 
 			return err
 		}
 		defer os.RemoveAll(root)
-		if err := b.Export(ctx, r.Commit, root); err != nil {
+		if err := b.ExportCommit(ctx, r.Commit, root); err != nil {
 			return err
 		}
 		return build(root, out)

@@ -22,7 +22,7 @@ func (b *Builder) networkSpecsImage(ctx context.Context) (image.Image, error) {
 	if err != nil {
 		return image.Image{}, err
 	}
-	programs, err := image.Closure(ctx, "/usr/bin/wget", "/usr/bin/getent", "/usr/bin/nsenter")
+	programs, err := image.WithSharedLibraries(ctx, "/usr/bin/wget", "/usr/bin/getent", "/usr/bin/nsenter")
 	if err != nil {
 		return image.Image{}, err
 	}

@@ -29,7 +29,7 @@ func (b *Builder) EnsurePackages(ctx context.Context, names ...string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	b.Say("installing Debian packages: %s", strings.Join(missing, " "))
+	b.Logf("installing Debian packages: %s", strings.Join(missing, " "))
 	if err := debian.Install(ctx, missing...); err != nil {
 		return fmt.Errorf("install packages: %w\nIf apt needs a proxy, see docs/install/demo.md#proxies-and-mirrors", err)
 	}

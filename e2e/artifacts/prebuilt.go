@@ -22,7 +22,7 @@ const (
 // WritePrebuilt writes a minimal checkout to dir: the manifests, the demo's Set, Kith's image and CLI, and the named
 // images. dir must be on the cache's file system, because the artifacts are hard-linked.
 func (b *Builder) WritePrebuilt(ctx context.Context, dir string, images ...string) error {
-	set, err := b.Cluster(ctx, Demo)
+	set, err := b.ClusterSet(ctx, Demo)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (b *Builder) WritePrebuilt(ctx context.Context, dir string, images ...strin
 			return err
 		}
 	}
-	if _, err := b.Kith(ctx); err != nil {
+	if _, err := b.BuildKithImage(ctx); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(build, 0o755); err != nil {

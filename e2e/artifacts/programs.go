@@ -111,15 +111,15 @@ func (b *Builder) programLocked(ctx context.Context, name string) (string, error
 		bin, err := b.unpackRunc(ctx)
 		return filepath.Join(bin, name), err
 	}
-	part := artifactOf(name)
-	if part == "kubernetes" && b.packaged != nil {
-		part = "kubernetes-servers"
+	artifact := artifactOf(name)
+	if artifact == "kubernetes" && b.packaged != nil {
+		artifact = "kubernetes-servers"
 	}
-	p, ok := programSpecs()[part]
+	p, ok := programSpecs()[artifact]
 	if !ok {
 		return "", fmt.Errorf("no artifact is called %q", name)
 	}
-	return b.buildProgram(ctx, part, p)
+	return b.buildProgram(ctx, artifact, p)
 }
 
 func (b *Builder) buildProgram(ctx context.Context, name string, p programSpec) (string, error) {

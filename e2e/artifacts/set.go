@@ -32,14 +32,14 @@ func (s Set) Images() string { return filepath.Join(s.Dir, "images") }
 type Purpose string
 
 const (
-	Tests     Purpose = "tests"     // everything that the test suites use
-	Demo      Purpose = "demo"      // only what the demo needs, which is also enough for some suites
-	Rehearsal Purpose = "rehearsal" // a node without Kubernetes, which takes seconds to build
+	Tests        Purpose = "tests"     // everything that the test suites use
+	Demo         Purpose = "demo"      // only what the demo needs, which is also enough for some suites
+	MachineCheck Purpose = "rehearsal" // a node without Kubernetes, which takes seconds to build
 )
 
 // contents returns the names of the artifacts in each directory of a Set.
 func (p Purpose) contents() (bin, cni, images []string) {
-	if p == Rehearsal {
+	if p == MachineCheck {
 		return []string{"node"}, nil, nil
 	}
 	bin = append([]string{"node", "runc-clamp", "runc", "containerd", "containerd-shim-runc-v2", "ctr", "etcd", "kubectl"}, kubernetesServers()...)
@@ -52,14 +52,14 @@ func (p Purpose) contents() (bin, cni, images []string) {
 	return bin, cni, images
 }
 
-// Cluster builds the artifacts of a test cluster at their pinned versions, and returns them as a Set.
-func (b *Builder) Cluster(ctx context.Context, purpose Purpose) (Set, error) {
-	return b.ClusterVariant(ctx, purpose, Variant{})
+// ClusterSet builds the artifacts of a test cluster at their pinned versions, and returns them as a Set.
+func (b *Builder) ClusterSet(ctx context.Context, purpose Purpose) (Set, error) {
+	return b.VariantSet(ctx, purpose, Variant{})
 }
 
-// ClusterVariant is like Cluster for another Kubernetes release or datastore. Releases before KubernetesVersion need
+// VariantSet is like ClusterSet for another Kubernetes release or datastore. Releases before KubernetesVersion need
 // micromamba.
-func (b *Builder) ClusterVariant(ctx context.Context, purpose Purpose, variant Variant) (Set, error) {
+func (b *Builder) VariantSet(ctx context.Context, purpose Purpose, variant Variant) (Set, error) {
 	paths, err := b.variantPrograms(ctx, variant)
 	if err != nil {
 		return Set{}, err

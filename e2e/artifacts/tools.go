@@ -57,7 +57,7 @@ func (b *Builder) installConda(ctx context.Context, specs ...string) (string, er
 	if _, err := exec.LookPath("micromamba"); err != nil {
 		return "", errNoMicromamba
 	}
-	b.Say("installing %s from conda-forge", strings.Join(specs, ", "))
+	b.Logf("installing %s from conda-forge", strings.Join(specs, ", "))
 	if err := os.RemoveAll(prefix); err != nil {
 		return "", err
 	}

@@ -13,7 +13,7 @@ func TestUnknownVariantIsRefusedWithTheChoices(t *testing.T) {
 		{Kubernetes: "1.3"}:   `"1.3": want one of 1.30, `,
 		{Datastore: "sqlite"}: `"sqlite": want etcd or kine`,
 	} {
-		if _, err := b.ClusterVariant(t.Context(), Demo, variant); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := b.VariantSet(t.Context(), Demo, variant); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want an error with %q", variant, err, want)
 		}
 	}

@@ -3,7 +3,7 @@
 //
 // It works on any kind of Cluster with a pod network and no policies, and runs one subtest per check, over each IP
 // family that pods have. All its objects are in one namespace, which it deletes afterward. It does not test the mesh
-// itself, and only OwnNode tests a policy.
+// itself, and only CheckOwnNodeDenied tests a policy.
 package basics
 
 import (
@@ -59,13 +59,13 @@ type suite struct {
 // covers.
 func Run(t *testing.T, c Cluster, kith string) { (&suite{Cluster: c, kithPath: kith}).run(t, "") }
 
-// Services is like Run, but runs only the checks that depend on kube-proxy.
-func Services(t *testing.T, c Cluster, kith string) {
+// RunServiceChecks is like Run, but runs only the checks that depend on kube-proxy.
+func RunServiceChecks(t *testing.T, c Cluster, kith string) {
 	(&suite{Cluster: c, kithPath: kith}).run(t, "KithTestServices NodePort HostPort DNS NodeAndPod")
 }
 
 // run runs the checks whose names are in the space-separated list only. If the list is empty, it runs all checks except
-// KithTestServices, which KithTest includes.
+// KithTestServices, which RunKithTest includes.
 func (s *suite) run(t *testing.T, only string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()

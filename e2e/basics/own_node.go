@@ -50,9 +50,9 @@ spec: {ipFamilyPolicy: PreferDualStack, selector: {app: client}, ports: [{port: 
 const ownNodeRule = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: allow, namespace: basics},
   spec: {podSelector: {}, policyTypes: [Egress], egress: [{to: [%s], ports: [{port: 18081}]}]}}`
 
-// OwnNode checks that a default deny for egress closes a pod's own node, directly and through a Service, in each IP
+// CheckOwnNodeDenied checks that a default deny for egress closes a pod's own node, directly and through a Service, in each IP
 // family. The kubelet's probes and hairpins must keep working, and a rule must open only its port.
-func OwnNode(t *testing.T, c Cluster, node string) {
+func CheckOwnNodeDenied(t *testing.T, c Cluster, node string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
 	must := func(_ string, err error) {

@@ -29,22 +29,22 @@ type Capture struct {
 	done                   chan struct{}
 	readers                sync.WaitGroup
 	mu                     sync.Mutex
-	report                 Report
+	report                 CaptureReport
 }
 
-// Report is the result of a Capture.
-type Report struct {
-	Links   map[string]int // packets by link, both directions
-	Classes map[string]int // packets by protocol or service; each packet is counted once, where it enters the bridge
-	Exposed []string       // descriptions of the first 100 packets with a pod IP in the outer header
-	Leaks   int            // total number of packets with a pod IP in the outer header
+// CaptureReport is the result of a Capture.
+type CaptureReport struct {
+	Links       map[string]int // packets by link, both directions
+	Classes     map[string]int // packets by protocol or service; each packet is counted once, where it enters the bridge
+	LeakSamples []string       // descriptions of the first 100 packets with a pod IP in the outer header
+	Leaks       int            // total number of packets with a pod IP in the outer header
 	// packets that the socket for all traffic dropped, and that Links and Classes therefore lack
-	Missed   int
-	MissedAt int // packets that the socket for leaks dropped; Leaks is reliable only if this is 0
+	Missed      int
+	MissedLeaks int // packets that the socket for leaks dropped; Leaks is reliable only if this is 0
 }
 
 // String formats the report as human-readable tables.
-func (r Report) String() string {
+func (r CaptureReport) String() string {
 	var b strings.Builder
 	table := func(title string, counts map[string]int) {
 		fmt.Fprintf(&b, "%s:\n", title)
@@ -60,23 +60,23 @@ func (r Report) String() string {
 	table("packets by underlay link", r.Links)
 	table("packets by class", r.Classes)
 	fmt.Fprintf(&b, "packets with a pod address in the outer header: %d\n", r.Leaks)
-	for _, e := range r.Exposed {
+	for _, e := range r.LeakSamples {
 		fmt.Fprintf(&b, "  %s\n", e)
 	}
-	if r.Missed+r.MissedAt > 0 {
-		fmt.Fprintf(&b, "not counted for lack of buffer: %d, of those with a pod address: %d\n", r.Missed, r.MissedAt)
+	if r.Missed+r.MissedLeaks > 0 {
+		fmt.Fprintf(&b, "not counted for lack of buffer: %d, of those with a pod address: %d\n", r.Missed, r.MissedLeaks)
 	}
 	return b.String()
 }
 
 // CheckEncrypted returns an error if a pod IP appeared in an outer header, if such packets may have been missed, or if
 // no WireGuard packet was seen.
-func (r Report) CheckEncrypted() error {
+func (r CaptureReport) CheckEncrypted() error {
 	switch {
 	case r.Leaks > 0:
 		return fmt.Errorf("%d packets had a pod IP in the outer header", r.Leaks)
-	case r.MissedAt > 0:
-		return fmt.Errorf("%d packets with a pod IP were not inspected because the capture buffer was full", r.MissedAt)
+	case r.MissedLeaks > 0:
+		return fmt.Errorf("%d packets with a pod IP were not inspected because the capture buffer was full", r.MissedLeaks)
 	case r.Classes[WireGuardClass] == 0:
 		return errors.New("no WireGuard packet was seen")
 	}
@@ -85,7 +85,7 @@ func (r Report) CheckEncrypted() error {
 
 // Capture starts capturing on the underlay.
 func (c *Cluster) Capture() (*Capture, error) {
-	k := &Capture{done: make(chan struct{}), linkNames: map[int]string{}, podCIDRs: c.PodCIDRs(), report: Report{Links: map[string]int{}, Classes: map[string]int{}}}
+	k := &Capture{done: make(chan struct{}), linkNames: map[int]string{}, podCIDRs: c.PodCIDRs(), report: CaptureReport{Links: map[string]int{}, Classes: map[string]int{}}}
 	var err error
 	if k.links, err = netlinkHandleIn(c.underlayNetns()); err != nil {
 		return nil, err
@@ -106,16 +106,16 @@ func (c *Cluster) Capture() (*Capture, error) {
 }
 
 // Stop stops the capture and returns its report.
-func (c *Capture) Stop() (Report, error) {
+func (c *Capture) Stop() (CaptureReport, error) {
 	// Let packets in flight arrive.
 	time.Sleep(200 * time.Millisecond)
 	missed, err1 := c.allPackets.drops()
-	missedAt, err2 := c.podPackets.drops()
+	missedLeaks, err2 := c.podPackets.drops()
 	close(c.done)
 	c.readers.Wait()
 	c.links.Close()
 	err := errors.Join(err1, err2, unix.Close(c.allPackets.fd), unix.Close(c.podPackets.fd))
-	c.report.Missed, c.report.MissedAt = missed, missedAt
+	c.report.Missed, c.report.MissedLeaks = missed, missedLeaks
 	return c.report, err
 }
 
@@ -140,9 +140,9 @@ func (c *Capture) recordLeak(packet []byte, from *unix.SockaddrLinklayer) {
 		return
 	}
 	c.report.Leaks++
-	if len(c.report.Exposed) < 100 {
+	if len(c.report.LeakSamples) < 100 {
 		line := fmt.Sprintf("%s link %s: %s", time.Now().Format("15:04:05.000"), name, parseFrame(packet))
-		c.report.Exposed = append(c.report.Exposed, line)
+		c.report.LeakSamples = append(c.report.LeakSamples, line)
 	}
 }
 

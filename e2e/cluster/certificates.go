@@ -117,9 +117,9 @@ current-context: %[1]s
 	return os.WriteFile(path, []byte(content), 0o600)
 }
 
-// KubeletConfig returns the path of a kubeconfig with the kubelet certificate of the named node. If the cluster has no
+// KubeletKubeconfig returns the path of a kubeconfig with the kubelet certificate of the named node. If the cluster has no
 // such node, it issues a new certificate.
-func (c *Cluster) KubeletConfig(node string) (string, error) {
+func (c *Cluster) KubeletKubeconfig(node string) (string, error) {
 	path := c.kubeconfigPath(node)
 	if _, err := os.Stat(path); err == nil {
 		return path, nil

@@ -69,7 +69,7 @@ type Spec struct {
 	PodRange netip.Prefix
 	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
 	SmallStateDisks bool
-	// AuditAgentLists makes the API server log the agents' list requests, for AgentLists.
+	// AuditAgentLists makes the API server log the agents' list requests, for AgentListRequests.
 	AuditAgentLists bool
 	// KonnectivityServer is the path of that program. If it is set, the API server reaches pods and kubelets only through
 	// the Konnectivity agents that the test deploys.

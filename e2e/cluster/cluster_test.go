@@ -18,7 +18,7 @@ func TestOldClusterIsRemovedOnlyIfOwnerExited(t *testing.T) {
 		owner Process
 		want  string
 	}{
-		{"owner is running", Self(), "uses it"},
+		{"owner is running", CurrentProcess(), "uses it"},
 		{"no owner", Process{}, "take it down first"},
 		{"owner has exited", Process{PID: exited.Process.Pid, Start: "1"}, ""},
 	}

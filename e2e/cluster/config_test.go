@@ -35,7 +35,7 @@ func TestRestartKeepsCNIPluginDirectory(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "portmap")); err != nil {
 		t.Fatal(err)
 	}
-	n.Process = Self()
+	n.Process = CurrentProcess()
 	if _, err := c.writeNode(n); err != nil {
 		t.Fatalf("second boot: %v", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These constants describe the dummy entries with which FillConnections fills a conntrack table. The entries carry
+// These constants describe the dummy entries with which FillConntrack fills a conntrack table. The entries carry
 // fillerMark, use IP ranges reserved for documentation, and expire soon.
 const (
 	fillerMark           = 0x6b697468
@@ -29,9 +29,9 @@ const (
 	statusAssured = 2 | 4 | 8
 )
 
-// FillConnections fills a node's conntrack table with dummy entries. The entries are marked as assured, so that the
+// FillConntrack fills a node's conntrack table with dummy entries. The entries are marked as assured, so that the
 // kernel does not evict them to make room.
-func (c *Cluster) FillConnections(node string) error {
+func (c *Cluster) FillConntrack(node string) error {
 	return c.withConntrackSocket(node, func(socket int) error {
 		for created := uint32(0); ; {
 			var all []byte
@@ -57,8 +57,8 @@ func (c *Cluster) FillConnections(node string) error {
 	})
 }
 
-// ForgetConnections deletes the conntrack entries that FillConnections added.
-func (c *Cluster) ForgetConnections(node string) error {
+// RemoveConntrackFiller deletes the conntrack entries that FillConntrack added.
+func (c *Cluster) RemoveConntrackFiller(node string) error {
 	return c.withConntrackSocket(node, func(socket int) error {
 		request := netfilterMessage(ctMsgDelete, 0, netlinkAttr(ctaMark, bigEndian32(fillerMark)), netlinkAttr(ctaMarkMask, bigEndian32(1<<32-1)))
 		return unix.Sendto(socket, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK})

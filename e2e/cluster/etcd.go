@@ -28,7 +28,7 @@ func (c *Cluster) SnapshotEtcd() error {
 		return fmt.Errorf("snapshot etcd: %w", err)
 	}
 	// curl sends one request for each number in the brackets. The key is "lab" in base64.
-	_, err := c.ExecRun(controlPlane, "curl", "--silent", "--show-error", "--fail", "--fail-early", "--parallel", "--noproxy", "*", "--max-time", "120",
+	_, err := c.ExecOutput(controlPlane, "curl", "--silent", "--show-error", "--fail", "--fail-early", "--parallel", "--noproxy", "*", "--max-time", "120",
 		"--data", `{"key":"bGFi"}`, fmt.Sprintf("http://127.0.0.1:2379/v3/kv/put?[1-%d]", revisionsAfterSnapshot))
 	if err != nil {
 		return fmt.Errorf("advance etcd's revision: %w", err)
@@ -39,7 +39,7 @@ func (c *Cluster) SnapshotEtcd() error {
 // RestoreEtcd returns etcd to the last snapshot without a revision bump, and restarts all Kubernetes components. Pods
 // keep running, and so do Kith's agents. It returns once the API server is ready.
 func (c *Cluster) RestoreEtcd(ctx context.Context) error {
-	if _, err := c.ExecRun(c.Members[0].Name, "test", "-d", etcdSnapshot); err != nil {
+	if _, err := c.ExecOutput(c.Members[0].Name, "test", "-d", etcdSnapshot); err != nil {
 		return fmt.Errorf("restore etcd: take a snapshot first: %v", err)
 	}
 	err := c.signalKubernetes(unix.SIGSTOP)
@@ -57,7 +57,7 @@ func (c *Cluster) RestoreEtcd(ctx context.Context) error {
 }
 
 func (c *Cluster) replaceOnControlPlane(dir, source string) error {
-	_, err := c.ExecRun(c.Members[0].Name, "sh", "-ec", fmt.Sprintf("rm -rf %[1]s; cp -a %[2]s %[1]s", dir, source))
+	_, err := c.ExecOutput(c.Members[0].Name, "sh", "-ec", fmt.Sprintf("rm -rf %[1]s; cp -a %[2]s %[1]s", dir, source))
 	return err
 }
 

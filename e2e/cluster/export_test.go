@@ -12,7 +12,7 @@ func TestShellExportAddsOnlyKubectlAndKithToPath(t *testing.T) {
 	if err := os.Mkdir(c.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	export, err := c.Export("/somewhere/kith")
+	export, err := c.ShellExports("/somewhere/kith")
 	if err != nil {
 		t.Fatal(err)
 	}

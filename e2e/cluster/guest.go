@@ -14,7 +14,7 @@ import (
 )
 
 // MoveToGuest restarts a worker node inside a QEMU guest, where it runs the same services on the given kernel. Load the
-// node's images first: afterwards, only the Kubernetes API, Cut, Heal and Down work on the node.
+// node's images first: afterwards, only the Kubernetes API, Disconnect, Reconnect and Down work on the node.
 func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Kernel) error {
 	return c.moveToGuest(ctx, name, kernel, func(n Node) ([]string, error) { return c.guestSystem(n).Prepare(ctx, kernel) })
 }
@@ -58,7 +58,7 @@ func (c *Cluster) guestSystem(n Node) guest.System {
 	script = slices.Concat(script, c.guestNetworkScript(n, "ip -n "+n.Name), c.guestNodeScript(n))
 	return guest.System{
 		Dir: filepath.Join(c.dir, "guests", n.Name), Script: strings.Join(script, "\n"), Tap: n.Name,
-		Programs: []string{"nft", "conntrack", c.Set.Bin("runc")}, Trees: []string{c.Set.Bin(), c.NodeDir(n.Name)},
+		Programs: []string{"nft", "conntrack", c.Set.Bin("runc")}, Dirs: []string{c.Set.Bin(), c.NodeDir(n.Name)},
 	}
 }
 

@@ -65,16 +65,16 @@ func (c *Cluster) Signal(node, program string, signal unix.Signal) error {
 	return errors.Join(failed...)
 }
 
-// LoseAPI makes the API server unreachable until ReturnAPI is called. New and established connections get a TCP reset.
-func (c *Cluster) LoseAPI() error {
+// BlockAPIServer makes the API server unreachable until UnblockAPIServer is called. New and established connections get a TCP reset.
+func (c *Cluster) BlockAPIServer() error {
 	return c.runNftOnControlPlane("add table inet away; add chain inet away input { type filter hook input priority -300; }; " +
 		fmt.Sprintf("add rule inet away input tcp dport %d reject with tcp reset", apiPort))
 }
 
-// ReturnAPI makes the API server reachable again after LoseAPI.
-func (c *Cluster) ReturnAPI() error { return c.runNftOnControlPlane("delete table inet away") }
+// UnblockAPIServer makes the API server reachable again after BlockAPIServer.
+func (c *Cluster) UnblockAPIServer() error { return c.runNftOnControlPlane("delete table inet away") }
 
 func (c *Cluster) runNftOnControlPlane(nft string) error {
-	_, err := c.ExecRun(c.Members[0].Name, "nft", nft)
+	_, err := c.ExecOutput(c.Members[0].Name, "nft", nft)
 	return err
 }

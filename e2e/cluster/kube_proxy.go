@@ -60,14 +60,14 @@ func (c *Cluster) writeProxyConfig(node string, mode Proxy) error {
 // awaitProxy waits until a node has kube-proxy's rules for the given mode, and none for the other mode.
 func (c *Cluster) awaitProxy(ctx context.Context, node string, mode Proxy) error {
 	return poll(ctx, 2*time.Minute, func(context.Context) error {
-		current, err := c.ExecRun(node, "curl", "-sS", "-m", "5", "http://127.0.0.1:10249/proxyMode")
+		current, err := c.ExecOutput(node, "curl", "-sS", "-m", "5", "http://127.0.0.1:10249/proxyMode")
 		if err != nil {
 			return err
 		}
 		if current != string(mode) {
 			return fmt.Errorf("it runs by %q", current)
 		}
-		rules, err := c.ExecRun(node, "nft", "list", "chains")
+		rules, err := c.ExecOutput(node, "nft", "list", "chains")
 		if err != nil {
 			return err
 		}

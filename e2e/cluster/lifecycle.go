@@ -124,8 +124,8 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	return nil
 }
 
-// Load imports an image archive into all nodes; nodes that start later import it too.
-func (c *Cluster) Load(ctx context.Context, archive string) error {
+// LoadImageArchive imports an image archive into all nodes; nodes that start later import it too.
+func (c *Cluster) LoadImageArchive(ctx context.Context, archive string) error {
 	name := filepath.Base(archive)
 	content, err := os.ReadFile(archive)
 	if err != nil {
@@ -135,7 +135,7 @@ func (c *Cluster) Load(ctx context.Context, archive string) error {
 		return err
 	}
 	for _, n := range c.Members {
-		cmd, err := c.Exec(n.Name, "ctr", "-n", "k8s.io", "images", "import", filepath.Join(node.ImageDir, "1", name))
+		cmd, err := c.NodeCommand(n.Name, "ctr", "-n", "k8s.io", "images", "import", filepath.Join(node.ImageDir, "1", name))
 		if err != nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func (c *Cluster) Load(ctx context.Context, archive string) error {
 
 // Install loads the image of Kith and applies its manifest, then waits until every node is ready.
 func (c *Cluster) Install(ctx context.Context, imageArchive, manifest string) error {
-	if err := c.Load(ctx, imageArchive); err != nil {
+	if err := c.LoadImageArchive(ctx, imageArchive); err != nil {
 		return err
 	}
 	c.logProgress("image loaded")
@@ -180,9 +180,9 @@ func (c *Cluster) InstallWithConfig(ctx context.Context, imageArchive, manifest 
 	return c.Install(ctx, imageArchive, edited)
 }
 
-// Restart power-cycles a node: it kills all its processes and recreates its network namespace. The node's files are
+// PowerCycle power-cycles a node: it kills all its processes and recreates its network namespace. The node's files are
 // kept.
-func (c *Cluster) Restart(name string) error {
+func (c *Cluster) PowerCycle(name string) error {
 	n, err := c.nodeByName(name)
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ func TestMachineCheckNamesTheRemedy(t *testing.T) {
 	// Mounting cgroup2 a second time would reset the options of the host's mount.
 	const privateCgroups = `if v2=$(findmnt -fno target -t cgroup2); then mount --bind $v2 $dir; else mount -t cgroup2 none $dir; fi
 		own=$dir/kith-check-$$; mkdir $own; trap 'rmdir $own' EXIT; mount --bind $own /sys/fs/cgroup; `
-	isolateHost(t, artifacts.Rehearsal) // installs the packages, which the staged machines could not download
+	isolateHost(t, artifacts.MachineCheck) // installs the packages, which the staged machines could not download
 	for name, c := range map[string]struct{ script, remedy string }{
 		"VPN":                      {addVPN + "ip route add 0.0.0.0/1 dev vpn0; ip route add 10.0.0.0/8 dev vpn0; " + check, ""},
 		"VPN with its own table":   {ownTable + check, routingRemedy},
@@ -98,7 +98,7 @@ func TestUpReportsWhyANodeCannotStart(t *testing.T) {
 			_, err := commandOutput(exec.Command("cp", "-al", original, set.Dir))
 			requireSuccess(t, errors.Join(err, os.Remove(set.Bin(program))))
 			requireSuccess(t, os.WriteFile(set.Bin(program), fmt.Appendf(nil, "#!/bin/sh\necho %s is broken; exit 1\n", program), 0o755))
-			c, err := Up(t.Context(), dir, Spec{Name: "broken", Nodes: 1, CNI: Kith, Stack: IPv4, Owner: Self()}, set, t.Output())
+			c, err := Up(t.Context(), dir, Spec{Name: "broken", Nodes: 1, CNI: Kith, Stack: IPv4, Owner: CurrentProcess()}, set, t.Output())
 			if c != nil {
 				requireSuccess(t, c.Down())
 			}

@@ -45,7 +45,7 @@ func LockName(ctx context.Context, dir, name string, progress io.Writer) (*os.Fi
 // claimName waits for the cluster's name, and creates the cluster's directory and state file. Down releases the name.
 func (c *Cluster) claimName(ctx context.Context) (err error) {
 	parent := filepath.Dir(c.dir)
-	if old, err := Open(parent, c.Name, c.progress); err == nil && old.Owner == Self() {
+	if old, err := Open(parent, c.Name, c.progress); err == nil && old.Owner == CurrentProcess() {
 		return fmt.Errorf("cluster %s is up: this process uses it", c.Name) // waiting might never end
 	}
 	if c.nameLock, err = LockName(ctx, parent, c.Name, c.progress); err != nil {

@@ -12,12 +12,12 @@ import (
 	"time"
 )
 
-// rivalClusters returns a cluster that has claimed its name for owner, and a cluster that wants the same name.
-func rivalClusters(t *testing.T, owner Process) (first, second *Cluster) {
+// clustersWithSameName returns a cluster that has claimed its name for owner, and a cluster that wants the same name.
+func clustersWithSameName(t *testing.T, owner Process) (first, second *Cluster) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "zzroom")
 	first = &Cluster{Spec: Spec{Name: "zzroom", Owner: owner}, dir: dir, progress: io.Discard}
-	second = &Cluster{Spec: Spec{Name: "zzroom", Owner: Self()}, dir: dir, progress: io.Discard}
+	second = &Cluster{Spec: Spec{Name: "zzroom", Owner: CurrentProcess()}, dir: dir, progress: io.Discard}
 	t.Cleanup(first.releaseName)
 	t.Cleanup(second.releaseName)
 	if err := first.claimName(t.Context()); err != nil {
@@ -33,7 +33,7 @@ func parentProcess() Process {
 
 func TestSecondClusterWaitsUntilTheFirstIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := rivalClusters(t, parentProcess())
+		first, second := clustersWithSameName(t, parentProcess())
 		var progress strings.Builder
 		second.progress = &progress
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -54,7 +54,7 @@ func TestSecondClusterWaitsUntilTheFirstIsDown(t *testing.T) {
 }
 
 func TestWaitForNameEndsWithItsContext(t *testing.T) {
-	_, second := rivalClusters(t, parentProcess())
+	_, second := clustersWithSameName(t, parentProcess())
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := second.claimName(ctx); !errors.Is(err, context.Canceled) {
@@ -65,8 +65,8 @@ func TestWaitForNameEndsWithItsContext(t *testing.T) {
 func TestNameThatNoOtherProcessWillReleaseIsRefused(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, rivalOfSelf := rivalClusters(t, Self())
-	kept, rivalOfKept := rivalClusters(t, Process{})
+	_, rivalOfSelf := clustersWithSameName(t, CurrentProcess())
+	kept, rivalOfKept := clustersWithSameName(t, Process{})
 	kept.releaseName() // make cluster-up has exited
 	for want, c := range map[string]*Cluster{"this process uses it": rivalOfSelf, "take it down first": rivalOfKept} {
 		for range 2 { // a refusal must not keep the lock

@@ -87,7 +87,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 		return err
 	}
 	if err := c.makeBridge(); err != nil {
-		return fmt.Errorf("create a bridge: %w: %s", err, useOtherKernel)
+		return fmt.Errorf("create a bridge: %w: %s", err, remedyUseOtherKernel)
 	}
 	if err := c.attachRoot(); err != nil {
 		return fmt.Errorf("link of this machine: %w", err)
@@ -267,11 +267,11 @@ func (c *Cluster) setPort(port string, state portState) error {
 	return h.LinkSetUp(link)
 }
 
-// Cut disconnects a node from the underlay. Its link stays up.
-func (c *Cluster) Cut(node string) error { return c.setNodePort(node, portDetached) }
+// Disconnect disconnects a node from the underlay. Its link stays up.
+func (c *Cluster) Disconnect(node string) error { return c.setNodePort(node, portDetached) }
 
-// Heal reconnects a node after Cut.
-func (c *Cluster) Heal(node string) error { return c.setNodePort(node, portAttached) }
+// Reconnect reconnects a node after Disconnect.
+func (c *Cluster) Reconnect(node string) error { return c.setNodePort(node, portAttached) }
 
 // BlockTunnels makes the node network drop WireGuard's UDP ports until UnblockTunnels is called. Unlike a rule on a
 // node, the block survives a reboot.

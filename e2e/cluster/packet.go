@@ -11,7 +11,7 @@ import (
 
 const ethHeaderLen = 14
 
-// WireGuardClass is the key of WireGuard packets in Report.Classes.
+// WireGuardClass is the key of WireGuard packets in CaptureReport.Classes.
 const WireGuardClass = "WireGuard (UDP 51820 and 51821)"
 
 // packetHeader holds the outer headers of an Ethernet frame.
@@ -84,7 +84,7 @@ func (p packetHeader) protocolName() string {
 	return fmt.Sprintf("IP protocol %d", p.protocol)
 }
 
-// class returns the packet's key in Report.Classes: its well-known service, or else its protocol.
+// class returns the packet's key in CaptureReport.Classes: its well-known service, or else its protocol.
 func (p packetHeader) class() string {
 	name := p.protocolName()
 	for _, s := range []struct {

@@ -14,9 +14,9 @@ import (
 // maxPacketLen is the maximum number of bytes read per packet.
 const maxPacketLen = 1 << 16
 
-// Search looks for a marker string in the payload of all packets in a network namespace. For each match, it collects
+// PayloadSearch looks for a marker string in the payload of all packets in a network namespace. For each match, it collects
 // the rest of the line after the marker.
-type Search struct {
+type PayloadSearch struct {
 	socket     *packetSocket
 	done       chan struct{}
 	reader     sync.WaitGroup
@@ -25,15 +25,17 @@ type Search struct {
 }
 
 // SearchUnderlay searches the packets between the nodes.
-func (c *Cluster) SearchUnderlay(marker string) (*Search, error) {
+func (c *Cluster) SearchUnderlay(marker string) (*PayloadSearch, error) {
 	return startSearch(c.underlayNetns(), marker)
 }
 
 // SearchNode searches the packets on all interfaces of a node, including those of the mesh.
-func (c *Cluster) SearchNode(node, marker string) (*Search, error) { return startSearch(node, marker) }
+func (c *Cluster) SearchNode(node, marker string) (*PayloadSearch, error) {
+	return startSearch(node, marker)
+}
 
-func startSearch(namespace, marker string) (*Search, error) {
-	s := &Search{done: make(chan struct{}), linesFound: map[string]int{}}
+func startSearch(namespace, marker string) (*PayloadSearch, error) {
+	s := &PayloadSearch{done: make(chan struct{}), linesFound: map[string]int{}}
 	err := inNetns(namespace, func() (err error) {
 		s.socket, err = openPacketSocket([]bpf.Instruction{bpf.RetConstant{Val: maxPacketLen}})
 		return err
@@ -55,7 +57,7 @@ func startSearch(namespace, marker string) (*Search, error) {
 
 // Stop ends the search, and returns each line that followed the marker with the number of packets that contained it. It
 // fails if the search saw no packet at all, or missed any.
-func (s *Search) Stop() (map[string]int, error) {
+func (s *PayloadSearch) Stop() (map[string]int, error) {
 	var err error
 	for queued := 1; queued > 0 && err == nil; queued, err = unix.IoctlGetInt(s.socket.fd, unix.SIOCINQ) {
 		time.Sleep(100 * time.Millisecond)

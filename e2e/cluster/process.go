@@ -24,8 +24,8 @@ type Process struct {
 	Start string
 }
 
-// Self returns the current process.
-func Self() Process {
+// CurrentProcess returns the current process.
+func CurrentProcess() Process {
 	start, _ := readProcStat(os.Getpid())
 	return Process{PID: os.Getpid(), Start: start}
 }
@@ -137,9 +137,9 @@ func (c *Cluster) OutsideCommand(ctx context.Context, args ...string) *exec.Cmd 
 	return withoutProxy(exec.CommandContext(ctx, "nsenter", append([]string{namespace, "--"}, args...)...))
 }
 
-// ExecRun runs a command inside a node and returns its standard output.
-func (c *Cluster) ExecRun(node string, args ...string) (string, error) {
-	cmd, err := c.Exec(node, args...)
+// ExecOutput runs a command inside a node and returns its standard output.
+func (c *Cluster) ExecOutput(node string, args ...string) (string, error) {
+	cmd, err := c.NodeCommand(node, args...)
 	if err != nil {
 		return "", err
 	}
@@ -156,8 +156,8 @@ func commandOutput(cmd *exec.Cmd) (string, error) {
 	return stdout.String(), nil
 }
 
-// Exec returns a command that runs inside a node.
-func (c *Cluster) Exec(node string, args ...string) (*exec.Cmd, error) {
+// NodeCommand returns a command that runs inside a node.
+func (c *Cluster) NodeCommand(node string, args ...string) (*exec.Cmd, error) {
 	initProcess, err := c.nodeInit(node)
 	if err != nil {
 		return nil, err
@@ -169,8 +169,8 @@ func (c *Cluster) Exec(node string, args ...string) (*exec.Cmd, error) {
 
 var errNotRunning = errors.New("node is not running")
 
-// Root returns the host path of a node's root directory, including the node's mounts.
-func (c *Cluster) Root(name string) (string, error) {
+// NodeRootDir returns the host path of a node's root directory, including the node's mounts.
+func (c *Cluster) NodeRootDir(name string) (string, error) {
 	initProcess, err := c.nodeInit(name)
 	if err != nil {
 		return "", err

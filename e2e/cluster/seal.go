@@ -41,5 +41,5 @@ func (c *Cluster) seal() error {
 		firstLine, _, _ := strings.Cut(err.Error(), "\n") // nft repeats the error for each rule
 		errs = append(errs, fmt.Errorf("%s family: %s", hook.family, firstLine))
 	}
-	return fmt.Errorf("%w\nThe cluster cannot be sealed without the egress hook or the bridge family of nftables: %s", errors.Join(errs...), useOtherKernel)
+	return fmt.Errorf("%w\nThe cluster cannot be sealed without the egress hook or the bridge family of nftables: %s", errors.Join(errs...), remedyUseOtherKernel)
 }

@@ -39,7 +39,7 @@ const (
 // to the unrouted addresses arrive once the seal is removed.
 func TestPodPacketsToUnroutedAddressesDoNotReachHost(t *testing.T) {
 	dir, set := isolateHost(t, artifacts.Tests)
-	c, err := Up(t.Context(), dir, Spec{Name: "seal", Nodes: 1, CNI: None, Stack: Dual, Owner: Self()}, set, t.Output())
+	c, err := Up(t.Context(), dir, Spec{Name: "seal", Nodes: 1, CNI: None, Stack: Dual, Owner: CurrentProcess()}, set, t.Output())
 	if c != nil {
 		defer func() { requireSuccess(t, c.Down()) }()
 	}
@@ -109,8 +109,8 @@ func hideNftFamilies(t *testing.T, pattern string) {
 
 // newClusterWithoutNodes returns a cluster on an isolated host that is ready for makeNetwork.
 func newClusterWithoutNodes(t *testing.T) *Cluster {
-	dir, set := isolateHost(t, artifacts.Rehearsal)
-	spec := Spec{Name: "nonodes", Stack: Dual, Owner: Self()}
+	dir, set := isolateHost(t, artifacts.MachineCheck)
+	spec := Spec{Name: "nonodes", Stack: Dual, Owner: CurrentProcess()}
 	c := &Cluster{Spec: spec, Set: set, dir: filepath.Join(dir, spec.Name), progress: t.Output()}
 	requireSuccess(t, c.claimName(t.Context()))
 	t.Cleanup(func() { requireSuccess(t, c.Down()) })
@@ -133,7 +133,7 @@ func isolateHost(t *testing.T, purpose artifacts.Purpose) (string, artifacts.Set
 	t.Helper()
 	builder, err := artifacts.New(t.Output())
 	requireSuccess(t, err)
-	set, err := builder.Cluster(t.Context(), purpose)
+	set, err := builder.ClusterSet(t.Context(), purpose)
 	requireSuccess(t, err)
 	enterNewNetns(t)
 	_, err = commandOutput(exec.Command("nft", arrivalsRuleset))

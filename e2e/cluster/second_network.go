@@ -8,14 +8,14 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// SecondInterface is the name of the nodes' interface on the network that AddNetwork creates.
+// SecondInterface is the name of the nodes' interface on the network that AddSecondNetwork creates.
 const SecondInterface = "eth1"
 
 const secondBridge = "lan2"
 
-// AddNetwork connects the nodes to a second network that is unknown to the kubelets and the API server, and returns
+// AddSecondNetwork connects the nodes to a second network that is unknown to the kubelets and the API server, and returns
 // their IPs on it in node order. A node that restarts loses the interface.
-func (c *Cluster) AddNetwork() ([]netip.Addr, error) {
+func (c *Cluster) AddSecondNetwork() ([]netip.Addr, error) {
 	lan, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {
 		return nil, err
@@ -70,8 +70,8 @@ func joinBridge(lan *netlink.Handle, bridge *netlink.Bridge, node string, addres
 
 func secondBridgePort(node string) string { return node + "-2" }
 
-// RemoveNetwork removes the network that AddNetwork created.
-func (c *Cluster) RemoveNetwork() error {
+// RemoveSecondNetwork removes the network that AddSecondNetwork created.
+func (c *Cluster) RemoveSecondNetwork() error {
 	for _, n := range c.Members {
 		if err := c.removePort(secondBridgePort(n.Name)); err != nil {
 			return fmt.Errorf("second link of node %s: %w", n.Name, err)

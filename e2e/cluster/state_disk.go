@@ -18,7 +18,7 @@ func (c *Cluster) stateDir(node string) string { return filepath.Join(c.NodeDir(
 func (c *Cluster) fillerPath(node string) string { return filepath.Join(c.stateDir(node), "filler") }
 
 // mountStateDisks mounts a small tmpfs as each node's state directory. It mounts them on the host, so that their
-// contents survive Restart.
+// contents survive PowerCycle.
 func (c *Cluster) mountStateDisks(context.Context) error {
 	if !c.SmallStateDisks {
 		return nil

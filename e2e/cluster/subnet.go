@@ -42,7 +42,7 @@ func (c *Cluster) chooseSubnet() error {
 		}
 	}
 	if covered < 0 {
-		return fmt.Errorf("every /24 of %s has a route or an IP on this machine: free one, or %s", underlayRange4, useContainer)
+		return fmt.Errorf("every /24 of %s has a route or an IP on this machine: free one, or %s", underlayRange4, remedyUseContainer)
 	}
 	c.Index = covered
 	c.logProgress("NOTICE: while cluster %s is up, %s leads to it instead of following this machine's wider route", c.Name, joinWithCommas(c.underlayPrefixes()))

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrUnknown is returned when none of the requested packages is in apt's lists, even after an update.
-var ErrUnknown = errors.New("no such Debian package")
+// ErrUnknownPackage is returned when none of the requested packages is in apt's lists, even after an update.
+var ErrUnknownPackage = errors.New("no such Debian package")
 
 // Codename returns this machine's Debian release. A root file system for locally built programs must match it, because
 // they link against its C library.
@@ -37,8 +37,8 @@ func Codename() (string, error) {
 	return "", errors.New("/etc/os-release names no Debian release")
 }
 
-// Newest returns the package that a metapackage currently depends on. It uses the first of metas that apt knows.
-func Newest(ctx context.Context, metas ...string) (string, error) {
+// NewestPackage returns the package that a metapackage currently depends on. It uses the first of metas that apt knows.
+func NewestPackage(ctx context.Context, metas ...string) (string, error) {
 	if name := resolveMetapackage(ctx, metas); name != "" {
 		return name, nil
 	}
@@ -48,7 +48,7 @@ func Newest(ctx context.Context, metas ...string) (string, error) {
 	if name := resolveMetapackage(ctx, metas); name != "" {
 		return name, nil
 	}
-	return "", fmt.Errorf("%w: %s", ErrUnknown, strings.Join(metas, ", "))
+	return "", fmt.Errorf("%w: %s", ErrUnknownPackage, strings.Join(metas, ", "))
 }
 
 func resolveMetapackage(ctx context.Context, metas []string) string {
@@ -97,8 +97,8 @@ func UnpackRelease(ctx context.Context, dir, release string, names ...string) er
 	return Suite{release, runtime.GOARCH}.UnpackAll(ctx, dir, names...)
 }
 
-// UnpackFrom is like UnpackRelease, but omits the packages' dependencies.
-func UnpackFrom(ctx context.Context, dir, release string, names ...string) error {
+// UnpackWithoutDependencies is like UnpackRelease, but omits the packages' dependencies.
+func UnpackWithoutDependencies(ctx context.Context, dir, release string, names ...string) error {
 	return Suite{release, runtime.GOARCH}.download(ctx, dir, append([]string{"download"}, names...))
 }
 
@@ -222,13 +222,13 @@ func downloadAndExtract(ctx context.Context, dir string, args ...string) error {
 // aptGet runs apt-get. Downloaded packages go to the directory downloads, unless it is empty.
 func aptGet(ctx context.Context, downloads string, args ...string) error {
 	// Concurrent test stages take turns, because apt-get fails at once if another one has locked the package lists.
-	turn, err := os.Open("/etc/apt")
+	lock, err := os.Open("/etc/apt")
 	if err != nil {
 		return fmt.Errorf("this needs Debian's apt: %w", err)
 	}
-	defer turn.Close()
-	if err := unix.Flock(int(turn.Fd()), unix.LOCK_EX); err != nil {
-		return fmt.Errorf("lock %s: %w", turn.Name(), err)
+	defer lock.Close()
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
+		return fmt.Errorf("lock %s: %w", lock.Name(), err)
 	}
 	// If another apt process holds dpkg's lock, wait for it instead of failing.
 	options := []string{"-o", "DPkg::Lock::Timeout=600", "-o", "APT::Sandbox::User=root"}

@@ -16,10 +16,10 @@ import (
 // System describes a QEMU guest with a root disk and one network interface. Unlike a Job, which runs from an initramfs,
 // a System can run containers, because pivot_root does not work on an initramfs.
 type System struct {
-	Dir      string   // Dir receives the disk image and the initramfs. It must be on the same file system as Trees.
+	Dir      string   // Dir receives the disk image and the initramfs. It must be on the same file system as Dirs.
 	Script   string   // run by sh as PID 1, after /proc, /sys, /dev, /run and the cgroups are mounted
 	Programs []string // host programs, copied to /usr/sbin with their shared libraries
-	Trees    []string // host directories, copied to the same paths
+	Dirs     []string // host directories, copied to the same paths
 	Tap      string   // the host's tap device for eth0
 }
 
@@ -85,7 +85,7 @@ func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
 			return err
 		}
 	}
-	err = errors.Join(s.linkTrees(ctx, tree), runCommand(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
+	err = errors.Join(s.linkDirs(ctx, tree), runCommand(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
 		os.Mkdir(filepath.Join(tree, "dev"), 0o755), os.WriteFile(filepath.Join(tree, "init"), []byte(initPrelude+s.Script), 0o755))
 	if err != nil {
 		return err
@@ -93,8 +93,8 @@ func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
 	return makeDisk(ctx, tree, s.diskPath())
 }
 
-func (s System) linkTrees(ctx context.Context, tree string) error {
-	for _, dir := range s.Trees {
+func (s System) linkDirs(ctx context.Context, tree string) error {
+	for _, dir := range s.Dirs {
 		to := filepath.Join(tree, dir)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), runCommand(ctx, "cp", "-al", dir, to)); err != nil {
 			return err
@@ -116,7 +116,7 @@ func (s System) filesToInstall(ctx context.Context) (map[string]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		closure, err := image.Closure(ctx, path)
+		closure, err := image.WithSharedLibraries(ctx, path)
 		if err != nil {
 			return nil, err
 		}

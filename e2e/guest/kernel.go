@@ -94,7 +94,7 @@ func (k Kernel) fetch(ctx context.Context, b *artifacts.Builder, modules []strin
 	if _, err := os.Stat(k.dir); err == nil {
 		return k, nil
 	}
-	b.Say("downloading %s", k.Package)
+	b.Logf("downloading %s", k.Package)
 	if err := k.populateCache(ctx, modules, unpack); err != nil {
 		return Kernel{}, fmt.Errorf("guest kernel %s: %w", k.Package, err)
 	}
@@ -122,11 +122,11 @@ func (k Kernel) emulator(serialPorts ...string) []string {
 func socketPort(path string) string { return "socket,server=on,wait=off,path=" + path }
 
 func kernelPackage(ctx context.Context, series string) (string, error) {
-	name, err := debian.Newest(ctx, "linux-image-cloud-amd64")
+	name, err := debian.NewestPackage(ctx, "linux-image-cloud-amd64")
 	if err != nil || series == "" || strings.HasPrefix(name, "linux-image-"+series+".") {
 		return name, err
 	}
-	return debian.Newest(ctx, "linux-image-"+series+"-cloud-amd64")
+	return debian.NewestPackage(ctx, "linux-image-"+series+"-cloud-amd64")
 }
 
 // moduleTree is the kernel's /lib/modules, for a guest that loads modules on demand.

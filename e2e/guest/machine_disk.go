@@ -96,7 +96,7 @@ func (k Kernel) UnpackDebian(ctx context.Context, b *artifacts.Builder, release 
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
-	b.Say("unpacking Debian %s for the guest", release)
+	b.Logf("unpacking Debian %s for the guest", release)
 	work, err := os.MkdirTemp(filepath.Dir(dir), ".new-")
 	if err != nil {
 		return "", err

@@ -24,7 +24,7 @@ type Systemd struct {
 // PrepareSystemd is like Prepare for a guest with systemd. It ignores Script and Programs.
 func (s System) PrepareSystemd(ctx context.Context, kernel Kernel, d Systemd) ([]string, error) {
 	tree := filepath.Join(s.Dir, "tree")
-	if err := s.linkTrees(ctx, tree); err != nil {
+	if err := s.linkDirs(ctx, tree); err != nil {
 		return nil, err
 	}
 	write := func(name, text string) error {

@@ -116,7 +116,7 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 	if err != nil {
 		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
-	b.Say("starting a container engine")
+	b.Logf("starting a container engine")
 	if err := setCgroupWeight(); err != nil {
 		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
@@ -182,7 +182,7 @@ func unpackEngineTools(ctx context.Context, b *artifacts.Builder) (string, error
 	if _, err := os.Stat(tree); err == nil {
 		return tree, nil
 	}
-	b.Say("downloading Docker")
+	b.Logf("downloading Docker")
 	work := tree + ".new"
 	if err := errors.Join(os.RemoveAll(work), os.MkdirAll(work, 0o755)); err != nil {
 		return "", err

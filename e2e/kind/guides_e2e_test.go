@@ -19,11 +19,11 @@ func followGuides(t *testing.T, cluster *kind.Cluster) {
 	// The environment presents the private engine as the user's, so make kind finds the cluster and installs Kith.
 	term := fixture.NewTerminal(t, append(cluster.Environment(), "KIND_FLAGS=-name="+cluster.Name))
 	readme := fixture.ReadPage(t, "README.md")
-	term.Follow(readme.Section("Quick start"))
+	term.RunPage(readme.Section("Quick start"))
 	// The introduction's other block starts the demo and the tests.
-	term.Follow(readme.Introduction().Only("console"))
+	term.RunPage(readme.Introduction().OnlyBlocks("console"))
 	verifyEncryption(t, cluster, term)
-	term.Follow(fixture.ReadPage(t, "docs/policy/first-policy.md"))
+	term.RunPage(fixture.ReadPage(t, "docs/policy/first-policy.md"))
 }
 
 // verifyEncryption runs the guide's check while all its captures run on one node. The node image has no tcpdump, so the
@@ -52,5 +52,5 @@ func verifyEncryption(t *testing.T, cluster *kind.Cluster, term fixture.Terminal
 			}
 		})
 	}
-	term.Follow(page.Section("1."))
+	term.RunPage(page.Section("1."))
 }

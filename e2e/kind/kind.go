@@ -57,7 +57,7 @@ func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cl
 	if err != nil {
 		return nil, err
 	}
-	set, err := b.Cluster(ctx, artifacts.Tests)
+	set, err := b.ClusterSet(ctx, artifacts.Tests)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cl
 		return nil, err
 	}
 	c := &Cluster{Name: name, engine: engine, kindPath: program, kubectlPath: set.Bin("kubectl"), kubeconfig: kubeconfigPath(name)}
-	b.Say("creating kind cluster %s", name)
+	b.Logf("creating kind cluster %s", name)
 	if err := c.create(ctx, configFile, image); err != nil {
 		return nil, fmt.Errorf("kind cluster %s: %w", name, err)
 	}
@@ -154,8 +154,8 @@ func (c *Cluster) Exec(ctx context.Context, node string, args ...string) (string
 	return c.engine.runDocker(ctx, append([]string{"exec", node}, args...)...)
 }
 
-// Load imports an image archive on every node.
-func (c *Cluster) Load(ctx context.Context, archive string) error {
+// LoadImageArchive imports an image archive on every node.
+func (c *Cluster) LoadImageArchive(ctx context.Context, archive string) error {
 	_, err := c.engine.runKind(ctx, c.kindPath, "load", "image-archive", archive, "--name", c.Name)
 	return err
 }
@@ -208,7 +208,7 @@ func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error)
 // Install loads the image of Kith and applies its manifest, then waits until the agents, the nodes and CoreDNS are
 // ready.
 func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
-	if err := c.Load(ctx, archive); err != nil {
+	if err := c.LoadImageArchive(ctx, archive); err != nil {
 		return fmt.Errorf("install Kith: %w", err)
 	}
 	objects, err := os.ReadFile(manifest)

@@ -36,7 +36,7 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 	builder := prepare(t)
 	sysctls, err := node.ReadKubeletSysctls()
 	fixture.Must(t, err)
-	image, err := builder.Kith(ctx)
+	image, err := builder.BuildKithImage(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 	followGuides(t, cluster)
 	t.Run("KubeProxyUsesIPTables", func(t *testing.T) { checkProxyMode(t, cluster) })
 	t.Run("FullSizePacketsPass", func(t *testing.T) { checkFullSizePackets(t, cluster) })
-	t.Run("DefaultDenyClosesOwnNode", func(t *testing.T) { basics.OwnNode(t, cluster, clusterName+"-worker") })
+	t.Run("DefaultDenyClosesOwnNode", func(t *testing.T) { basics.CheckOwnNodeDenied(t, cluster, clusterName+"-worker") })
 	t.Run("ResolverFollowsPolicy", func(t *testing.T) { checkResolver(t, cluster) })
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }

@@ -49,7 +49,7 @@ func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d d
 	if _, err := d.engine().runDocker(ctx, "image", "inspect", name); err == nil {
 		return name, nil
 	}
-	b.Say("building the node image")
+	b.Logf("building the node image")
 	work := filepath.Join(b.Cache, "kind", "node")
 	err = buildNodeTree(ctx, nodeTree{dir: work, baseDir: base, set: set, files: files, archives: archives})
 	if err == nil {

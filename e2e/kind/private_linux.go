@@ -43,7 +43,7 @@ func deletePrivateCluster(ctx context.Context, b *artifacts.Builder, program, na
 		return err
 	}
 	if len(left) > 0 {
-		b.Say("the engine stays for %s", strings.Join(left, ", "))
+		b.Logf("the engine stays for %s", strings.Join(left, ", "))
 		return nil
 	}
 	return d.stop(ctx)

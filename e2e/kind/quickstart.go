@@ -19,8 +19,8 @@ func QuickStart(ctx context.Context, b *artifacts.Builder, name, configFile, ima
 		if !canStartEngine() || image != "" || ctx.Err() != nil {
 			return nil, err
 		}
-		b.Say("%v", err)
-		b.Say("building a node image for a private Docker engine instead")
+		b.Logf("%v", err)
+		b.Logf("building a node image for a private Docker engine instead")
 		return Up(ctx, b, name, configFile)
 	}
 	err := c.engine.check(ctx)
@@ -35,18 +35,18 @@ func QuickStart(ctx context.Context, b *artifacts.Builder, name, configFile, ima
 		return nil, err
 	}
 	if slices.Contains(existing, name) {
-		b.Say("using the existing kind cluster %s; to change its configuration, run make kind-down first", name)
+		b.Logf("using the existing kind cluster %s; to change its configuration, run make kind-down first", name)
 		_, err := c.engine.runKind(ctx, c.kindPath, "export", "kubeconfig", "--name", name)
 		return c, err
 	}
 	selected := cmp.Or(image, publicImage)
 	if _, err := c.engine.runDocker(ctx, "image", "inspect", selected); err != nil {
-		b.Say("pulling %s", selected)
+		b.Logf("pulling %s", selected)
 		if _, err := c.engine.runDocker(ctx, "pull", selected); err != nil {
 			return fallBack(fmt.Errorf("pull the node image: %w", err))
 		}
 	}
-	b.Say("creating kind cluster %s", name)
+	b.Logf("creating kind cluster %s", name)
 	if err := c.create(ctx, configFile, selected); err != nil {
 		return nil, fmt.Errorf("kind cluster %s: %w", name, err)
 	}

@@ -41,7 +41,7 @@ func baseRootfs(ctx context.Context, b *artifacts.Builder) (string, error) {
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
-	b.Say("installing Debian %s for the node image (a minute or two)", release)
+	b.Logf("installing Debian %s for the node image (a minute or two)", release)
 	work := dir + ".new"
 	if err := os.RemoveAll(work); err != nil {
 		return "", err

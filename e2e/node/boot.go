@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boot waits for containerd, imports any new image archives, and then execs args, the kubelet's command line. Importing
+// ImportImagesAndExec waits for containerd, imports any new image archives, and then execs args, the kubelet's command line. Importing
 // first keeps pods out of image pull backoff.
-func Boot(ctx context.Context, args []string) error {
+func ImportImagesAndExec(ctx context.Context, args []string) error {
 	if err := waitContainerd(ctx); err != nil {
 		return err
 	}

@@ -76,7 +76,7 @@ func collectFiles(t *testing.T, dir string) {
 	t.Helper()
 	builder, err := artifacts.New(os.Stderr)
 	fixture.MustDo(t, "artifacts", err)
-	set, err := builder.Cluster(t.Context(), artifacts.Tests)
+	set, err := builder.ClusterSet(t.Context(), artifacts.Tests)
 	fixture.MustDo(t, "artifacts", err)
 	fixture.MustDo(t, "Debian's containerd", debian.Unpack(t.Context(), "containerd", dir))
 	fixture.MustDo(t, "index", image.WriteIndex(dir+"/index.tar", "example.com/two:v1", map[string]image.Image{

@@ -27,7 +27,7 @@ type CrossNode struct {
 
 // Run starts a cluster, measures all sides, writes Markdown tables to w and removes the cluster.
 func (c CrossNode) Run(ctx context.Context, b *artifacts.Builder, w io.Writer) (err error) {
-	l := &crossNodeLab{Lab: &Lab{builder: b, endpoints: map[string]*window.End{}}}
+	l := &crossNodeLab{Lab: &Lab{builder: b, endpoints: map[string]*window.Endpoint{}}}
 	if l.sides, err = l.newSides(c.Release); err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (c CrossNode) Run(ctx context.Context, b *artifacts.Builder, w io.Writer) (
 	if err := l.up(ctx); err != nil {
 		return err
 	}
-	b.Say("measuring for %s", c.Duration)
+	b.Logf("measuring for %s", c.Duration)
 	result := &crossNodeResult{sides: l.sides, loads: crossNodeLoads()}
 	start, initialLoadAvg := time.Now(), loadAverage()
 	result.measureRound(ctx, measureTurn)
@@ -64,7 +64,7 @@ type crossNodeLoad struct {
 	name string
 	unit loadUnit
 	// run sends traffic for one turn, and returns the number of bytes, round trips or connections.
-	run func(from, to *window.End) (int, error)
+	run func(from, to *window.Endpoint) (int, error)
 }
 
 // loadUnit converts a rate in units per second, and a cost in CPU seconds per unit, for the tables.
@@ -76,15 +76,15 @@ type loadUnit struct {
 func crossNodeLoads() []crossNodeLoad {
 	bytes, events := loadUnit{"Gbit/s", "CPU s/GB", 8e-9, 1e9}, loadUnit{"per second", "CPU µs", 1, 1e6}
 	return []crossNodeLoad{
-		{"TCP stream", bytes, func(from, to *window.End) (int, error) { return streamTCP(from, to, 1, crossNodeTurn) }},
-		{fmt.Sprintf("%d TCP streams", parallelStreams), bytes, func(from, to *window.End) (int, error) {
+		{"TCP stream", bytes, func(from, to *window.Endpoint) (int, error) { return streamTCP(from, to, 1, crossNodeTurn) }},
+		{fmt.Sprintf("%d TCP streams", parallelStreams), bytes, func(from, to *window.Endpoint) (int, error) {
 			return streamTCP(from, to, parallelStreams, crossNodeTurn)
 		}},
-		{"TCP request/response", events, func(from, to *window.End) (int, error) { return echoTCP(from, to, crossNodeTurn) }},
-		{fmt.Sprintf("%d-byte UDP echo, %d in flight", echoLen, udpInFlight), events, func(from, to *window.End) (int, error) {
+		{"TCP request/response", events, func(from, to *window.Endpoint) (int, error) { return echoTCP(from, to, crossNodeTurn) }},
+		{fmt.Sprintf("%d-byte UDP echo, %d in flight", echoLen, udpInFlight), events, func(from, to *window.Endpoint) (int, error) {
 			return echoUDP(from, to, udpInFlight, crossNodeTurn)
 		}},
-		{"new TCP connection", events, func(from, to *window.End) (int, error) {
+		{"new TCP connection", events, func(from, to *window.Endpoint) (int, error) {
 			all, err := measureConnects(from, to, 1, crossNodeTurn)
 			return len(all), err
 		}},

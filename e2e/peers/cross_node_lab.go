@@ -49,12 +49,12 @@ func (l *crossNodeLab) up(ctx context.Context) (err error) {
 		do   func(context.Context) error
 	}{
 		{"images", l.buildImages}, {"cluster", l.startCluster}, {"sides", l.installSides}, {"pods", l.createSidePods},
-		{"policies", l.awaitPolicies}, {"quiet nodes", l.quietNodes},
+		{"policies", l.awaitPolicies}, {"quiet nodes", l.suspendIdleComponents},
 	} {
 		if err := step.do(ctx); err != nil {
 			return fmt.Errorf("%s: %w", step.what, err)
 		}
-		l.builder.Say("ready: %s", step.what)
+		l.builder.Logf("ready: %s", step.what)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (l *crossNodeLab) buildImages(ctx context.Context) (err error) {
 	if err := l.builder.EnsurePackages(ctx, "wireguard-tools"); err != nil {
 		return err
 	}
-	if l.kithImage, err = l.builder.Kith(ctx); err != nil {
+	if l.kithImage, err = l.builder.BuildKithImage(ctx); err != nil {
 		return err
 	}
 	return l.forEachSide(ctx, func(ctx context.Context, s *side) (err error) {
@@ -118,12 +118,12 @@ func (l *crossNodeLab) startCluster(ctx context.Context) error {
 
 // startNodes starts the nodes, and applies Kith's manifest, whose namespace and permissions other sides use too.
 func (l *crossNodeLab) startNodes(ctx context.Context, count int) error {
-	set, err := l.builder.Cluster(ctx, artifacts.Tests)
+	set, err := l.builder.ClusterSet(ctx, artifacts.Tests)
 	if err != nil {
 		return err
 	}
 	name := cmp.Or(os.Getenv("KITH_E2E_NAME"), crossNodeClusterName)
-	spec := cluster.Spec{Name: name, Nodes: count, CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.Self()}
+	spec := cluster.Spec{Name: name, Nodes: count, CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.CurrentProcess()}
 	if l.Cluster, err = cluster.Up(ctx, filepath.Join(l.builder.Cache, "run"), spec, set, l.builder.Progress); err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (l *crossNodeLab) importImage(node, archive string) error {
 		return err
 	}
 	defer file.Close()
-	cmd, err := l.Exec(node, "ctr", "-n", "k8s.io", "images", "import", "-")
+	cmd, err := l.NodeCommand(node, "ctr", "-n", "k8s.io", "images", "import", "-")
 	if err != nil {
 		return err
 	}
@@ -197,11 +197,11 @@ func (l *crossNodeLab) awaitPolicies(ctx context.Context) error {
 	})
 }
 
-func (s *side) checkPolicies(stranger *window.End) error {
+func (s *side) checkPolicies(deniedClient *window.Endpoint) error {
 	if _, err := echoTCP(s.client, s.server, 0); err != nil {
 		return err
 	}
-	for _, from := range [][2]*window.End{{stranger, s.server}, {s.server, s.client}} {
+	for _, from := range [][2]*window.Endpoint{{deniedClient, s.server}, {s.server, s.client}} {
 		if _, err := echoTCP(from[0], from[1], 0); (err != nil) != s.runsKith {
 			return fmt.Errorf("connect %s → %s, which only a policy agent forbids: got error %v", from[0].Address, from[1].Address, err)
 		}
@@ -209,9 +209,9 @@ func (s *side) checkPolicies(stranger *window.End) error {
 	return nil
 }
 
-// quietNodes suspends the Kubernetes components that the measurement does not need, because they would compete for the
+// suspendIdleComponents suspends the Kubernetes components that the measurement does not need, because they would compete for the
 // host's cores. It then removes the bare side's rules, which nothing can restore now, and finds each side's processes.
-func (l *crossNodeLab) quietNodes(ctx context.Context) error {
+func (l *crossNodeLab) suspendIdleComponents(ctx context.Context) error {
 	// The kernel truncates a process's name to 15 characters.
 	errs := []error{l.Signal(l.Members[0].Name, "kube-controller", unix.SIGSTOP), l.Signal(l.Members[0].Name, "kube-scheduler", unix.SIGSTOP)}
 	for _, n := range l.Members {
@@ -229,7 +229,7 @@ func (l *crossNodeLab) quietNodes(ctx context.Context) error {
 		}
 		for _, n := range s.nodes {
 			if s.key == bareSide {
-				if _, err := l.ExecRun(n.Name, "nft", "flush ruleset"); err != nil {
+				if _, err := l.ExecOutput(n.Name, "nft", "flush ruleset"); err != nil {
 					return err
 				}
 			}

@@ -40,7 +40,7 @@ type side struct {
 
 	archive        string         // path of the image's archive
 	nodes          []cluster.Node // the client's node and the server's
-	client, server *window.End
+	client, server *window.Endpoint
 	pids           []int // processes of its agents and of wireguard-go
 }
 
@@ -79,7 +79,7 @@ func (l *crossNodeLab) releaseSide(r artifacts.Release) *side {
 				return err
 			}
 			defer os.RemoveAll(root)
-			if err := l.builder.Export(ctx, r.Commit, root, "deploy/kith.yaml"); err != nil {
+			if err := l.builder.ExportCommit(ctx, r.Commit, root, "deploy/kith.yaml"); err != nil {
 				return err
 			}
 			sets, err := kithDaemonSets(root, s.key)
@@ -174,7 +174,7 @@ ip route add "$4" dev $0`
 		if err != nil {
 			return err
 		}
-		_, err = l.ExecRun(n.Name, "sh", "-ec", script, bareDevice, private[i], public[1-i], peer.Addresses[0].String(), cidr, strconv.Itoa(podMTU))
+		_, err = l.ExecOutput(n.Name, "sh", "-ec", script, bareDevice, private[i], public[1-i], peer.Addresses[0].String(), cidr, strconv.Itoa(podMTU))
 		if err = errors.Join(err, l.installPTPConfig(ctx, n.Name)); err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ func (c CrossNode) RunIdle(ctx context.Context, b *artifacts.Builder, w io.Write
 	if c.Release == "" {
 		return errors.New("name a release to compare with")
 	}
-	l := &crossNodeLab{Lab: &Lab{builder: b, endpoints: map[string]*window.End{}}}
+	l := &crossNodeLab{Lab: &Lab{builder: b, endpoints: map[string]*window.Endpoint{}}}
 	if l.sides, err = l.newSides(c.Release); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (l *crossNodeLab) measureIdle(ctx context.Context, s *side, duration time.D
 		}
 		s.pids = append(s.pids, pids...)
 	}
-	l.builder.Say("measuring %s for %s, after a pause of %s", s.name, duration, idleSettleTime)
+	l.builder.Logf("measuring %s for %s, after a pause of %s", s.name, duration, idleSettleTime)
 	before, errBefore := usageAfter(ctx, idleSettleTime, s.pids)
 	after, errAfter := usageAfter(ctx, duration, s.pids)
 	return processUsage{cpu: after.cpu - before.cpu, wakeUps: after.wakeUps - before.wakeUps}, errors.Join(errBefore, errAfter)

@@ -31,9 +31,9 @@ const (
 )
 
 // podSocket creates an IPv4 socket in a pod's network namespace, and binds it to port unless that is 0.
-func podSocket(e *window.End, kind int, port int) (int, error) {
+func podSocket(e *window.Endpoint, kind int, port int) (int, error) {
 	fd := -1
-	err := e.Inside(func() error {
+	err := e.InNetns(func() error {
 		var err error
 		fd, err = unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
 		return err
@@ -57,11 +57,11 @@ func podSocket(e *window.End, kind int, port int) (int, error) {
 	return fd, nil
 }
 
-func podSockaddr(e *window.End, port int) unix.Sockaddr {
+func podSockaddr(e *window.Endpoint, port int) unix.Sockaddr {
 	return &unix.SockaddrInet4{Port: port, Addr: e.Address.As4()}
 }
 
-func listenTCP(e *window.End, port int) (int, error) {
+func listenTCP(e *window.Endpoint, port int) (int, error) {
 	fd, err := podSocket(e, unix.SOCK_STREAM, port)
 	if err != nil {
 		return -1, err
@@ -70,30 +70,30 @@ func listenTCP(e *window.End, port int) (int, error) {
 }
 
 // connectTCP returns both sockets of a new TCP connection.
-func connectTCP(from, to *window.End, port int) (near, far int, err error) {
+func connectTCP(from, to *window.Endpoint, port int) (clientFD, serverFD int, err error) {
 	listener, err := listenTCP(to, port)
 	if err != nil {
 		return -1, -1, err
 	}
 	defer unix.Close(listener)
-	if near, err = podSocket(from, unix.SOCK_STREAM, 0); err != nil {
+	if clientFD, err = podSocket(from, unix.SOCK_STREAM, 0); err != nil {
 		return -1, -1, err
 	}
-	if err = connectRetryingEINTR(near, podSockaddr(to, port)); err == nil {
-		far, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
+	if err = connectRetryingEINTR(clientFD, podSockaddr(to, port)); err == nil {
+		serverFD, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
 		for errors.Is(err, unix.EINTR) {
-			far, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
+			serverFD, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC)
 		}
 	}
 	if err != nil {
-		unix.Close(near)
+		unix.Close(clientFD)
 		return -1, -1, fmt.Errorf("connect %s → %s: %w", from.Address, to.Address, err)
 	}
-	return near, far, nil
+	return clientFD, serverFD, nil
 }
 
 // streamTCP sends data on parallel TCP connections for the duration d, and returns the number of bytes received.
-func streamTCP(from, to *window.End, connections int, d time.Duration) (int, error) {
+func streamTCP(from, to *window.Endpoint, connections int, d time.Duration) (int, error) {
 	var received atomic.Int64
 	var all sync.WaitGroup
 	errs := make([]error, connections)
@@ -108,7 +108,7 @@ func streamTCP(from, to *window.End, connections int, d time.Duration) (int, err
 	return int(received.Load()), errors.Join(errs...)
 }
 
-func streamOnce(from, to *window.End, port int, d time.Duration) (int, error) {
+func streamOnce(from, to *window.Endpoint, port int, d time.Duration) (int, error) {
 	sender, receiver, err := connectTCP(from, to, port)
 	if err != nil {
 		return 0, err
@@ -138,56 +138,56 @@ func streamOnce(from, to *window.End, port int, d time.Duration) (int, error) {
 }
 
 // echoTCP performs sequential round trips on one TCP connection for the duration d, and returns their number.
-func echoTCP(from, to *window.End, d time.Duration) (int, error) {
-	near, far, err := connectTCP(from, to, echoPort)
+func echoTCP(from, to *window.Endpoint, d time.Duration) (int, error) {
+	clientFD, serverFD, err := connectTCP(from, to, echoPort)
 	if err != nil {
 		return 0, err
 	}
-	defer unix.Close(near)
-	defer unix.Close(far)
-	return echo(near, far, 1, d)
+	defer unix.Close(clientFD)
+	defer unix.Close(serverFD)
+	return echo(clientFD, serverFD, 1, d)
 }
 
 // echoUDP performs UDP round trips for the duration d, inFlight at a time, and returns their number.
-func echoUDP(from, to *window.End, inFlight int, d time.Duration) (int, error) {
-	near, err := podSocket(from, unix.SOCK_DGRAM, echoPort)
+func echoUDP(from, to *window.Endpoint, inFlight int, d time.Duration) (int, error) {
+	clientFD, err := podSocket(from, unix.SOCK_DGRAM, echoPort)
 	if err != nil {
 		return 0, err
 	}
-	defer unix.Close(near)
-	far, err := podSocket(to, unix.SOCK_DGRAM, echoPort)
+	defer unix.Close(clientFD)
+	serverFD, err := podSocket(to, unix.SOCK_DGRAM, echoPort)
 	if err != nil {
 		return 0, err
 	}
-	defer unix.Close(far)
-	if err := errors.Join(unix.Connect(near, podSockaddr(to, echoPort)), unix.Connect(far, podSockaddr(from, echoPort))); err != nil {
+	defer unix.Close(serverFD)
+	if err := errors.Join(unix.Connect(clientFD, podSockaddr(to, echoPort)), unix.Connect(serverFD, podSockaddr(from, echoPort))); err != nil {
 		return 0, err
 	}
-	return echo(near, far, inFlight, d)
+	return echo(clientFD, serverFD, inFlight, d)
 }
 
 // echo sends requests on the socket near and answers them on far, and returns the number of responses. A lost message
 // is an error. The first request travels alone, because a policy agent may hold back a connection's first packet.
-func echo(near, far, inFlight int, d time.Duration) (int, error) {
+func echo(clientFD, serverFD, inFlight int, d time.Duration) (int, error) {
 	var answering sync.WaitGroup
 	answering.Go(func() {
-		for buffer := make([]byte, echoLen); transfer(unix.Read, far, buffer) == nil && transfer(unix.Write, far, buffer) == nil; {
+		for buffer := make([]byte, echoLen); transfer(unix.Read, serverFD, buffer) == nil && transfer(unix.Write, serverFD, buffer) == nil; {
 		}
 	})
 	defer answering.Wait()
-	defer func() { _ = unix.Shutdown(far, unix.SHUT_RD) }() // ends the echo server's read
+	defer func() { _ = unix.Shutdown(serverFD, unix.SHUT_RD) }() // ends the echo server's read
 	buffer, start := make([]byte, echoLen), time.Now()
 	sent, received := 0, 0
 	for {
 		for limit := min(inFlight, received+1); sent-received < limit && (sent == 0 || time.Since(start) < d); sent++ {
-			if err := transfer(unix.Write, near, buffer); err != nil {
+			if err := transfer(unix.Write, clientFD, buffer); err != nil {
 				return 0, fmt.Errorf("send request %d: %w", sent+1, err)
 			}
 		}
 		if received == sent {
 			return received, nil
 		}
-		if err := transfer(unix.Read, near, buffer); err != nil {
+		if err := transfer(unix.Read, clientFD, buffer); err != nil {
 			return 0, fmt.Errorf("receive response %d of %d: %w", received+1, sent, err)
 		}
 		received++
@@ -208,7 +208,7 @@ func transfer(call func(int, []byte) (int, error), fd int, message []byte) error
 
 // measureConnects opens TCP connections from several threads for the duration d, and returns the latency of each. It
 // closes them with a reset, so that no source port stays in TIME_WAIT.
-func measureConnects(from, to *window.End, threads int, d time.Duration) ([]time.Duration, error) {
+func measureConnects(from, to *window.Endpoint, threads int, d time.Duration) ([]time.Duration, error) {
 	listener, err := listenTCP(to, connectPort)
 	if err != nil {
 		return nil, err
@@ -229,7 +229,7 @@ func measureConnects(from, to *window.End, threads int, d time.Duration) ([]time
 	var all sync.WaitGroup
 	for i := range threads {
 		all.Go(func() {
-			errs[i] = from.Inside(func() error {
+			errs[i] = from.InNetns(func() error {
 				for start := time.Now(); time.Since(start) < d; {
 					once, err := connectOnce(podSockaddr(to, connectPort))
 					if err != nil {

@@ -131,18 +131,18 @@ func (l *Lab) createEndpoints(ctx context.Context, groups []podGroup) error {
 		}
 	}
 	var mu sync.Mutex
-	at := map[netip.Addr]*window.End{}
-	found := func(e *window.End) {
+	at := map[netip.Addr]*window.Endpoint{}
+	found := func(e *window.Endpoint) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[e.Address] = e
 	}
 	for _, c := range groups {
-		root, err := l.Root(c.node)
+		root, err := l.NodeRootDir(c.node)
 		if err != nil {
 			return err
 		}
-		if err := window.Spy(ctx, window.Site{Node: c.node, Root: root, Family: unix.AF_INET}, found); err != nil {
+		if err := window.WatchPods(ctx, window.WatchedNode{Node: c.node, Root: root, Family: unix.AF_INET}, found); err != nil {
 			return err
 		}
 		for _, role := range c.roles {
@@ -171,7 +171,9 @@ func (l *Lab) createEndpoints(ctx context.Context, groups []podGroup) error {
 }
 
 // podEndpoint returns the endpoint of the pod with the given role on a contender's node.
-func (l *Lab) podEndpoint(role string, c *contender) *window.End { return l.endpoints[role+"-"+c.key] }
+func (l *Lab) podEndpoint(role string, c *contender) *window.Endpoint {
+	return l.endpoints[role+"-"+c.key]
+}
 
 // permanentRoles returns the roles for which every node has a pod during the whole benchmark.
 func permanentRoles() []string {
@@ -181,7 +183,7 @@ func permanentRoles() []string {
 // deleteTargetPods deletes the pods with roleTarget, and waits until the node has removed their network namespaces,
 // which happens seconds after the pods disappear from the API.
 func (l *Lab) deleteTargetPods(ctx context.Context, c *contender) error {
-	root, err := l.Root(c.node)
+	root, err := l.NodeRootDir(c.node)
 	if err != nil {
 		return err
 	}

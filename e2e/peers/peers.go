@@ -63,15 +63,15 @@ type Lab struct {
 	client         kubernetes.Interface
 	builder        *artifacts.Builder
 	contenders     []*contender
-	endpoints      map[string]*window.End // permanent pods by name
-	excludedAgents []string               // agent executables to leave out
-	reusedCluster  bool                   // the cluster was already running, so Down leaves it up
+	endpoints      map[string]*window.Endpoint // permanent pods by name
+	excludedAgents []string                    // agent executables to leave out
+	reusedCluster  bool                        // the cluster was already running, so Down leaves it up
 }
 
 // Up starts a cluster, or reuses a running one named "compare", and installs the contenders. without lists the
 // executable names of agents to leave out.
 func Up(ctx context.Context, b *artifacts.Builder, without []string) (*Lab, error) {
-	l := &Lab{builder: b, excludedAgents: without, contenders: allContenders(), endpoints: map[string]*window.End{}}
+	l := &Lab{builder: b, excludedAgents: without, contenders: allContenders(), endpoints: map[string]*window.Endpoint{}}
 	dir := filepath.Join(b.Cache, "run")
 	if c, err := cluster.Open(dir, clusterName, b.Progress); err == nil && c.Owner == (cluster.Process{}) {
 		l.Cluster, l.reusedCluster = c, true
@@ -81,17 +81,17 @@ func Up(ctx context.Context, b *artifacts.Builder, without []string) (*Lab, erro
 		return l, err
 	}
 	if !l.reusedCluster {
-		set, err := b.Cluster(ctx, artifacts.Tests)
+		set, err := b.ClusterSet(ctx, artifacts.Tests)
 		if err != nil {
 			return l, err
 		}
-		spec := cluster.Spec{Name: clusterName, Nodes: len(l.contenders), CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.Self()}
+		spec := cluster.Spec{Name: clusterName, Nodes: len(l.contenders), CNI: cluster.None, Stack: cluster.IPv4, Owner: cluster.CurrentProcess()}
 		if l.Cluster, err = cluster.Up(ctx, dir, spec, set, b.Progress); err != nil {
 			return l, err
 		}
 	}
 	for _, archive := range archives {
-		if err := l.Load(ctx, archive); err != nil {
+		if err := l.LoadImageArchive(ctx, archive); err != nil {
 			return l, err
 		}
 	}
@@ -119,7 +119,7 @@ func (l *Lab) buildAgentImages(ctx context.Context) ([]string, error) {
 			continue
 		}
 		if c.key == "kith" {
-			archive, err := l.builder.Kith(ctx)
+			archive, err := l.builder.BuildKithImage(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -128,7 +128,7 @@ func (l *Lab) buildAgentImages(ctx context.Context) ([]string, error) {
 		}
 		archive, err := l.builder.Image(ctx, c.program)
 		if err != nil {
-			l.builder.Say("%s is not measured: %v", c.name, err)
+			l.builder.Logf("%s is not measured: %v", c.name, err)
 			c.skipReason = err
 			continue
 		}
@@ -154,7 +154,7 @@ func (l *Lab) setUpContenders(ctx context.Context) error {
 		if err := step.do(ctx); err != nil {
 			return fmt.Errorf("%s: %w", step.what, err)
 		}
-		l.builder.Say("ready: %s", step.what)
+		l.builder.Logf("ready: %s", step.what)
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func (l *Lab) installPTPConfig(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	root, err := l.Root(node)
+	root, err := l.NodeRootDir(node)
 	if err != nil {
 		return err
 	}

@@ -18,12 +18,12 @@ const podStartProbeInterval = time.Millisecond
 func (l *Lab) measurePodStarts(ctx context.Context, c *contender, v rowValues) error {
 	watched, cancel := context.WithCancel(ctx)
 	defer cancel()
-	root, err := l.Root(c.node)
+	root, err := l.NodeRootDir(c.node)
 	if err != nil {
 		return err
 	}
-	newPods := make(chan *window.End, podStartCount)
-	if err := window.Spy(watched, window.Site{Node: c.node, Root: root, Family: unix.AF_INET}, func(e *window.End) { newPods <- e }); err != nil {
+	newPods := make(chan *window.Endpoint, podStartCount)
+	if err := window.WatchPods(watched, window.WatchedNode{Node: c.node, Root: root, Family: unix.AF_INET}, func(e *window.Endpoint) { newPods <- e }); err != nil {
 		return err
 	}
 	var first []time.Duration
@@ -43,7 +43,7 @@ func (l *Lab) measurePodStarts(ctx context.Context, c *contender, v rowValues) e
 			return errors.New("a pod gets no network")
 		}
 	}
-	v[rowFirstPacketLatency] = toMilliseconds(window.SpreadOf(first).P50)
+	v[rowFirstPacketLatency] = toMilliseconds(window.PercentilesOf(first).P50)
 	if c.program != "" {
 		v[rowLeakedPackets] = float64(maxLeaked)
 	}
@@ -52,14 +52,14 @@ func (l *Lab) measurePodStarts(ctx context.Context, c *contender, v rowValues) e
 
 // probeNewPod returns the time until a new pod received its first allowed datagram, and the number of denied datagrams
 // that it received.
-func (l *Lab) probeNewPod(c *contender, e *window.End) (first time.Duration, leaked int, err error) {
+func (l *Lab) probeNewPod(c *contender, e *window.Endpoint) (first time.Duration, leaked int, err error) {
 	allowed, err := startProber(l.podEndpoint(roleClient, c), e, probePort, manySrcPorts, podStartProbeInterval)
 	if err != nil {
 		return 0, 0, err
 	}
 	defer allowed.stop()
 	if c.program == "" {
-		first, ok := allowed.awaitAllowed(e.Born, changeTimeout)
+		first, ok := allowed.awaitAllowed(e.IPAssignedAt, changeTimeout)
 		if !ok {
 			err = errors.New("a new pod is not reached")
 		}
@@ -70,8 +70,8 @@ func (l *Lab) probeNewPod(c *contender, e *window.End) (first time.Duration, lea
 		return 0, 0, err
 	}
 	defer denied.stop()
-	first, opened := allowed.awaitAllowed(e.Born, changeTimeout)
-	if _, closed := denied.awaitDenied(e.Born, 300*time.Millisecond, changeTimeout); !opened || !closed {
+	first, opened := allowed.awaitAllowed(e.IPAssignedAt, changeTimeout)
+	if _, closed := denied.awaitDenied(e.IPAssignedAt, 300*time.Millisecond, changeTimeout); !opened || !closed {
 		err = fmt.Errorf("a new pod's policy does not hold after %s", changeTimeout)
 	}
 	return first, denied.deliveredCount(), err

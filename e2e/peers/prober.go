@@ -40,13 +40,13 @@ const (
 
 // startProber starts sending one datagram per period from the pod from to the given port of the pod to. It cycles
 // through srcPortCount source ports.
-func startProber(from, to *window.End, port, srcPortCount int, period time.Duration) (*prober, error) {
+func startProber(from, to *window.Endpoint, port, srcPortCount int, period time.Duration) (*prober, error) {
 	k := &prober{target: podSockaddr(to, 0), dstPort: port, srcPortCount: srcPortCount, period: period, startTime: time.Now(), quit: make(chan struct{})}
 	var err error
 	if k.recvFD, err = podSocket(to, unix.SOCK_DGRAM, port); err != nil {
 		return nil, err
 	}
-	err = from.Inside(func() error {
+	err = from.InNetns(func() error {
 		k.sendFD, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 		return err
 	})
@@ -182,9 +182,9 @@ const lossesUntilDenied = 20
 
 // awaitDenied waits until datagrams stop arriving, and returns the time from change until the last delivered one was
 // sent. flight is the maximum transit time of a datagram. It returns false if limit expires first.
-func (pr *prober) awaitDenied(change time.Time, flight, limit time.Duration) (time.Duration, bool) {
+func (pr *prober) awaitDenied(change time.Time, maxTransit, limit time.Duration) (time.Duration, bool) {
 	for time.Since(change) < limit {
-		if last, over := pr.lastDelivered(change, flight); over {
+		if last, over := pr.lastDelivered(change, maxTransit); over {
 			return last.Sub(change), true
 		}
 		time.Sleep(time.Millisecond)
@@ -195,7 +195,7 @@ func (pr *prober) awaitDenied(change time.Time, flight, limit time.Duration) (ti
 // lastDelivered returns the send time of the last delivered datagram, or change if that is later. It also reports
 // whether the next lossesUntilDenied datagrams are all lost, which means that each was sent more than flight ago and
 // has not arrived.
-func (pr *prober) lastDelivered(change time.Time, flight time.Duration) (time.Time, bool) {
+func (pr *prober) lastDelivered(change time.Time, maxTransit time.Duration) (time.Time, bool) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	since := change.Sub(pr.startTime)
@@ -203,7 +203,7 @@ func (pr *prober) lastDelivered(change time.Time, flight time.Duration) (time.Ti
 	for i >= 0 && pr.sendTimes[i] > since && pr.arrivalTimes[i] == 0 {
 		i--
 	}
-	over := len(pr.sendTimes) > i+lossesUntilDenied && time.Since(pr.startTime)-pr.sendTimes[i+lossesUntilDenied] > flight
+	over := len(pr.sendTimes) > i+lossesUntilDenied && time.Since(pr.startTime)-pr.sendTimes[i+lossesUntilDenied] > maxTransit
 	if i < 0 || pr.sendTimes[i] <= since {
 		return change, over
 	}
@@ -220,5 +220,5 @@ func (pr *prober) medianLatency() (time.Duration, bool) {
 			elapsed = append(elapsed, r-pr.sendTimes[i])
 		}
 	}
-	return window.SpreadOf(elapsed).P50, len(elapsed) > 0
+	return window.PercentilesOf(elapsed).P50, len(elapsed) > 0
 }

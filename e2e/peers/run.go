@@ -39,19 +39,19 @@ func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, e
 		}
 		first := run % len(l.contenders)
 		order := slices.DeleteFunc(slices.Concat(l.contenders[first:], l.contenders[:first]), func(c *contender) bool { return c.skipReason != nil })
-		l.builder.Say("run %d of %d: all at rest, then their traffic by turns", run+1, runs)
+		l.builder.Logf("run %d of %d: all at rest, then their traffic by turns", run+1, runs)
 		all, err := l.measureSteadyState(ctx, order)
 		if err != nil {
 			return nil, err
 		}
 		for _, m := range all {
-			l.builder.Say("run %d of %d: policies and pods change under %s", run+1, runs, m.name)
+			l.builder.Logf("run %d of %d: policies and pods change under %s", run+1, runs, m.name)
 			err := errors.Join(m.err, l.measureAlone(ctx, m.contender, m.values))
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 			if err != nil {
-				l.builder.Say("%s: %v", m.name, err)
+				l.builder.Logf("%s: %v", m.name, err)
 				t.addFailureNote(run, m.contender, err)
 			}
 			t.add(run, m.contender, m.values)
@@ -93,7 +93,7 @@ func (l *Lab) flushConntrack(c *contender) error {
 	for _, role := range []string{roleClient, rolePlainClient} {
 		// conntrack prints each deleted entry, and exits with 1 if there was none.
 		script := fmt.Sprintf("conntrack -D -s %s >/dev/null || test $? = 1", l.podEndpoint(role, c).Address)
-		if _, err := l.ExecRun(c.node, "sh", "-c", script); err != nil {
+		if _, err := l.ExecOutput(c.node, "sh", "-c", script); err != nil {
 			return err
 		}
 	}
@@ -178,19 +178,19 @@ func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValue
 		return err
 	}
 	defer held.stop()
-	flight := max(10*time.Millisecond, 10*pace)
+	maxTransit := max(10*time.Millisecond, 10*pace)
 	var denied, cut, opened []time.Duration
 	for start := time.Now(); time.Since(start) < policyChangeDuration && len(opened) < maxPolicyChanges; {
 		at, err := l.createDenyPolicy(ctx)
 		if err != nil {
 			return err
 		}
-		elapsed, ok := fresh.awaitDenied(at, flight, changeTimeout)
+		elapsed, ok := fresh.awaitDenied(at, maxTransit, changeTimeout)
 		if !ok {
 			return errors.Join(fmt.Errorf("new connections pass a policy for %s", changeTimeout), discardTime(l.deleteDenyPolicy(ctx)))
 		}
 		denied = append(denied, elapsed)
-		if elapsed, ok = held.awaitDenied(at, flight, time.Since(at)+flight); !ok {
+		if elapsed, ok = held.awaitDenied(at, maxTransit, time.Since(at)+maxTransit); !ok {
 			elapsed = neverTerminated
 		}
 		cut = append(cut, elapsed)
@@ -203,9 +203,9 @@ func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValue
 		opened = append(opened, elapsed)
 		held.awaitAllowed(at, changeTimeout)
 	}
-	v[rowDenyLatency], v[rowAllowLatencyP50] = toMilliseconds(window.SpreadOf(denied).P50), toMilliseconds(window.SpreadOf(opened).P50)
-	v[rowAllowLatencyP99] = toMilliseconds(window.SpreadOf(opened).P99)
-	if v[rowTerminateLatency] = toMilliseconds(window.SpreadOf(cut).P50); v[rowTerminateLatency] == toMilliseconds(neverTerminated) {
+	v[rowDenyLatency], v[rowAllowLatencyP50] = toMilliseconds(window.PercentilesOf(denied).P50), toMilliseconds(window.PercentilesOf(opened).P50)
+	v[rowAllowLatencyP99] = toMilliseconds(window.PercentilesOf(opened).P99)
+	if v[rowTerminateLatency] = toMilliseconds(window.PercentilesOf(cut).P50); v[rowTerminateLatency] == toMilliseconds(neverTerminated) {
 		v[rowTerminateLatency] = math.Inf(1)
 	}
 	return nil

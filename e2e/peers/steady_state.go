@@ -76,7 +76,7 @@ func (l *Lab) trafficBenchmarks() []trafficBenchmark {
 	opening := func(from, to string) func(*contender) (float64, error) {
 		return func(c *contender) (float64, error) {
 			all, err := measureConnects(l.podEndpoint(from, c), l.podEndpoint(to, c), 1, turnDuration)
-			return toMicroseconds(window.SpreadOf(all).P50), err
+			return toMicroseconds(window.PercentilesOf(all).P50), err
 		}
 	}
 	return []trafficBenchmark{

@@ -34,28 +34,28 @@ func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol
 
 // Pod is a pod's network namespace and name.
 type Pod struct {
-	*window.End
+	*window.Endpoint
 	Name string
 }
 
-// Connection formats a connection in the same way as the results of [Stopped].
-func Connection(from, to string, at Port) string { return fmt.Sprintf("%s → %s %s", from, to, at) }
+// FormatPath formats a connection in the same way as the results of [Unreachable].
+func FormatPath(from, to string, at Port) string { return fmt.Sprintf("%s → %s %s", from, to, at) }
 
-// Way is a connection to test, from one pod to a port of another.
-type Way struct {
+// Path is a connection to test, from one pod to a port of another.
+type Path struct {
 	From, To Pod
-	At       Port
+	Port     Port
 }
 
-func (w Way) String() string { return Connection(w.From.Name, w.To.Name, w.At) }
+func (w Path) String() string { return FormatPath(w.From.Name, w.To.Name, w.Port) }
 
-// Ways returns a Way for each port and each ordered pair of different pods.
-func Ways(pods []Pod, ports []Port) (all []Way) {
+// AllPaths returns a Path for each port and each ordered pair of different pods.
+func AllPaths(pods []Pod, ports []Port) (all []Path) {
 	for _, from := range pods {
 		for _, to := range pods {
 			for _, at := range ports {
-				if from.End != to.End {
-					all = append(all, Way{from, to, at})
+				if from.Endpoint != to.Endpoint {
+					all = append(all, Path{from, to, at})
 				}
 			}
 		}
@@ -64,8 +64,8 @@ func Ways(pods []Pod, ports []Port) (all []Way) {
 }
 
 // Serve starts servers on the given ports in a pod. They run until ctx is done.
-func Serve(ctx context.Context, pod *window.End, ports []Port) error {
-	return pod.Inside(func() error {
+func Serve(ctx context.Context, pod *window.Endpoint, ports []Port) error {
+	return pod.InNetns(func() error {
 		var sctpPorts []uint16
 		for _, p := range ports {
 			address := ":" + strconv.Itoa(int(p.Number))
@@ -94,7 +94,7 @@ func Serve(ctx context.Context, pod *window.End, ports []Port) error {
 		c, err := net.ListenPacket(rawSCTPNetwork(pod.Address), "")
 		if err == nil {
 			context.AfterFunc(ctx, func() { _ = c.Close() })
-			go func() { _ = sctp.Answer(c, sctpPorts...) }()
+			go func() { _ = sctp.Serve(c, sctpPorts...) }()
 		}
 		return err
 	})
@@ -128,15 +128,15 @@ func echoDatagrams(c net.PacketConn) {
 	}
 }
 
-// Stopped tries all connections concurrently, retrying each for up to the duration within. It returns the sorted names
+// Unreachable tries all connections concurrently, retrying each for up to the duration within. It returns the sorted names
 // of the connections that never got a response.
-func Stopped(ways []Way, within time.Duration) (all []string) {
+func Unreachable(paths []Path, timeout time.Duration) (all []string) {
 	var mu sync.Mutex
 	var probes sync.WaitGroup
-	end := time.Now().Add(within)
-	for _, w := range ways {
+	end := time.Now().Add(timeout)
+	for _, w := range paths {
 		probes.Go(func() {
-			if !probeWithRetries(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, end) {
+			if !probeWithRetries(w.From.Endpoint, netip.AddrPortFrom(w.To.Address, w.Port.Number), w.Port.Protocol, end) {
 				mu.Lock()
 				defer mu.Unlock()
 				all = append(all, w.String())
@@ -148,12 +148,12 @@ func Stopped(ways []Way, within time.Duration) (all []string) {
 	return all
 }
 
-// Once makes a single connection attempt, and reports whether it got a response in time.
-func Once(w Way, within time.Duration) bool {
-	return probeOnce(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, time.Now().Add(within))
+// IsReachable makes a single connection attempt, and reports whether it got a response in time.
+func IsReachable(w Path, timeout time.Duration) bool {
+	return probeOnce(w.From.Endpoint, netip.AddrPortFrom(w.To.Address, w.Port.Number), w.Port.Protocol, time.Now().Add(timeout))
 }
 
-func probeWithRetries(from *window.End, to netip.AddrPort, protocol string, end time.Time) bool {
+func probeWithRetries(from *window.Endpoint, to netip.AddrPort, protocol string, end time.Time) bool {
 	for limit := firstAttemptTimeout; ; limit *= 2 {
 		now := time.Now()
 		if !now.Before(end) {
@@ -174,9 +174,9 @@ func probeWithRetries(from *window.End, to netip.AddrPort, protocol string, end 
 const dnsQuery = "\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00" + "\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01"
 
 // probeOnce makes one connection attempt from a new source port, and reports whether it got a response by the deadline.
-func probeOnce(from *window.End, to netip.AddrPort, protocol string, deadline time.Time) bool {
+func probeOnce(from *window.Endpoint, to netip.AddrPort, protocol string, deadline time.Time) bool {
 	var conn net.Conn
-	err := from.Inside(func() (err error) {
+	err := from.InNetns(func() (err error) {
 		dialer := net.Dialer{Deadline: deadline}
 		switch protocol {
 		case "TCP":
@@ -197,7 +197,7 @@ func probeOnce(from *window.End, to netip.AddrPort, protocol string, deadline ti
 		_ = c.SetLinger(0) // close with a TCP reset, so that no socket stays in TIME_WAIT
 		return true
 	case *net.IPConn:
-		return sctp.Ask(c, uint16(20000+rand.IntN(40000)), to.Port(), deadline)
+		return sctp.Connect(c, uint16(20000+rand.IntN(40000)), to.Port(), deadline)
 	}
 	_ = conn.SetDeadline(deadline)
 	if _, err := conn.Write([]byte(dnsQuery)); err != nil {

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// retransmitInterval is how long Ask waits for an INIT ACK before it resends the INIT.
+// retransmitInterval is how long Connect waits for an INIT ACK before it resends the INIT.
 const retransmitInterval = 300 * time.Millisecond
 
-// Answer replies with an INIT ACK to every INIT for one of ports, until conn is closed. conn must be a raw IP socket
+// Serve replies with an INIT ACK to every INIT for one of ports, until conn is closed. conn must be a raw IP socket
 // for protocol 132 (SCTP).
-func Answer(conn net.PacketConn, ports ...uint16) error {
+func Serve(conn net.PacketConn, ports ...uint16) error {
 	buf := make([]byte, 2048)
 	for {
 		n, from, err := conn.ReadFrom(buf)
@@ -25,9 +25,9 @@ func Answer(conn net.PacketConn, ports ...uint16) error {
 	}
 }
 
-// Ask acts as an SCTP client. It sends an INIT with the source port from and the destination port to, and reports
+// Connect acts as an SCTP client. It sends an INIT with the source port from and the destination port to, and reports
 // whether an INIT ACK arrives before the deadline end. It retransmits the INIT until then.
-func Ask(conn *net.IPConn, from, to uint16, end time.Time) bool {
+func Connect(conn *net.IPConn, from, to uint16, end time.Time) bool {
 	buf := make([]byte, 2048)
 	for time.Now().Before(end) {
 		// Ignore write errors. They only report an ICMP error for an earlier packet.

@@ -15,28 +15,28 @@ var clockBase = time.Now()
 // Flow sends one timestamped message (a record) per period from one pod to another, as a UDP datagram or on a TCP
 // connection.
 type Flow struct {
-	From, To *End
+	From, To *Endpoint
 
-	lab        *Lab
+	sender     *Sender
 	id         uint32
 	sendFD     int
 	acceptedFD int           // receiver's socket of a TCP flow; 0 for UDP
 	target     unix.Sockaddr // destination of a UDP flow; nil for TCP
 
 	mu         sync.Mutex
-	count      Count
-	countSince time.Time
+	stats      FlowStats
+	statsSince time.Time
 	prevSent   time.Duration // send time of the previous record, since clockBase
 }
 
-// Count holds the delivery statistics of the records that a flow sent since the last call to [Flow.Mark].
-type Count struct {
-	Sent, Delivered int
-	First           time.Time     // arrival time of the first delivered record
-	Lost            time.Time     // send time of the last lost record before the first delivered one
-	LastSent        time.Time     // send time of the last delivered record
-	Gap             time.Duration // longest interval between two arrivals
-	lastArrival     time.Time
+// FlowStats holds the delivery statistics of the records that a flow sent since the last call to [Flow.ResetStats].
+type FlowStats struct {
+	Sent, Delivered     int
+	FirstArrival        time.Time     // arrival time of the first delivered record
+	LastEarlyLoss       time.Time     // send time of the last lost record before the first delivered one
+	LastDeliveredSentAt time.Time     // send time of the last delivered record
+	LongestGap          time.Duration // longest interval between two arrivals
+	lastArrival         time.Time
 }
 
 func (f *Flow) String() string {
@@ -70,7 +70,7 @@ func (f *Flow) send() {
 	f.mu.Lock()
 	r := record{flowID: f.id, sent: time.Since(clockBase), prevSent: f.prevSent}
 	f.prevSent = r.sent
-	f.count.Sent++
+	f.stats.Sent++
 	f.mu.Unlock()
 	datagram := r.encode()
 	if f.target == nil {
@@ -135,40 +135,40 @@ func (f *Flow) countDelivery(r record, now time.Time) {
 	at := clockBase.Add(r.sent)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if at.Before(f.countSince) {
+	if at.Before(f.statsSince) {
 		return
 	}
-	if f.count.Delivered == 0 {
-		f.count.First, f.count.Lost = now, clockBase.Add(r.prevSent)
+	if f.stats.Delivered == 0 {
+		f.stats.FirstArrival, f.stats.LastEarlyLoss = now, clockBase.Add(r.prevSent)
 	} else {
-		f.count.Gap = max(f.count.Gap, now.Sub(f.count.lastArrival))
+		f.stats.LongestGap = max(f.stats.LongestGap, now.Sub(f.stats.lastArrival))
 	}
-	f.count.Delivered++
-	f.count.LastSent, f.count.lastArrival = at, now
+	f.stats.Delivered++
+	f.stats.LastDeliveredSentAt, f.stats.lastArrival = at, now
 }
 
-// Mark resets the flow's Count. From then on, records sent before at are not counted.
-func (f *Flow) Mark(at time.Time) {
+// ResetStats resets the flow's Count. From then on, records sent before at are not counted.
+func (f *Flow) ResetStats(at time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.countSince, f.count = at, Count{}
+	f.statsSince, f.stats = at, FlowStats{}
 }
 
-// Count returns the flow's statistics since the last Mark.
-func (f *Flow) Count() Count {
+// Stats returns the flow's statistics since the last ResetStats.
+func (f *Flow) Stats() FlowStats {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.count
+	return f.stats
 }
 
 // Stop stops sending. Datagrams that are still in flight are counted when they arrive.
 func (f *Flow) Stop() {
-	f.lab.mu.Lock()
-	defer f.lab.mu.Unlock()
-	if _, runs := f.lab.flows[f.id]; !runs {
+	f.sender.mu.Lock()
+	defer f.sender.mu.Unlock()
+	if _, runs := f.sender.flows[f.id]; !runs {
 		return
 	}
-	delete(f.lab.flows, f.id)
+	delete(f.sender.flows, f.id)
 	if f.acceptedFD > 0 {
 		_ = unix.Shutdown(f.acceptedFD, unix.SHUT_RDWR)
 	}

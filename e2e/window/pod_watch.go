@@ -16,16 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Site identifies a node to watch for pods: its name, its root directory as seen by this process, and the address
+// WatchedNode identifies a node to watch for pods: its name, its root directory as seen by this process, and the address
 // family of the flows (unix.AF_INET or unix.AF_INET6).
-type Site struct {
+type WatchedNode struct {
 	Node, Root string
 	Family     int
 }
 
-// Spy watches a node's network namespaces, and calls found for each existing or new pod as soon as it has an IP
+// WatchPods watches a node's network namespaces, and calls found for each existing or new pod as soon as it has an IP
 // address. For a new pod, that is before Kith lets its traffic pass.
-func Spy(ctx context.Context, s Site, found func(*End)) error {
+func WatchPods(ctx context.Context, s WatchedNode, found func(*Endpoint)) error {
 	dir := filepath.Join(s.Root, "run", "netns")
 	// On a new node, the directory does not exist until the first pod starts.
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -71,23 +71,23 @@ func Spy(ctx context.Context, s Site, found func(*End)) error {
 
 // awaitPod starts listening in the network namespace at path, and returns the pod's endpoint (End) once it has an IP
 // address. It returns nil if the namespace is deleted first, or on a timeout or error.
-func awaitPod(ctx context.Context, s Site, path string) *End {
-	e := &End{Node: s.Node, nodeRoot: s.Root, netnsPath: path, Found: time.Now(), done: make(chan struct{})}
+func awaitPod(ctx context.Context, s WatchedNode, path string) *Endpoint {
+	e := &Endpoint{Node: s.Node, nodeRoot: s.Root, netnsPath: path, NetnsCreatedAt: time.Now(), done: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	if !pollUntil(ctx, func() bool { return e.openNetns() }) {
 		return nil
 	}
 	if !e.listenAndAwaitAddress(ctx, s.Family) {
-		// Close the End, so that a later call to Spy can bind the listening port.
+		// Close the Endpoint, so that a later call to WatchPods can bind the listening port.
 		_ = e.Close()
 		return nil
 	}
-	e.Born = time.Now()
+	e.IPAssignedAt = time.Now()
 	return e
 }
 
-func (e *End) listenAndAwaitAddress(ctx context.Context, family int) bool {
+func (e *Endpoint) listenAndAwaitAddress(ctx context.Context, family int) bool {
 	handle, err := netlink.NewHandleAt(e.ns)
 	if err != nil {
 		return false
@@ -99,7 +99,7 @@ func (e *End) listenAndAwaitAddress(ctx context.Context, family int) bool {
 
 // openNetns opens the network namespace, and reports whether it succeeded. It fails until the container runtime has
 // bind-mounted the namespace on e.netnsPath.
-func (e *End) openNetns() bool {
+func (e *Endpoint) openNetns() bool {
 	var fs unix.Statfs_t
 	if unix.Statfs(e.netnsPath, &fs) != nil || fs.Type != unix.NSFS_MAGIC {
 		return false
@@ -109,7 +109,7 @@ func (e *End) openNetns() bool {
 	return err == nil
 }
 
-func (e *End) netnsDeleted() bool {
+func (e *Endpoint) netnsDeleted() bool {
 	_, err := os.Stat(e.netnsPath)
 	return err != nil
 }
@@ -151,10 +151,10 @@ func pollUntil(ctx context.Context, ok func() bool) bool {
 // addTimeout limits how long the CNI plugins chained after Kith may take on a busy machine.
 const addTimeout = time.Minute
 
-// Returned waits until CNI ADD for the pod has returned to the container runtime, and returns the time at which that
+// AwaitCNIAdd waits until CNI ADD for the pod has returned to the container runtime, and returns the time at which that
 // happened. It uses the modification time of libcni's cached result, which is written after the last plugin of the
 // chain exits and is kept for the pod's lifetime. The time may be up to one kernel tick early, but is never late.
-func (e *End) Returned(ctx context.Context) (at time.Time, err error) {
+func (e *Endpoint) AwaitCNIAdd(ctx context.Context) (at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, addTimeout)
 	defer cancel()
 	if !pollUntil(ctx, func() bool { at, err = e.cniResultTime(); return err != nil || !at.IsZero() }) {
@@ -164,7 +164,7 @@ func (e *End) Returned(ctx context.Context) (at time.Time, err error) {
 }
 
 // cniResultTime returns the modification time of the pod's cached CNI result, or the zero time if there is none yet.
-func (e *End) cniResultTime() (time.Time, error) {
+func (e *Endpoint) cniResultTime() (time.Time, error) {
 	files, err := filepath.Glob(filepath.Join(e.nodeRoot, "var/lib/cni/results/*-eth0"))
 	if err != nil {
 		return time.Time{}, err
@@ -187,10 +187,10 @@ func (e *End) cniResultTime() (time.Time, error) {
 	return time.Time{}, nil
 }
 
-// Answered returns, for each pod of a Kubernetes namespace, when the agent first completed its part of CNI ADD. It
+// AttachTimes returns, for each pod of a Kubernetes namespace, when the agent first completed its part of CNI ADD. It
 // reads the "pod attached" lines in the agent's log under root. Writing that line is the agent's last step before it
 // responds to the plugin.
-func Answered(root, namespace string) (map[string]time.Time, error) {
+func AttachTimes(root, namespace string) (map[string]time.Time, error) {
 	files, err := filepath.Glob(filepath.Join(root, "var/log/pods/kith-system_kith-*/agent/*.log"))
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ import (
 // delayed. It pauses while an eighth of a second's worth of datagrams is in flight. A lack of CPU time therefore cannot
 // overflow a queue between the pods, so any loss is caused by the network under test.
 type Stream struct {
-	From, To *End
+	From, To *Endpoint
 
 	rate           int // datagrams per second
 	recvFD, sendFD int
@@ -42,7 +42,7 @@ const (
 
 // NewStream starts a stream of rate datagrams per second between two pods. It uses the given UDP port in both pods,
 // which nothing else may use.
-func NewStream(from, to *End, port uint16, rate int) (*Stream, error) {
+func NewStream(from, to *Endpoint, port uint16, rate int) (*Stream, error) {
 	s := &Stream{From: from, To: to, rate: rate, startTime: time.Now(), quit: make(chan struct{}), highestReceived: -1}
 	s.target = &unix.SockaddrInet6{Port: int(port), Addr: to.Address.As16()}
 	var err error
@@ -175,11 +175,11 @@ func (s *Stream) Stop() {
 // Loss summarizes the packet loss of a Stream during a time interval.
 type Loss struct {
 	Sent, Lost int
-	Runs       []Run
+	Bursts     []LossBurst
 }
 
-// Run is a sequence of consecutive lost datagrams.
-type Run struct {
+// LossBurst is a sequence of consecutive lost datagrams.
+type LossBurst struct {
 	First, Last time.Time // send times of the first and last lost datagram
 	Count       int
 }
@@ -201,9 +201,9 @@ func (s *Stream) Loss(from, to time.Time) Loss {
 		}
 		l.Lost++
 		if before != i-1 {
-			l.Runs = append(l.Runs, Run{First: at})
+			l.Bursts = append(l.Bursts, LossBurst{First: at})
 		}
-		last := &l.Runs[len(l.Runs)-1]
+		last := &l.Bursts[len(l.Bursts)-1]
 		last.Last, before = at, i
 		last.Count++
 	}
@@ -213,9 +213,9 @@ func (s *Stream) Loss(from, to time.Time) Loss {
 func (l Loss) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d of %d lost", l.Lost, l.Sent)
-	for i, r := range l.Runs {
+	for i, r := range l.Bursts {
 		if i == 10 {
-			fmt.Fprintf(&b, "; %d runs more", len(l.Runs)-i)
+			fmt.Fprintf(&b, "; %d runs more", len(l.Bursts)-i)
 			break
 		}
 		fmt.Fprintf(&b, "; %d at %s for %s", r.Count, r.First.Format("15:04:05.000"), r.Last.Sub(r.First).Round(time.Millisecond))

@@ -1,8 +1,8 @@
 // Package window measures, packet by packet, when traffic between pods is allowed, starting at a pod's creation.
 //
-// An [End] is a pod's network namespace in the local test cluster, found as soon as the container runtime creates it,
+// An [Endpoint] is a pod's network namespace in the local test cluster, found as soon as the container runtime creates it,
 // before CNI ADD. This process opens sockets in it, so no container has to run. A [Flow] periodically sends a datagram
-// or a TCP message from one End to another, and counts what was sent and delivered. All nodes share the host's kernel,
+// or a TCP message from one Endpoint to another, and counts what was sent and delivered. All nodes share the host's kernel,
 // so all times are on one monotonic clock.
 //
 // Each flow has its own source port, so it never matches another flow's conntrack entry. A record counts as delivered
@@ -25,27 +25,27 @@ import (
 )
 
 const (
-	listenPort    = 7777  // UDP port on which every End listens
+	listenPort    = 7777  // UDP port on which every Endpoint listens
 	firstFlowPort = 10000 // start of the port range for flows
 	flowPortCount = 50000
 )
 
-// Lab is the sender of a set of flows. It sends the records of all its flows from one goroutine.
-type Lab struct {
+// Sender is the sender of a set of flows. It sends the records of all its flows from one goroutine.
+type Sender struct {
 	mu            sync.Mutex
 	flows         map[uint32]*Flow
 	lastFlowID    uint32
 	sendIntervals []time.Duration // measured intervals between rounds of sending
 }
 
-// Start returns a Lab that sends one record on each of its flows every period, until ctx is done.
-func Start(ctx context.Context, period time.Duration) *Lab {
-	l := &Lab{flows: map[uint32]*Flow{}}
+// StartSender returns a Sender that sends one record on each of its flows every period, until ctx is done.
+func StartSender(ctx context.Context, period time.Duration) *Sender {
+	l := &Sender{flows: map[uint32]*Flow{}}
 	go l.sendLoop(ctx, period)
 	return l
 }
 
-func (l *Lab) sendLoop(ctx context.Context, period time.Duration) {
+func (l *Sender) sendLoop(ctx context.Context, period time.Duration) {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
 	before := time.Now()
@@ -67,15 +67,15 @@ func (l *Lab) sendLoop(ctx context.Context, period time.Duration) {
 	}
 }
 
-// Pace returns the distribution of the actual intervals between a flow's records.
-func (l *Lab) Pace() Spread {
+// IntervalPercentiles returns the distribution of the actual intervals between a flow's records.
+func (l *Sender) IntervalPercentiles() Percentiles {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return SpreadOf(l.sendIntervals)
+	return PercentilesOf(l.sendIntervals)
 }
 
-// Flow starts a UDP flow between the current addresses of two Ends. It sends until it is stopped.
-func (l *Lab) Flow(from, to *End) (*Flow, error) {
+// StartUDPFlow starts a UDP flow between the current addresses of two Ends. It sends until it is stopped.
+func (l *Sender) StartUDPFlow(from, to *Endpoint) (*Flow, error) {
 	f := l.newFlow(from, to)
 	var err error
 	if f.sendFD, err = from.socket(unix.SOCK_DGRAM, f.port()); err != nil {
@@ -87,8 +87,8 @@ func (l *Lab) Flow(from, to *End) (*Flow, error) {
 	return f, nil
 }
 
-// Stream starts a flow on a new TCP connection, which policy must currently allow. It sends until it is stopped.
-func (l *Lab) Stream(from, to *End) (*Flow, error) {
+// StartTCPFlow starts a flow on a new TCP connection, which policy must currently allow. It sends until it is stopped.
+func (l *Sender) StartTCPFlow(from, to *Endpoint) (*Flow, error) {
 	f := l.newFlow(from, to)
 	if err := f.connect(); err != nil {
 		return nil, fmt.Errorf("connection %s: %w", f, err)
@@ -97,14 +97,14 @@ func (l *Lab) Stream(from, to *End) (*Flow, error) {
 	return f, nil
 }
 
-func (l *Lab) newFlow(from, to *End) *Flow {
+func (l *Sender) newFlow(from, to *Endpoint) *Flow {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastFlowID++
-	return &Flow{lab: l, id: l.lastFlowID, From: from, To: to}
+	return &Flow{sender: l, id: l.lastFlowID, From: from, To: to}
 }
 
-func (l *Lab) register(f *Flow) {
+func (l *Sender) register(f *Flow) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flows[f.id] = f
@@ -115,12 +115,12 @@ func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
 	return &unix.SockaddrInet6{Port: int(port), Addr: a.As16()}
 }
 
-// End is a traffic endpoint: a pod's network namespace and IP address.
-type End struct {
-	Node    string
-	Address netip.Addr
-	Found   time.Time // when the network namespace appeared
-	Born    time.Time // when the IP address appeared
+// Endpoint is a traffic endpoint: a pod's network namespace and IP address.
+type Endpoint struct {
+	Node           string
+	Address        netip.Addr
+	NetnsCreatedAt time.Time // when the network namespace appeared
+	IPAssignedAt   time.Time // when the IP address appeared
 
 	nodeRoot     string // root directory of the pod's node
 	netnsPath    string
@@ -131,13 +131,13 @@ type End struct {
 	done         chan struct{}
 }
 
-// listen opens the End's UDP socket and starts receiving on it.
-func (e *End) listen() error {
+// listen opens the Endpoint's UDP socket and starts receiving on it.
+func (e *Endpoint) listen() error {
 	var err error
 	if e.listenFD, err = e.socket(unix.SOCK_DGRAM, listenPort); err != nil {
 		return err
 	}
-	// The receive timeout lets the reader check periodically whether the End was closed.
+	// The receive timeout lets the reader check periodically whether the Endpoint was closed.
 	if err := unix.SetsockoptTimeval(e.listenFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000}); err != nil {
 		return err
 	}
@@ -154,9 +154,9 @@ func (e *End) listen() error {
 
 // socket creates a socket in the pod's network namespace and binds it to a port. The socket stays in that namespace,
 // whichever thread uses it.
-func (e *End) socket(kind int, port uint16) (int, error) {
+func (e *Endpoint) socket(kind int, port uint16) (int, error) {
 	fd := -1
-	err := e.Inside(func() error {
+	err := e.InNetns(func() error {
 		var err error
 		fd, err = unix.Socket(unix.AF_INET6, kind|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
@@ -170,10 +170,10 @@ func (e *End) socket(kind int, port uint16) (int, error) {
 	return fd, err
 }
 
-// Inside runs f in the pod's network namespace.
-func (e *End) Inside(f func() error) error { return nsenter.Do(e.ns, f) }
+// InNetns runs f in the pod's network namespace.
+func (e *Endpoint) InNetns(f func() error) error { return nsenter.Do(e.ns, f) }
 
-func (e *End) addInboundFlow(f *Flow) {
+func (e *Endpoint) addInboundFlow(f *Flow) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.inboundFlows[f.id] = f
@@ -181,7 +181,7 @@ func (e *End) addInboundFlow(f *Flow) {
 
 // readDatagrams delivers incoming records to their flows. It uses the kernel's receive timestamp, because this process
 // may be scheduled much later.
-func (e *End) readDatagrams() {
+func (e *Endpoint) readDatagrams() {
 	var buf [64]byte
 	var control [64]byte
 	for {
@@ -224,20 +224,20 @@ func receiveTime(control []byte) time.Time {
 	return now
 }
 
-// Close releases the pod's network namespace. The End's flows must have been stopped.
-func (e *End) Close() error {
+// Close releases the pod's network namespace. The Endpoint's flows must have been stopped.
+func (e *Endpoint) Close() error {
 	close(e.done)
 	return e.ns.Close()
 }
 
-// Spread summarizes a distribution of durations.
-type Spread struct {
+// Percentiles summarizes a distribution of durations.
+type Percentiles struct {
 	Count              int
 	P50, P90, P99, Max time.Duration
 }
 
-// SpreadOf returns the percentiles of times.
-func SpreadOf(times []time.Duration) Spread {
+// PercentilesOf returns the percentiles of times.
+func PercentilesOf(times []time.Duration) Percentiles {
 	s := slices.Clone(times)
 	slices.Sort(s)
 	at := func(p int) time.Duration {
@@ -246,10 +246,10 @@ func SpreadOf(times []time.Duration) Spread {
 		}
 		return s[min(len(s)*p/100, len(s)-1)]
 	}
-	return Spread{len(s), at(50), at(90), at(99), at(100)}
+	return Percentiles{len(s), at(50), at(90), at(99), at(100)}
 }
 
-func (s Spread) String() string {
+func (s Percentiles) String() string {
 	round := func(d time.Duration) time.Duration { return d.Round(100 * time.Microsecond) }
 	return fmt.Sprintf("p50 %s, p90 %s, p99 %s, max %s (%d times)", round(s.P50), round(s.P90), round(s.P99), round(s.Max), s.Count)
 }

@@ -2,12 +2,12 @@
 // has assigned an IP to a pod, and reaches the other nodes sooner than the API server's update does. The package also
 // carries notes, which are opaque messages to one node or to all.
 //
-// The input is this node's mesh IPs (its addresses inside the tunnel), and the mesh IPs and pod CIDRs of the other
-// nodes. The output is identity.Hint values, labeled with the sending node.
+// The input is this node's mesh IPs (its addresses inside the tunnel), and the mesh IPs and pod PodCIDRs of the other
+// nodes. The output is identity.Announcement values, labeled with the sending node.
 //
 // Invariants:
 //   - A hint is accepted only from another node's mesh IP, through a WireGuard device (which authenticates the source),
-//     and only for IPs in that node's pod CIDRs.
+//     and only for IPs in that node's pod PodCIDRs.
 //   - Announce and Withdraw never block on the network, and their queue is bounded.
 //
 // There are no acknowledgments. Each hint is sent several times, and a node that misses all copies learns the IP from
@@ -40,26 +40,26 @@ func sendSchedule() []time.Duration {
 // hint for the IP's next pod has the same effect.
 func withdrawalSchedule() []time.Duration { return []time.Duration{0, 200 * time.Millisecond} }
 
-// Node is a peer node, with its mesh IPs and pod CIDRs.
+// Node is a peer node, with its mesh IPs and pod PodCIDRs.
 type Node struct {
-	Name      string
-	Addresses []netip.Addr
-	CIDRs     []netip.Prefix
+	Name     string
+	MeshIPs  []netip.Addr
+	PodCIDRs []netip.Prefix
 }
 
 // Announcer sends and receives hints.
 type Announcer struct {
-	port    uint16
-	devices []string
-	onHint  func(identity.Hint)
-	queue   chan outgoingHint
-	queries chan query
-	pacer   pacer // used only by Run
-	// Note is called for each note (opaque message) from another node, and must not retain the slice. It must be set
-	// before Follow is called.
-	Note func(sender Node, note []byte)
+	port           uint16
+	devices        []string
+	onAnnouncement func(identity.Announcement)
+	queue          chan outgoingAnnouncement
+	queries        chan query
+	pacer          pacer // used only by Run
+	// OnMessage is called for each note (opaque message) from another node, and must not retain the slice. It must be set
+	// before SetNodes is called.
+	OnMessage func(sender Node, message []byte)
 	// Skip, if not nil, returns the names of the nodes to which hints should currently not be sent. It must be set
-	// before Run or Follow is called.
+	// before Run or SetNodes is called.
 	Skip func() map[string]bool
 
 	mu            sync.Mutex
@@ -71,29 +71,29 @@ type Announcer struct {
 	lastSequence  uint64
 }
 
-// outgoingHint is an encoded hint that has transmissions left.
-type outgoingHint struct {
+// outgoingAnnouncement is an encoded hint that has transmissions left.
+type outgoingAnnouncement struct {
 	packet         []byte
 	queuedAt       time.Time
 	remainingSends []time.Duration // times of the remaining transmissions, as offsets from queuedAt
 }
 
 // New returns an Announcer for a UDP port, which must be the same on all nodes. It accepts packets only from the named
-// devices. onHint is called for each valid hint, possibly from several goroutines.
-func New(port uint16, devices []string, onHint func(identity.Hint)) *Announcer {
+// devices. onAnnouncement is called for each valid hint, possibly from several goroutines.
+func New(port uint16, devices []string, onAnnouncement func(identity.Announcement)) *Announcer {
 	return &Announcer{
-		port: port, devices: devices, onHint: onHint, queue: make(chan outgoingHint, maxQueued),
+		port: port, devices: devices, onAnnouncement: onAnnouncement, queue: make(chan outgoingAnnouncement, maxQueued),
 		nodeByMeshIP: map[netip.Addr]Node{}, queries: make(chan query, maxQueuedQueries),
 	}
 }
 
-// Follow sets this node's mesh IPs and the list of peers. The IPs need not be assigned to an interface yet.
-func (a *Announcer) Follow(localIPs []netip.Addr, nodes []Node) error {
+// SetNodes sets this node's mesh IPs and the list of peers. The IPs need not be assigned to an interface yet.
+func (a *Announcer) SetNodes(localIPs []netip.Addr, nodes []Node) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.nodes, a.nodeByMeshIP = nodes, map[netip.Addr]Node{}
 	for _, n := range nodes {
-		for _, addr := range n.Addresses {
+		for _, addr := range n.MeshIPs {
 			a.nodeByMeshIP[addr] = n
 		}
 	}
@@ -137,13 +137,13 @@ func (a *Announcer) close() error {
 }
 
 // Announce tells the other nodes that a pod has the given IPs.
-func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
+func (a *Announcer) Announce(p identity.PodRef, addresses []netip.Addr) error {
 	return a.enqueue(p, addresses, sendSchedule())
 }
 
 // Withdraw tells the other nodes that the IPs are free.
 func (a *Announcer) Withdraw(addresses []netip.Addr) error {
-	return a.enqueue(identity.Pin{}, addresses, withdrawalSchedule())
+	return a.enqueue(identity.PodRef{}, addresses, withdrawalSchedule())
 }
 
 // nextSequence returns a new sequence number. It is based on the wall clock, so that it also increases across restarts.
@@ -153,15 +153,15 @@ func (a *Announcer) nextSequence() uint64 {
 	return a.lastSequence
 }
 
-func (a *Announcer) enqueue(p identity.Pin, addresses []netip.Addr, schedule []time.Duration) error {
+func (a *Announcer) enqueue(p identity.PodRef, addresses []netip.Addr, schedule []time.Duration) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	packet, err := encodeHint(identity.Hint{Pin: p, Addresses: addresses, Sequence: a.nextSequence()})
+	packet, err := encodeAnnouncement(identity.Announcement{PodRef: p, Addresses: addresses, Sequence: a.nextSequence()})
 	if err != nil {
 		return err
 	}
 	select {
-	case a.queue <- outgoingHint{packet, time.Now(), schedule}:
+	case a.queue <- outgoingAnnouncement{packet, time.Now(), schedule}:
 		return nil
 	default:
 		return errors.New("the announcement queue is full")

@@ -20,14 +20,14 @@ func TestMain(m *testing.M) { kithtest.RunWithPort(m, &testPort) }
 
 // testNode returns a Node with one mesh IP, which must be a loopback address, and one pod CIDR.
 func testNode(name, mesh, cidr string) Node {
-	return Node{Name: name, Addresses: []netip.Addr{mustParseAddr(mesh)}, CIDRs: []netip.Prefix{netip.MustParsePrefix(cidr)}}
+	return Node{Name: name, MeshIPs: []netip.Addr{mustParseAddr(mesh)}, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(cidr)}}
 }
 
-func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node) (*Announcer, <-chan identity.Hint) {
+func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node) (*Announcer, <-chan identity.Announcement) {
 	t.Helper()
-	hints := make(chan identity.Hint, 100)
-	a := New(testPort, devices, func(h identity.Hint) { hints <- h })
-	if err := a.Follow([]netip.Addr{mustParseAddr(meshIP)}, nodes); err != nil {
+	announcements := make(chan identity.Announcement, 100)
+	a := New(testPort, devices, func(h identity.Announcement) { announcements <- h })
+	if err := a.SetNodes([]netip.Addr{mustParseAddr(meshIP)}, nodes); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -39,16 +39,16 @@ func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node
 			t.Error(err)
 		}
 	})
-	return a, hints
+	return a, announcements
 }
 
-// awaitHint returns the next hint whose sequence number is greater than afterSeq. Earlier hints, such as
+// awaitAnnouncement returns the next hint whose sequence number is greater than afterSeq. Earlier hints, such as
 // retransmissions, are skipped.
-func awaitHint(t *testing.T, hints <-chan identity.Hint, afterSeq uint64) identity.Hint {
+func awaitAnnouncement(t *testing.T, announcements <-chan identity.Announcement, afterSeq uint64) identity.Announcement {
 	t.Helper()
 	for end := time.After(receiveTimeout); ; {
 		select {
-		case h := <-hints:
+		case h := <-announcements:
 			if h.Sequence > afterSeq {
 				return h
 			}
@@ -58,10 +58,10 @@ func awaitHint(t *testing.T, hints <-chan identity.Hint, afterSeq uint64) identi
 	}
 }
 
-func expectNoHint(t *testing.T, hints <-chan identity.Hint) {
+func expectNoAnnouncement(t *testing.T, announcements <-chan identity.Announcement) {
 	t.Helper()
 	select {
-	case h := <-hints:
+	case h := <-announcements:
 		t.Errorf("got hint %+v, want none", h)
 	case <-time.After(300 * time.Millisecond):
 	}
@@ -74,11 +74,11 @@ func TestSkippedNodesGetNoAnnouncements(t *testing.T) {
 	a.Skip = func() map[string]bool { return map[string]bool{"b": true} }
 	_, b := startAnnouncer(t, "127.41.0.2", lo, sender)
 	_, c := startAnnouncer(t, "127.41.0.3", lo, sender)
-	if err := a.Announce(sampleHint().Pin, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
+	if err := a.Announce(sampleAnnouncement().PodRef, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
-	awaitHint(t, c, 0)
-	expectNoHint(t, b)
+	awaitAnnouncement(t, c, 0)
+	expectNoAnnouncement(t, b)
 }
 
 func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
@@ -86,30 +86,30 @@ func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 	a, _ := startAnnouncer(t, "127.40.0.1", lo, testNode("b", "127.40.0.2", "10.2.0.0/24"), testNode("c", "127.40.0.3", "10.3.0.0/24"))
 	_, b := startAnnouncer(t, "127.40.0.2", lo, testNode("a", "127.40.0.1", "10.1.0.0/24"))
 	_, c := startAnnouncer(t, "127.40.0.3", lo, testNode("a", "127.40.0.1", "10.1.0.0/24"))
-	pin := sampleHint().Pin
+	pin := sampleAnnouncement().PodRef
 	if err := a.Announce(pin, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
-	first := awaitHint(t, b, 0)
-	if first.Pin != pin || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != mustParseAddr("10.1.0.5") || time.Until(first.Until) > Lifetime {
+	first := awaitAnnouncement(t, b, 0)
+	if first.PodRef != pin || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != mustParseAddr("10.1.0.5") || time.Until(first.Expires) > Lifetime {
 		t.Errorf("got %+v, want the announced hint", first)
 	}
-	awaitHint(t, c, 0)
+	awaitAnnouncement(t, c, 0)
 	if err := a.Withdraw([]netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
-	if h := awaitHint(t, b, first.Sequence); h.Pin != (identity.Pin{}) {
+	if h := awaitAnnouncement(t, b, first.Sequence); h.PodRef != (identity.PodRef{}) {
 		t.Errorf("got %+v, want a withdrawal", h)
 	}
 }
 
 // TestAnnouncementsFromUnauthorizedSourcesAreIgnored checks that a hint (pod IP announcement) must come from a known
-// node's tunnel IP and port, arrive on a WireGuard device, and name only IPs in that node's pod CIDRs.
+// node's tunnel IP and port, arrive on a WireGuard device, and name only IPs in that node's pod PodCIDRs.
 func TestAnnouncementsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 	lo := []string{"lo"}
-	_, hints := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"))
+	_, announcements := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"))
 	_, outside := startAnnouncer(t, "127.41.0.9", []string{"kith0"}, testNode("b", "127.41.0.2", "10.2.0.0/24"))
-	valid, foreign, mixed := sampleHint(), sampleHint(), sampleHint()
+	valid, foreign, mixed := sampleAnnouncement(), sampleAnnouncement(), sampleAnnouncement()
 	valid.Addresses = []netip.Addr{mustParseAddr("10.2.0.5")}
 	foreign.Addresses = []netip.Addr{mustParseAddr("10.3.0.5")}
 	mixed.Addresses = []netip.Addr{mustParseAddr("10.2.0.5"), mustParseAddr("10.3.0.5")}
@@ -117,20 +117,20 @@ func TestAnnouncementsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 		from     netip.AddrPort
 		to       string
 		packet   []byte
-		receiver <-chan identity.Hint
+		receiver <-chan identity.Announcement
 	}{
-		{withTestPort("127.41.0.3"), "127.41.0.1", mustEncode(t, valid), hints},
-		{netip.MustParseAddrPort("127.41.0.2:0"), "127.41.0.1", mustEncode(t, valid), hints}, // an ephemeral port
-		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, foreign), hints},
-		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, mixed), hints},
-		{withTestPort("127.41.0.2"), "127.41.0.1", append(mustEncode(t, valid), 0), hints},
+		{withTestPort("127.41.0.3"), "127.41.0.1", mustEncode(t, valid), announcements},
+		{netip.MustParseAddrPort("127.41.0.2:0"), "127.41.0.1", mustEncode(t, valid), announcements}, // an ephemeral port
+		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, foreign), announcements},
+		{withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, mixed), announcements},
+		{withTestPort("127.41.0.2"), "127.41.0.1", append(mustEncode(t, valid), 0), announcements},
 		{withTestPort("127.41.0.2"), "127.41.0.9", mustEncode(t, valid), outside},
 	} {
 		sendUDP(t, tt.from, tt.to, tt.packet)
-		expectNoHint(t, tt.receiver)
+		expectNoAnnouncement(t, tt.receiver)
 	}
 	sendUDP(t, withTestPort("127.41.0.2"), "127.41.0.1", mustEncode(t, valid))
-	awaitHint(t, hints, 0)
+	awaitAnnouncement(t, announcements, 0)
 }
 
 func withTestPort(ip string) netip.AddrPort { return netip.AddrPortFrom(mustParseAddr(ip), testPort) }
@@ -151,11 +151,11 @@ func sendUDP(t *testing.T, from netip.AddrPort, to string, packet []byte) {
 // through.
 func TestAnnouncementIsDeliveredOverIPv6(t *testing.T) {
 	self := testNode("self", "::1", "fd00::/64")
-	a, hints := startAnnouncer(t, "::1", []string{"lo"}, self)
-	if err := a.Announce(sampleHint().Pin, []netip.Addr{mustParseAddr("fd00::5")}); err != nil {
+	a, announcements := startAnnouncer(t, "::1", []string{"lo"}, self)
+	if err := a.Announce(sampleAnnouncement().PodRef, []netip.Addr{mustParseAddr("fd00::5")}); err != nil {
 		t.Fatal(err)
 	}
-	awaitHint(t, hints, 0)
+	awaitAnnouncement(t, announcements, 0)
 }
 
 func TestSocketBindsToAnUnassignedIP(t *testing.T) {
@@ -174,7 +174,7 @@ func TestOverdueRetransmissionsAreSkipped(t *testing.T) {
 	a := New(testPort, nil, nil)
 	now := time.Now()
 	for since, left := range map[time.Time]int{now.Add(time.Hour): 5, now.Add(-time.Hour): 0} {
-		waiting := a.sendDue([]outgoingHint{{nil, since, sendSchedule()}})
+		waiting := a.sendDue([]outgoingAnnouncement{{nil, since, sendSchedule()}})
 		if got := len(waiting); (got > 0) != (left > 0) || got > 0 && len(waiting[0].remainingSends) != left {
 			t.Errorf("queued %s from now: got %v, want %d transmissions left", since.Sub(now), waiting, left)
 		}
@@ -186,7 +186,7 @@ func TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 	a := New(testPort, nil, nil)
 	refused := 0
 	for range 3 * maxQueued {
-		if a.Announce(sampleHint().Pin, sampleHint().Addresses) != nil {
+		if a.Announce(sampleAnnouncement().PodRef, sampleAnnouncement().Addresses) != nil {
 			refused++
 		}
 	}
@@ -199,13 +199,13 @@ func TestIPOfLongRunningPodIsWithdrawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New(testPort, nil, nil)
 		time.Sleep(2 * Lifetime)
-		if err := a.Withdraw(sampleHint().Addresses); err != nil || len(a.queue) != 1 {
+		if err := a.Withdraw(sampleAnnouncement().Addresses); err != nil || len(a.queue) != 1 {
 			t.Errorf("got %d queued hints and the error %v, want one hint", len(a.queue), err)
 		}
 	})
 }
 
-// TestDirectMessageReachesOnlyNodeThatOwnsPodIP checks that Tell delivers a message only to the node that hosts the pod
+// TestDirectMessageReachesOnlyNodeThatOwnsPodIP checks that Send delivers a message only to the node that hosts the pod
 // IP, and that the receiver learns the sender's name.
 func TestDirectMessageReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 	lo, notes := []string{"lo"}, make(chan string, 10)
@@ -213,15 +213,15 @@ func TestDirectMessageReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 	for _, at := range []string{"b", "c"} {
 		meshIP := map[string]string{"b": "127.42.0.2", "c": "127.42.0.3"}[at]
 		receiver := New(testPort, lo, nil)
-		receiver.Note = func(from Node, note []byte) { notes <- at + " hears " + from.Name + " say " + string(note) }
-		if err := receiver.Follow([]netip.Addr{mustParseAddr(meshIP)}, []Node{testNode("a", "127.42.0.1", "10.1.0.0/24")}); err != nil {
+		receiver.OnMessage = func(from Node, message []byte) { notes <- at + " hears " + from.Name + " say " + string(message) }
+		if err := receiver.SetNodes([]netip.Addr{mustParseAddr(meshIP)}, []Node{testNode("a", "127.42.0.1", "10.1.0.0/24")}); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = receiver.close() })
 	}
-	sendUDP(t, withTestPort("127.42.0.9"), "127.42.0.3", []byte(noteMagic+"I am nobody"))
+	sendUDP(t, withTestPort("127.42.0.9"), "127.42.0.3", []byte(messageMagic+"I am nobody"))
 	for _, pod := range []string{"10.3.0.7", "10.2.0.7"} {
-		if err := a.Tell(mustParseAddr(pod), []byte("no")); err != nil {
+		if err := a.Send(mustParseAddr(pod), []byte("no")); err != nil {
 			t.Fatal(err)
 		}
 		want := map[string]string{"10.2.0.7": "b hears a say no", "10.3.0.7": "c hears a say no"}[pod]
@@ -234,7 +234,7 @@ func TestDirectMessageReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 			t.Fatal("timed out waiting for a packet")
 		}
 	}
-	if a.Tell(mustParseAddr("10.9.0.7"), nil) == nil || a.Tell(mustParseAddr("10.2.0.7"), make([]byte, maxNoteBytes+1)) == nil {
+	if a.Send(mustParseAddr("10.9.0.7"), nil) == nil || a.Send(mustParseAddr("10.2.0.7"), make([]byte, maxMessageBytes+1)) == nil {
 		t.Error("Tell accepted an unknown destination or an oversized note")
 	}
 }

@@ -17,10 +17,10 @@ type pacer struct {
 }
 
 // takeDue removes the due transmissions from the hints, and returns the packets to send to each peer.
-func (p *pacer) takeDue(hints []outgoingHint, peers int, now time.Time) (packets [][]byte) {
+func (p *pacer) takeDue(announcements []outgoingAnnouncement, peers int, now time.Time) (packets [][]byte) {
 	backlog := max(0, p.drainedAt.Sub(now))
-	for i := range hints {
-		h := &hints[i]
+	for i := range announcements {
+		h := &announcements[i]
 		if h.nextSendTime().After(now) {
 			continue
 		}

@@ -19,10 +19,10 @@ func TestPacerOmitsRetransmissionsOnlyInLargeBursts(t *testing.T) {
 		{1, 1000, []int{1, 0, 0, 1, 1}},
 	} {
 		start = start.Add(time.Minute)
-		hints := slices.Repeat([]outgoingHint{{queuedAt: start, remainingSends: sendSchedule()}}, tt.pods)
+		announcements := slices.Repeat([]outgoingAnnouncement{{queuedAt: start, remainingSends: sendSchedule()}}, tt.pods)
 		var got []int
 		for _, offset := range sendSchedule() {
-			got = append(got, len(p.takeDue(hints, tt.peers, start.Add(offset))))
+			got = append(got, len(p.takeDue(announcements, tt.peers, start.Add(offset))))
 		}
 		if !slices.Equal(got, tt.want) {
 			t.Errorf("%d pods and %d peers: got %v hints, want %v", tt.pods, tt.peers, got, tt.want)

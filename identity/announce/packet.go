@@ -11,28 +11,28 @@ import (
 )
 
 const (
-	hintMagic       = "khnt"
-	hintVersion     = 1
-	headerLength    = 14 // magic (4 bytes), version (1), number of IPs (1), sequence (8)
-	maxStringLength = 255
-	maxAddresses    = 8
-	maxPacketLength = headerLength + 3*(1+maxStringLength) + maxAddresses*(1+16)
+	announcementMagic   = "khnt"
+	announcementVersion = 1
+	headerLength        = 14 // magic (4 bytes), version (1), number of IPs (1), sequence (8)
+	maxStringLength     = 255
+	maxAddresses        = 8
+	maxPacketLength     = headerLength + 3*(1+maxStringLength) + maxAddresses*(1+16)
 
 	queryMagic             = "khq1"
 	assignmentHeaderLength = 16
 	maxAssignments         = (maxPacketLength - len(queryMagic)) / (1 + assignmentHeaderLength + 16)
 )
 
-var errNotHint = errors.New("not a pod IP announcement")
+var errNotAnnouncement = errors.New("not a pod IP announcement")
 
-// encodeHint returns the packet for a hint (pod IP announcement). After the header come the pod's namespace, name and
+// encodeAnnouncement returns the packet for a hint (pod IP announcement). After the header come the pod's namespace, name and
 // UID and then the IPs, each with a one-byte length prefix.
-func encodeHint(h identity.Hint) ([]byte, error) {
+func encodeAnnouncement(h identity.Announcement) ([]byte, error) {
 	if len(h.Addresses) == 0 || len(h.Addresses) > maxAddresses {
 		return nil, fmt.Errorf("%d addresses: want 1 to %d", len(h.Addresses), maxAddresses)
 	}
-	b := append(make([]byte, 0, maxPacketLength), hintMagic...)
-	b = append(b, hintVersion, byte(len(h.Addresses)))
+	b := append(make([]byte, 0, maxPacketLength), announcementMagic...)
+	b = append(b, announcementVersion, byte(len(h.Addresses)))
 	b = binary.BigEndian.AppendUint64(b, h.Sequence)
 	for _, s := range []string{h.Pod.Namespace, h.Pod.Name, h.UID} {
 		if len(s) > maxStringLength {
@@ -47,21 +47,21 @@ func encodeHint(h identity.Hint) ([]byte, error) {
 	return b, nil
 }
 
-func parseHint(b []byte) (identity.Hint, error) {
-	if len(b) < headerLength || len(b) > maxPacketLength || string(b[:4]) != hintMagic {
-		return identity.Hint{}, errNotHint
+func parseAnnouncement(b []byte) (identity.Announcement, error) {
+	if len(b) < headerLength || len(b) > maxPacketLength || string(b[:4]) != announcementMagic {
+		return identity.Announcement{}, errNotAnnouncement
 	}
-	if b[4] != hintVersion {
-		return identity.Hint{}, fmt.Errorf("unsupported announcement version %d", b[4])
+	if b[4] != announcementVersion {
+		return identity.Announcement{}, fmt.Errorf("unsupported announcement version %d", b[4])
 	}
 	count := int(b[5])
 	if count == 0 || count > maxAddresses {
-		return identity.Hint{}, fmt.Errorf("invalid number of addresses in announcement: %d", count)
+		return identity.Announcement{}, fmt.Errorf("invalid number of addresses in announcement: %d", count)
 	}
-	h := identity.Hint{Sequence: binary.BigEndian.Uint64(b[6:])}
+	h := identity.Announcement{Sequence: binary.BigEndian.Uint64(b[6:])}
 	parts, err := splitFields(b[headerLength:], 3+count)
 	if err != nil {
-		return identity.Hint{}, err
+		return identity.Announcement{}, err
 	}
 	h.Pod.Namespace = string(parts[0])
 	h.Pod.Name = string(parts[1])
@@ -69,7 +69,7 @@ func parseHint(b []byte) (identity.Hint, error) {
 	for _, part := range parts[3:] {
 		a, ok := netip.AddrFromSlice(part)
 		if !ok || a.Is4In6() {
-			return identity.Hint{}, fmt.Errorf("invalid address in announcement: %x", part)
+			return identity.Announcement{}, fmt.Errorf("invalid address in announcement: %x", part)
 		}
 		h.Addresses = append(h.Addresses, a)
 	}

@@ -13,15 +13,15 @@ import (
 
 func mustParseAddr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-func sampleHint() identity.Hint {
-	return identity.Hint{
-		Pin:       identity.Pin{Pod: identity.PodKey{Namespace: "shop", Name: "api-0"}, UID: "u1"},
+func sampleAnnouncement() identity.Announcement {
+	return identity.Announcement{
+		PodRef:    identity.PodRef{Pod: identity.PodKey{Namespace: "shop", Name: "api-0"}, UID: "u1"},
 		Addresses: []netip.Addr{mustParseAddr("10.1.0.5"), mustParseAddr("fd00::5")}, Sequence: 0x0102030405060708,
 	}
 }
 
-func mustEncode(t testing.TB, h identity.Hint) []byte {
-	b, err := encodeHint(h)
+func mustEncode(t testing.TB, h identity.Announcement) []byte {
+	b, err := encodeAnnouncement(h)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,21 +29,21 @@ func mustEncode(t testing.TB, h identity.Hint) []byte {
 }
 
 func TestAnnouncementEncodingRoundTripsAndRejectsMalformedInput(t *testing.T) {
-	long := sampleHint()
+	long := sampleAnnouncement()
 	long.Pod.Name = strings.Repeat("x", maxStringLength)
-	for _, h := range []identity.Hint{sampleHint(), long, {Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}} {
-		got, err := parseHint(mustEncode(t, h))
+	for _, h := range []identity.Announcement{sampleAnnouncement(), long, {Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}} {
+		got, err := parseAnnouncement(mustEncode(t, h))
 		if d := cmp.Diff(h, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || d != "" {
 			t.Errorf("%v (-encoded +parsed)\n%s", err, d)
 		}
 	}
 	long.Pod.Name += "x"
-	for _, h := range []identity.Hint{long, {}, {Addresses: make([]netip.Addr, maxAddresses+1)}} {
-		if b, err := encodeHint(h); err == nil {
+	for _, h := range []identity.Announcement{long, {}, {Addresses: make([]netip.Addr, maxAddresses+1)}} {
+		if b, err := encodeAnnouncement(h); err == nil {
 			t.Errorf("%+v was encoded as %x, want an error", h, b)
 		}
 	}
-	good := mustEncode(t, sampleHint())
+	good := mustEncode(t, sampleAnnouncement())
 	for name, change := range map[string]func([]byte) []byte{
 		"truncated body":         func(b []byte) []byte { return b[:len(b)-1] },
 		"truncated header":       func(b []byte) []byte { return b[:headerLength-1] },
@@ -57,7 +57,7 @@ func TestAnnouncementEncodingRoundTripsAndRejectsMalformedInput(t *testing.T) {
 		"invalid address length": func(b []byte) []byte { return append(b[:len(b)-17], 3, 1, 2, 3) },
 		"address count too low":  func(b []byte) []byte { b[5] = 1; return b },
 	} {
-		if got, err := parseHint(change(bytes.Clone(good))); err == nil {
+		if got, err := parseAnnouncement(change(bytes.Clone(good))); err == nil {
 			t.Errorf("%s: parsed as %+v, want an error", name, got)
 		}
 	}
@@ -67,10 +67,10 @@ func TestAnnouncementEncodingRoundTripsAndRejectsMalformedInput(t *testing.T) {
 //
 //kith:network
 func FuzzParse(f *testing.F) {
-	f.Add(mustEncode(f, sampleHint()))
-	f.Add(mustEncode(f, identity.Hint{Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}))
+	f.Add(mustEncode(f, sampleAnnouncement()))
+	f.Add(mustEncode(f, identity.Announcement{Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, err := parseHint(b); err == nil && !bytes.Equal(mustEncode(t, h), b) {
+		if h, err := parseAnnouncement(b); err == nil && !bytes.Equal(mustEncode(t, h), b) {
 			t.Errorf("%x is written back as %x", b, mustEncode(t, h))
 		}
 	})

@@ -10,7 +10,7 @@ import (
 
 // Run sends queued hints (pod IP announcements) until ctx is canceled, and then closes the sockets.
 func (a *Announcer) Run(ctx context.Context) error {
-	var waiting []outgoingHint
+	var waiting []outgoingAnnouncement
 	for {
 		queue := a.queue
 		if len(waiting) >= maxQueued {
@@ -33,20 +33,20 @@ func (a *Announcer) Run(ctx context.Context) error {
 	}
 }
 
-func (h outgoingHint) nextSendTime() time.Time { return h.queuedAt.Add(h.remainingSends[0]) }
+func (h outgoingAnnouncement) nextSendTime() time.Time { return h.queuedAt.Add(h.remainingSends[0]) }
 
 // earliestSendTime returns the earliest time at which any hint in waiting is due to be sent.
-func earliestSendTime(waiting []outgoingHint) time.Time {
-	return slices.MinFunc(waiting, func(s, o outgoingHint) int { return s.nextSendTime().Compare(o.nextSendTime()) }).nextSendTime()
+func earliestSendTime(waiting []outgoingAnnouncement) time.Time {
+	return slices.MinFunc(waiting, func(s, o outgoingAnnouncement) int { return s.nextSendTime().Compare(o.nextSendTime()) }).nextSendTime()
 }
 
 // sendDue sends the hints that are due, and returns the hints that still have retransmissions left.
-func (a *Announcer) sendDue(waiting []outgoingHint) []outgoingHint {
+func (a *Announcer) sendDue(waiting []outgoingAnnouncement) []outgoingAnnouncement {
 	a.mu.Lock()
 	peers := len(a.nodes)
 	a.mu.Unlock()
 	a.sendToAllNodes(a.pacer.takeDue(waiting, peers, time.Now()))
-	return slices.DeleteFunc(waiting, func(s outgoingHint) bool { return len(s.remainingSends) == 0 })
+	return slices.DeleteFunc(waiting, func(s outgoingAnnouncement) bool { return len(s.remainingSends) == 0 })
 }
 
 // sendToAllNodes sends packets to every node that is not skipped. It holds no lock while sending, so that Announce does
@@ -88,7 +88,7 @@ func (a *Announcer) sendToNode(n Node, packets [][]byte) {
 // pickSocket chooses how to reach node n. It returns a local socket, and the first of n's tunnel IPs that is in the
 // same IP family as a socket.
 func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
-	for _, to := range n.Addresses {
+	for _, to := range n.MeshIPs {
 		for _, s := range sockets {
 			if s.address.Is4() == to.Is4() {
 				return s, to, true
@@ -99,7 +99,7 @@ func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 }
 
 // handlePacket passes a packet from a known node to the callback for notes (opaque messages) or for hints (pod IP
-// announcements), or queues it for Verify. It drops a hint that names IPs outside the sender's pod CIDRs.
+// announcements), or queues it for Verify. It drops a hint that names IPs outside the sender's pod PodCIDRs.
 func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.mu.Lock()
 	sender, known := a.nodeByMeshIP[from.Addr()]
@@ -107,26 +107,26 @@ func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	if !known || from.Port() != a.port {
 		return
 	}
-	if note, ok := bytes.CutPrefix(b, []byte(noteMagic)); ok && a.Note != nil {
-		a.Note(sender, note)
+	if message, ok := bytes.CutPrefix(b, []byte(messageMagic)); ok && a.OnMessage != nil {
+		a.OnMessage(sender, message)
 		return
 	}
 	if body, ok := bytes.CutPrefix(b, []byte(queryMagic)); ok {
 		a.queueQuery(sender, body)
 		return
 	}
-	h, err := parseHint(b)
+	h, err := parseAnnouncement(b)
 	if err != nil || !sender.podCIDRsContainAll(h.Addresses) {
 		return
 	}
-	h.Node, h.Until = sender.Name, time.Now().Add(Lifetime)
-	a.onHint(h)
+	h.Node, h.Expires = sender.Name, time.Now().Add(Lifetime)
+	a.onAnnouncement(h)
 }
 
-// podCIDRsContainAll reports whether all addresses are in the node's pod CIDRs.
+// podCIDRsContainAll reports whether all addresses are in the node's pod PodCIDRs.
 func (n Node) podCIDRsContainAll(addresses []netip.Addr) bool {
 	outside := func(addr netip.Addr) bool {
-		return !slices.ContainsFunc(n.CIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })
+		return !slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })
 	}
 	return !slices.ContainsFunc(addresses, outside)
 }

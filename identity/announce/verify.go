@@ -40,7 +40,7 @@ func (a *Announcer) Verify(ctx context.Context, read func(func(identity.Assignme
 		case <-ctx.Done():
 			return
 		case q := <-a.queries:
-			a.answer(read, q)
+			a.respond(read, q)
 		case <-due:
 			due = a.nextRound()
 			count := nodesPerRound
@@ -59,7 +59,7 @@ func (a *Announcer) nextRound() <-chan time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.nodes) <= nodesPerRound {
-		return task.Beat(verifyInterval)
+		return task.AfterAligned(verifyInterval)
 	}
 	return time.After(verifyInterval)
 }
@@ -84,8 +84,8 @@ func (a *Announcer) queryNodes(read readFunc, first, count int) {
 	}
 }
 
-// answer sends the sender of a query a hint for each wrong assignment.
-func (a *Announcer) answer(read readFunc, q query) {
+// respond sends the sender of a query a hint for each wrong assignment.
+func (a *Announcer) respond(read readFunc, q query) {
 	var packets [][]byte
 	read(func(t identity.Assignments) {
 		// The table cannot change here, so the hint of any later change gets a higher sequence number.
@@ -93,13 +93,13 @@ func (a *Announcer) answer(read readFunc, q query) {
 		sequence := a.nextSequence()
 		a.mu.Unlock()
 		for _, assignment := range q.assignments {
-			owner, wrong := t.Correct(assignment)
+			owner, wrong := t.CheckAssignment(assignment)
 			if !wrong {
 				continue
 			}
 			// The sender has a higher sequence number if this node's clock went back before the agent started.
-			packet, err := encodeHint(identity.Hint{
-				Pin: owner, Addresses: []netip.Addr{assignment.Address}, Sequence: max(sequence, assignment.Sequence+1),
+			packet, err := encodeAnnouncement(identity.Announcement{
+				PodRef: owner, Addresses: []netip.Addr{assignment.Address}, Sequence: max(sequence, assignment.Sequence+1),
 			})
 			if err == nil { // Announce has already failed for a name that is too long
 				packets = append(packets, packet)

@@ -19,7 +19,7 @@ func readerOf(table identity.Assignments) readFunc {
 // restarted with an earlier clock, and has announced nothing.
 func TestQueryRepairsLostAnnouncements(t *testing.T) {
 	lo := []string{"lo"}
-	asker, hints := startAnnouncer(t, "127.43.0.1", lo, testNode("b", "127.43.0.2", "10.2.0.0/24"))
+	asker, announcements := startAnnouncer(t, "127.43.0.1", lo, testNode("b", "127.43.0.2", "10.2.0.0/24"))
 	home, _ := startAnnouncer(t, "127.43.0.2", lo, testNode("a", "127.43.0.1", "10.1.0.0/24"))
 	stale, current := identity.NewTable(), identity.NewTable()
 	stale.PutNamespace(identity.Namespace{Name: "shop"})
@@ -31,15 +31,15 @@ func TestQueryRepairsLostAnnouncements(t *testing.T) {
 		stale.PutPod(p)
 		running[ip] = i%4 < 2
 		if running[ip] {
-			current.Pin(ip, identity.Pin{Pod: p.Key(), UID: p.UID})
+			current.SetLocalAllocation(ip, identity.PodRef{Pod: p.Key(), UID: p.UID})
 		}
 		switch i % 4 {
 		case 0:
 			continue
 		case 1: // the pod's new sandbox has the same IP
-			stale.Hint(identity.Hint{Node: "b", Addresses: p.Addresses, Sequence: 1 << 63})
+			stale.PutAnnouncement(identity.Announcement{Node: "b", Addresses: p.Addresses, Sequence: 1 << 63})
 		case 2: // another pod has the IP
-			current.Pin(ip, identity.Pin{Pod: p.Key(), UID: "stranger"})
+			current.SetLocalAllocation(ip, identity.PodRef{Pod: p.Key(), UID: "stranger"})
 		case 3: // the IP is free
 		}
 		wrong++
@@ -47,7 +47,7 @@ func TestQueryRepairsLostAnnouncements(t *testing.T) {
 	go home.Verify(t.Context(), readerOf(current), func() bool { return false })
 	asker.queryNodes(readerOf(stale), 0, 1)
 	for range wrong {
-		stale.Hint(awaitHint(t, hints, 0))
+		stale.PutAnnouncement(awaitAnnouncement(t, announcements, 0))
 	}
 	for ip, want := range running {
 		if got := stale.Lookup(ip) != nil; got != want {
@@ -55,7 +55,7 @@ func TestQueryRepairsLostAnnouncements(t *testing.T) {
 		}
 	}
 	asker.queryNodes(readerOf(stale), 0, 1)
-	expectNoHint(t, hints)
+	expectNoAnnouncement(t, announcements)
 }
 
 // queryRecorder reports the nodes of each round.
@@ -76,8 +76,8 @@ func TestQueriesReachEveryNodeAtALimitedRate(t *testing.T) {
 			for i := range 1000 {
 				a.nodes = append(a.nodes, Node{Name: fmt.Sprint(i)})
 			}
-			table.PutPod(identity.Pod{Name: "disputed", Node: "7", Addresses: sampleHint().Addresses})
-			table.Hint(identity.Hint{Node: "7", Addresses: sampleHint().Addresses})
+			table.PutPod(identity.Pod{Name: "disputed", Node: "7", Addresses: sampleAnnouncement().Addresses})
+			table.PutAnnouncement(identity.Announcement{Node: "7", Addresses: sampleAnnouncement().Addresses})
 			go a.Verify(t.Context(), readerOf(table), func() bool { return behind })
 			start, queries := time.Now(), map[string]int{}
 			for len(queries) < len(a.nodes) && time.Since(start) <= want {

@@ -19,7 +19,7 @@ func (s *activeNamespaceSet) applyChange(c identity.NamespaceChange) {
 		s.names = make(map[string]bool, len(c.Put))
 	}
 	for _, n := range c.Put {
-		if delete(s.names, n.Name); !n.Ends {
+		if delete(s.names, n.Name); !n.Terminating {
 			s.names[n.Name] = true
 		}
 	}

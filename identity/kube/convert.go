@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Pod converts a *corev1.Pod to an identity.Pod.
-func Pod(obj any) (identity.Pod, error) {
+// ConvertPod converts a *corev1.Pod to an identity.Pod.
+func ConvertPod(obj any) (identity.Pod, error) {
 	p, ok := obj.(*corev1.Pod)
 	if !ok {
 		return identity.Pod{}, fmt.Errorf("convert pod: unexpected type %T", obj)
@@ -21,14 +21,14 @@ func Pod(obj any) (identity.Pod, error) {
 	}, nil
 }
 
-// Namespace converts a *corev1.Namespace to an identity.Namespace.
-func Namespace(obj any) (identity.Namespace, error) {
+// ConvertNamespace converts a *corev1.Namespace to an identity.Namespace.
+func ConvertNamespace(obj any) (identity.Namespace, error) {
 	n, ok := obj.(*corev1.Namespace)
 	if !ok {
 		return identity.Namespace{}, fmt.Errorf("convert namespace: unexpected type %T", obj)
 	}
 	mode, _ := identity.ModeOf(n.Annotations)
-	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: mode, Ends: n.DeletionTimestamp != nil}, nil
+	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: mode, Terminating: n.DeletionTimestamp != nil}, nil
 }
 
 // runtimeUID returns the UID by which the container runtime knows the pod. For a static pod, the API server has only a

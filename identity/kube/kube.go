@@ -38,8 +38,8 @@ type Watch struct {
 
 // New returns a Watch, which is idle until Run is called.
 func New(client kubernetes.Interface, sink Sink) *Watch {
-	w := &Watch{client: client, pods: newForwardingStore(Pod, identity.Pod.Key, sink.Pods)}
-	w.namespaces = newForwardingStore(Namespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
+	w := &Watch{client: client, pods: newForwardingStore(ConvertPod, identity.Pod.Key, sink.Pods)}
+	w.namespaces = newForwardingStore(ConvertNamespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
 		w.activeNamespaces.applyChange(c)
 		sink.Namespaces(c)
 	})
@@ -50,8 +50,8 @@ func New(client kubernetes.Interface, sink Sink) *Watch {
 	return w
 }
 
-// Stays reports whether the namespace exists and is not terminating, according to the events so far.
-func (w *Watch) Stays(namespace string) bool { return w.activeNamespaces.has(namespace) }
+// IsNamespaceActive reports whether the namespace exists and is not terminating, according to the events so far.
+func (w *Watch) IsNamespaceActive(namespace string) bool { return w.activeNamespaces.has(namespace) }
 
 // HasSynced reports whether the sink has received the initial lists of pods and namespaces.
 func (w *Watch) HasSynced() bool { return w.pods.hasSynced() && w.namespaces.hasSynced() }

@@ -46,7 +46,7 @@ func TestPodConversionExtractsIPsNodeUIDAndNamedPorts(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := Pod(parsePod(t, tt.pod))
+			got, err := ConvertPod(parsePod(t, tt.pod))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -129,8 +129,8 @@ func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
 	expect := func(step string, err error, want map[string]bool) {
 		t.Helper()
 		for name, stays := range want {
-			if err != nil || w.Stays(name) != stays {
-				t.Errorf("%s: got Stays(%q) = %t and error %v, want %t", step, name, w.Stays(name), err, stays)
+			if err != nil || w.IsNamespaceActive(name) != stays {
+				t.Errorf("%s: got Stays(%q) = %t and error %v, want %t", step, name, w.IsNamespaceActive(name), err, stays)
 			}
 		}
 	}

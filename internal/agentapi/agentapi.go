@@ -1,5 +1,5 @@
 // Package agentapi defines the HTTP API on the agent's Unix socket. GET StatusPath returns the node's status (Report),
-// GET PassagePath a trace of one flow (Passage), and GET InventoryPath a state dump (Inventory). POST RotatePath starts
+// GET NodeTracePath a trace of one flow (Passage), and GET InventoryPath a state dump (Inventory). POST RotatePath starts
 // a key rotation (Rotation). The package also defines the form in which an agent publishes its status in the Kubernetes
 // API (Report.Publication).
 //
@@ -52,16 +52,16 @@ type Report struct {
 
 	Claim  Claim  `json:"claim"`
 	Gossip Gossip `json:"gossip"`
-	// Refused counts the claims (signed key advertisements) that the agent has rejected since it started, by node and
+	// RejectedClaims counts the claims (signed key advertisements) that the agent has rejected since it started, by node and
 	// cause.
-	Refused []Refused `json:"refused,omitempty"`
+	RejectedClaims []RejectedClaim `json:"refused,omitempty"`
 
-	Device  Device   `json:"device"`
-	Members []Member `json:"members"`
-	Peers   []Peer   `json:"peers"`
-	Ways    []Way    `json:"ways"`
-	Keys    Keys     `json:"keys"`
-	// Summary is set only by Summarize. Members, Peers and Ways (tunnel paths) then omit healthy peers.
+	Device      Device       `json:"device"`
+	Members     []Member     `json:"members"`
+	Peers       []Peer       `json:"peers"`
+	TunnelPaths []TunnelPath `json:"ways"`
+	Keys        Keys         `json:"keys"`
+	// Summary is set only by Summarize. Members, Peers and TunnelPaths (tunnel paths) then omit healthy peers.
 	Summary *Summary `json:"summary,omitempty"`
 	// EncryptNodes is the value of encryptNodes in the agent's configuration.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
@@ -84,18 +84,18 @@ type Report struct {
 	Boot BootCoverage `json:"boot,omitempty"`
 	// History is set if flows.history is on.
 	History *History `json:"history,omitempty"`
-	// Sampled counts the new connections that have no flow record because they exceeded the recording rate limit.
-	Sampled  uint64 `json:"sampled,omitempty"`
-	Subjects int    `json:"subjects"`
+	// SampledOut counts the new connections that have no flow record because they exceeded the recording rate limit.
+	SampledOut uint64 `json:"sampled,omitempty"`
+	Subjects   int    `json:"subjects"`
 	// Attachments counts the network interfaces of local pods.
 	Attachments int `json:"attachments"`
 	// WaitingPods lists a few of the local pods that have neither an IP nor a network interface yet.
 	WaitingPods []PodReference `json:"waitingPods,omitempty"`
-	// Elements counts the elements of all sets in the nftables table, except those learned from DNS responses.
-	Elements int   `json:"elements"`
-	Apply    Apply `json:"apply"`
-	// Guard counts, by cause, the packets dropped regardless of policy (spoofed or misrouted) since the agent started.
-	Guard []Dropped `json:"guard,omitempty"`
+	// SetElements counts the elements of all sets in the nftables table, except those learned from DNS responses.
+	SetElements int        `json:"elements"`
+	Apply       ApplyStats `json:"apply"`
+	// GuardDrops counts, by cause, the packets dropped regardless of policy (spoofed or misrouted) since the agent started.
+	GuardDrops []DropCount `json:"guard,omitempty"`
 	// SelfCheck lists the kernel verdicts that contradicted the policies.
 	SelfCheck SelfCheck `json:"selfCheck"`
 }
@@ -134,12 +134,12 @@ type Gossip struct {
 	// Undecryptable counts the packets and streams that none of the keys could decrypt.
 	Undecryptable uint64 `json:"undecryptable"`
 	// Dropped counts the gossip traffic that was dropped before it was processed.
-	Dropped []Dropped `json:"dropped,omitempty"`
+	Dropped []DropCount `json:"dropped,omitempty"`
 }
 
-// Dropped counts the packets, streams or messages dropped for one cause. Node is the sender, or empty if the traffic
+// DropCount counts the packets, streams or messages dropped for one cause. Node is the sender, or empty if the traffic
 // cannot be attributed to one node.
-type Dropped struct {
+type DropCount struct {
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause"`
 	Count uint64 `json:"count"`
@@ -151,9 +151,9 @@ func Fingerprint(key []byte) string {
 	return hex.EncodeToString(sum[:6])
 }
 
-// Refused counts the claims (signed key advertisements) of one node that were rejected for one cause. Node is empty for
+// RejectedClaim counts the claims (signed key advertisements) of one node that were rejected for one cause. Node is empty for
 // claims whose node name matches no Node object.
-type Refused struct {
+type RejectedClaim struct {
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause"`
 	Count uint64 `json:"count"`
@@ -161,21 +161,21 @@ type Refused struct {
 
 // Member is a node's entry in the gossip membership list, which includes the reporting node.
 type Member struct {
-	Node    string     `json:"node"`
-	Address netip.Addr `json:"address"`
-	State   State      `json:"state"`
+	Node    string      `json:"node"`
+	Address netip.Addr  `json:"address"`
+	State   MemberState `json:"state"`
 }
 
-// State is a member's liveness according to gossip.
-type State string
+// MemberState is a member's liveness according to gossip.
+type MemberState string
 
 // The states of a member. Unknown means that the Node object exists but gossip has not seen the node.
 const (
-	Alive   State = "alive"
-	Suspect State = "suspect"
-	Dead    State = "dead"
-	Left    State = "left"
-	Unknown State = "unknown"
+	Alive   MemberState = "alive"
+	Suspect MemberState = "suspect"
+	Dead    MemberState = "dead"
+	Left    MemberState = "left"
+	Unknown MemberState = "unknown"
 )
 
 // Keys describes the rotation state of the node's WireGuard keys.
@@ -216,7 +216,7 @@ type Peer struct {
 	RxBytes       int64     `json:"rxBytes"`
 	TxBytes       int64     `json:"txBytes"`
 	// Lanes has the byte counts of each of the two WireGuard devices, since that device last got new keys.
-	Lanes []Traffic `json:"lanes"`
+	Lanes []ByteCounts `json:"lanes"`
 
 	// Site is the value of the node's site label.
 	Site string `json:"site,omitempty"`
@@ -230,14 +230,14 @@ type Peer struct {
 	PodsToNodeEncrypted bool `json:"podsToNodeEncrypted,omitempty"`
 }
 
-// Traffic counts received and transmitted bytes.
-type Traffic struct {
+// ByteCounts counts received and transmitted bytes.
+type ByteCounts struct {
 	RxBytes int64 `json:"rxBytes"`
 	TxBytes int64 `json:"txBytes"`
 }
 
-// Way describes the tunnel path to another node, as measured by probes.
-type Way struct {
+// TunnelPath describes the tunnel path to another node, as measured by probes.
+type TunnelPath struct {
 	Node string `json:"node"`
 	// RoundTrip is the smoothed round-trip time. It is zero until the first probe reply.
 	RoundTrip time.Duration `json:"roundTripNanoseconds"`
@@ -247,12 +247,12 @@ type Way struct {
 	MTU int `json:"mtu"`
 	// SilentSince is when the node stopped replying to probes. It is zero while the node replies.
 	SilentSince time.Time `json:"silentSince,omitzero"`
-	// PeerRemade is when the WireGuard peer was last recreated because it was unresponsive, or zero if it never was.
-	PeerRemade time.Time `json:"peerRemade,omitzero"`
+	// PeerRecreated is when the WireGuard peer was last recreated because it was unresponsive, or zero if it never was.
+	PeerRecreated time.Time `json:"peerRemade,omitzero"`
 }
 
-// Apply summarizes the nftables transactions since the agent started.
-type Apply struct {
+// ApplyStats summarizes the nftables transactions since the agent started.
+type ApplyStats struct {
 	// At is when the last transaction was applied, or zero if there has been none.
 	At       time.Time     `json:"at"`
 	Duration time.Duration `json:"durationNanoseconds"`
@@ -263,8 +263,8 @@ type Apply struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Term is the time window during which a policy is enforced. A zero From or Until means no limit on that side.
-type Term struct {
+// EnforcementWindow is the time window during which a policy is enforced. A zero From or Until means no limit on that side.
+type EnforcementWindow struct {
 	Policy string    `json:"policy"`
 	From   time.Time `json:"from,omitzero"`
 	Until  time.Time `json:"until,omitzero"`
@@ -273,23 +273,23 @@ type Term struct {
 // Audit describes the policies in audit mode. Policies is their number. Denied counts how often enforcing them would
 // have denied traffic that was allowed, and Allowed counts the reverse.
 type Audit struct {
-	// Terms lists the enforcement windows of all policies that have one. Clock is the current time on the node,
+	// Windows lists the enforcement windows of all policies that have one. Clock is the current time on the node,
 	// with which the report's other times must be compared.
-	Terms    []Term    `json:"terms,omitempty"`
-	Clock    time.Time `json:"clock,omitzero"`
-	Policies int       `json:"policies"`
-	Denied   uint64    `json:"denied"`
-	Allowed  uint64    `json:"allowed"`
+	Windows  []EnforcementWindow `json:"terms,omitempty"`
+	Clock    time.Time           `json:"clock,omitzero"`
+	Policies int                 `json:"policies"`
+	Denied   uint64              `json:"denied"`
+	Allowed  uint64              `json:"allowed"`
 }
 
 // SelfCheck records where the kernel's state or verdicts have differed from the policies since the agent started.
 type SelfCheck struct {
 	// Disagreements counts the connections and denied packets whose verdict was still wrong when re-examined.
 	Disagreements uint64 `json:"disagreements"`
-	// Undone counts how often the agent repaired its nftables table after another process had changed it.
-	Undone uint64 `json:"undone"`
-	// Kept lists the most recent disagreements, without duplicates.
-	Kept []Disagreement `json:"kept,omitempty"`
+	// Repairs counts how often the agent repaired its nftables table after another process had changed it.
+	Repairs uint64 `json:"undone"`
+	// Recent lists the most recent disagreements, without duplicates.
+	Recent []Disagreement `json:"kept,omitempty"`
 }
 
 // Disagreement is a connection on which the kernel's verdict was the opposite of the policies' verdict.
@@ -301,11 +301,11 @@ type Disagreement struct {
 	Source      string `json:"source"`
 	Destination string `json:"destination"`
 	Protocol    string `json:"protocol"`
-	// End is the direction in which the verdicts differ: "egress" or "ingress".
-	End string `json:"end"`
-	// Kernel and Specified are the verdicts of the kernel and of the policies: "allowed" or "denied".
-	Kernel    string `json:"kernel"`
-	Specified string `json:"specified"`
+	// Direction is the direction in which the verdicts differ: "egress" or "ingress".
+	Direction string `json:"end"`
+	// KernelVerdict and PolicyVerdict are the verdicts of the kernel and of the policies: "allowed" or "denied".
+	KernelVerdict string `json:"kernel"`
+	PolicyVerdict string `json:"specified"`
 	// Rule names the hook, chain and rule that drop the connection.
 	Rule string `json:"rule,omitempty"`
 	// Reason explains the policies' verdict.

@@ -38,8 +38,8 @@ type EgressGateway struct {
 	Switches uint64 `json:"switches,omitempty"`
 }
 
-// GatewayUse describes how a connection that an EgressGateway selects leaves the cluster.
-type GatewayUse struct {
+// EgressPath describes how a connection that an EgressGateway selects leaves the cluster.
+type EgressPath struct {
 	Name string `json:"name"`           // of the object
 	Node string `json:"node,omitempty"` // the gateway
 	// Source is the IP that the destination sees. If there is none, Failure says why the connection is dropped.

@@ -5,13 +5,13 @@ const InventoryPath = "/v1/inventory"
 
 // Inventory is a dump of a node's kernel and agent state, for troubleshooting. It contains no secrets.
 type Inventory struct {
-	Parts []Part `json:"parts"`
+	Files []InventoryFile `json:"parts"`
 }
 
-// Part is one text file of an Inventory.
-type Part struct {
-	// File is the file's base name.
-	File string `json:"file"`
+// InventoryFile is one text file of an Inventory.
+type InventoryFile struct {
+	// Name is the file's base name.
+	Name string `json:"file"`
 	Text string `json:"text,omitempty"`
 	// Missing explains why Text is empty or incomplete.
 	Missing string `json:"missing,omitempty"`

@@ -65,8 +65,8 @@ type Exposure struct {
 	ManagementClients []netip.AddrPort `json:"managementClients,omitempty"`
 	// ManagementConnections are the connections of ManagementClients, in the same order.
 	ManagementConnections []ManagementConnection `json:"managementConnections,omitempty"`
-	// Cut lists the established TCP sockets whose clients the firewall denies, even if they are idle.
-	Cut []CutConnection `json:"cut,omitempty"`
+	// DeniedConnections lists the established TCP sockets whose clients the firewall denies, even if they are idle.
+	DeniedConnections []DeniedConnection `json:"cut,omitempty"`
 }
 
 // ManagementConnection is a connection to a management port.
@@ -75,11 +75,11 @@ type ManagementConnection struct {
 	Port   uint16         `json:"port"`
 }
 
-// NudgeAfter is the idle time after which a request for ExposurePath makes an admitted client send an ACK.
-const NudgeAfter = 20 * time.Second
+// IdleProbeAfter is the idle time after which a request for ExposurePath makes an admitted client send an ACK.
+const IdleProbeAfter = 20 * time.Second
 
-// CutConnection is an open connection that the node firewall denies.
-type CutConnection struct {
+// DeniedConnection is an open connection that the node firewall denies.
+type DeniedConnection struct {
 	Client netip.AddrPort `json:"client"`
 	Dialed netip.AddrPort `json:"dialed"`
 	// Management is true if the restriction of the management ports denies it.

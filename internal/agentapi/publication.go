@@ -35,13 +35,13 @@ type publication struct {
 }
 
 // Publication returns the summarized report in its stored format, in at most MaxPublicationBytes. To fit, it shortens
-// long texts and omits problems, warnings first, and then sets Summary.Truncated. It always omits Guard and
-// SelfCheck.Kept.
+// long texts and omits problems, warnings first, and then sets Summary.Truncated. It always omits GuardDrops and
+// SelfCheck.Recent.
 func (r Report) Publication() (string, error) {
 	r = r.Summarize()
 	r.Summary = new(*r.Summary)
-	r.Problems, r.Guard = nil, nil
-	r.SelfCheck.Kept = nil
+	r.Problems, r.GuardDrops = nil, nil
+	r.SelfCheck.Recent = nil
 	r = r.withTexts(func(text string) string {
 		if len(text) > maxPublishedText {
 			return strings.ToValidUTF8(text[:maxPublishedText], "") + "..."
@@ -56,8 +56,8 @@ func (r Report) Publication() (string, error) {
 		}
 		r.Summary.Truncated = true
 		switch {
-		case len(r.Audit.Terms) > MaxSummaryPeers:
-			r.Audit.Terms = r.Audit.Terms[:len(r.Audit.Terms)/2]
+		case len(r.Audit.Windows) > MaxSummaryPeers:
+			r.Audit.Windows = r.Audit.Windows[:len(r.Audit.Windows)/2]
 		case len(r.EgressGateways) > MaxSummaryPeers:
 			r.EgressGateways = r.EgressGateways[:len(r.EgressGateways)/2]
 		case r.NodeFirewall != nil && len(r.NodeFirewall.Enforced)+len(r.NodeFirewall.Audited) > MaxSummaryPeers:
@@ -66,11 +66,11 @@ func (r Report) Publication() (string, error) {
 			r.NodeFirewall = &f
 		case len(r.Diagnostics) > 1:
 			r.Diagnostics = r.Diagnostics[:len(r.Diagnostics)*3/4]
-		case len(r.Members)+len(r.Peers)+len(r.Ways)+len(r.Refused)+len(r.Audit.Terms) > 0:
+		case len(r.Members)+len(r.Peers)+len(r.TunnelPaths)+len(r.RejectedClaims)+len(r.Audit.Windows) > 0:
 			r.Members, r.Peers = nil, nil
-			r.Ways, r.Refused = nil, nil
+			r.TunnelPaths, r.RejectedClaims = nil, nil
 			r.Gossip.Dropped = nil
-			r.Audit.Terms = nil
+			r.Audit.Windows = nil
 		default:
 			return "", fmt.Errorf("the status has %d bytes, but the limit is %d", len(text), MaxPublicationBytes)
 		}

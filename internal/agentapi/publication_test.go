@@ -48,7 +48,7 @@ func TestPublicationOfLargeReportFitsAndKeepsErrors(t *testing.T) {
 	for i := range 5000 {
 		name := fmt.Sprintf("%0253d", i)
 		r.Members, r.Peers = append(r.Members, Member{Node: name}), append(r.Peers, Peer{Node: name})
-		r.Audit.Terms = append(r.Audit.Terms, Term{Policy: name})
+		r.Audit.Windows = append(r.Audit.Windows, EnforcementWindow{Policy: name})
 		r.Diagnostics = append(r.Diagnostics, Problem{Severity: SeverityWarning, Object: "pod " + name, Detail: strings.Repeat("<", 2000)})
 	}
 	r.Diagnostics = append(r.Diagnostics, Problem{Severity: SeverityError, Detail: "last"})
@@ -67,10 +67,10 @@ func TestPublicationOfLargeReportFitsAndKeepsErrors(t *testing.T) {
 
 func TestOnlyRespondingPeersAreConfirmed(t *testing.T) {
 	r := Report{
-		Node:    "self",
-		Members: []Member{{Node: "no-tunnel"}, {Node: "responds"}, {Node: "self"}},
-		Peers:   []Peer{{Node: "new"}, {Node: "responds"}, {Node: "silent"}, {Node: "unprobed"}},
-		Ways:    []Way{{Node: "new"}, {Node: "responds", RoundTrip: 1}, {Node: "silent", RoundTrip: 1, SilentSince: time.Unix(1, 0)}},
+		Node:        "self",
+		Members:     []Member{{Node: "no-tunnel"}, {Node: "responds"}, {Node: "self"}},
+		Peers:       []Peer{{Node: "new"}, {Node: "responds"}, {Node: "silent"}, {Node: "unprobed"}},
+		TunnelPaths: []TunnelPath{{Node: "new"}, {Node: "responds", RoundTrip: 1}, {Node: "silent", RoundTrip: 1, SilentSince: time.Unix(1, 0)}},
 	}
 	for _, s := range []Summary{r.Totals(), r.Summarize().Totals()} {
 		if want := []string{"new", "silent", "unprobed", "no-tunnel"}; s.Confirmed != 1 || !slices.Equal(s.Unconfirmed, want) {

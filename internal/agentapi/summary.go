@@ -63,9 +63,9 @@ func (r Report) Totals() Summary {
 			relayed[p.Node] = true
 		}
 	}
-	for _, w := range r.Ways {
-		reducedMTU := w.MTU > 0 && w.MTU < r.Device.MTU && !relayed[w.Node]
-		if w.SilentSince.IsZero() && (w.Loss > 0 || reducedMTU) {
+	for _, path := range r.TunnelPaths {
+		reducedMTU := path.MTU > 0 && path.MTU < r.Device.MTU && !relayed[path.Node]
+		if path.SilentSince.IsZero() && (path.Loss > 0 || reducedMTU) {
 			s.Degraded++
 		}
 	}
@@ -74,13 +74,13 @@ func (r Report) Totals() Summary {
 }
 
 // Confirmed reports whether the node has responded to a probe through the tunnel, and is not unresponsive now.
-func (w Way) Confirmed() bool { return w.RoundTrip > 0 && w.SilentSince.IsZero() }
+func (path TunnelPath) Confirmed() bool { return path.RoundTrip > 0 && path.SilentSince.IsZero() }
 
 // confirmedPeers returns the values of Summary.Confirmed and Summary.Unconfirmed.
 func (r Report) confirmedPeers() (count int, unconfirmed []string) {
 	confirmed, seen := map[string]bool{}, map[string]bool{r.Node: true}
-	for _, w := range r.Ways {
-		confirmed[w.Node] = w.Confirmed()
+	for _, path := range r.TunnelPaths {
+		confirmed[path.Node] = path.Confirmed()
 	}
 	for _, p := range r.Peers {
 		seen[p.Node] = true
@@ -99,7 +99,7 @@ func (r Report) confirmedPeers() (count int, unconfirmed []string) {
 }
 
 // Summarize returns the report with Summary set, and with every list that grows with the number of nodes shortened.
-// Members, Peers and Ways (tunnel paths) then contain only unhealthy peers.
+// Members, Peers and TunnelPaths (tunnel paths) then contain only unhealthy peers.
 func (r Report) Summarize() Report {
 	if r.Summary != nil {
 		return r
@@ -109,8 +109,8 @@ func (r Report) Summarize() Report {
 	listed := truncateToMaxPeers(r.unhealthyPeers())
 	r.Members = filterCopy(r.Members, func(m Member) bool { return slices.Contains(listed, m.Node) })
 	r.Peers = filterCopy(r.Peers, func(p Peer) bool { return slices.Contains(listed, p.Node) })
-	r.Ways = filterCopy(r.Ways, func(w Way) bool { return slices.Contains(listed, w.Node) })
-	r.Keys.WaitsFor, r.Refused = truncateToMaxPeers(r.Keys.WaitsFor), truncateToMaxPeers(r.Refused)
+	r.TunnelPaths = filterCopy(r.TunnelPaths, func(path TunnelPath) bool { return slices.Contains(listed, path.Node) })
+	r.Keys.WaitsFor, r.RejectedClaims = truncateToMaxPeers(r.Keys.WaitsFor), truncateToMaxPeers(r.RejectedClaims)
 	r.Gossip.Dropped = truncateToMaxPeers(r.Gossip.Dropped)
 	if len(r.Diagnostics) > 0 {
 		counts := map[Problem]int{}
@@ -141,10 +141,10 @@ func (r Report) unhealthyPeers() []string {
 	for _, p := range r.Peers {
 		all[p.Node] = peerHealth{alive: all[p.Node].alive, tunnel: true}
 	}
-	for _, w := range r.Ways {
-		h := all[w.Node]
-		h.silent = !w.SilentSince.IsZero()
-		all[w.Node] = h
+	for _, path := range r.TunnelPaths {
+		h := all[path.Node]
+		h.silent = !path.SilentSince.IsZero()
+		all[path.Node] = h
 	}
 	rank := func(node string) int {
 		switch h := all[node]; {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// tempMarker is part of the name of every temporary file. It must not change: after an upgrade or a rollback, Sweep has
+// tempMarker is part of the name of every temporary file. It must not change: after an upgrade or a rollback, RemoveTempFiles has
 // to recognize the files that the other release left behind.
 const tempMarker = ".tmp-"
 
@@ -20,16 +20,16 @@ const tempMarker = ".tmp-"
 // directory must exist. When Write returns nil, the file and its directory entry are on disk.
 //
 // The temporary file is hidden and its name ends in a random number, so programs that select files by extension ignore
-// it, and concurrent writers do not collide. It is deleted on failure, but not after a crash (see Sweep).
+// it, and concurrent writers do not collide. It is deleted on failure, but not after a crash (see RemoveTempFiles).
 //
 // Errors name path instead of the temporary file, so that a repeated failure always has the same text. If only the
 // final sync of the directory fails, the file has already been replaced.
 func Write(path string, data []byte, perm fs.FileMode) error {
-	return WriteDated(path, data, perm, time.Time{})
+	return WriteWithModTime(path, data, perm, time.Time{})
 }
 
-// WriteDated is like Write, but the new file has the given modification time from the start, unless that time is zero.
-func WriteDated(path string, data []byte, perm fs.FileMode, modified time.Time) error {
+// WriteWithModTime is like Write, but the new file has the given modification time from the start, unless that time is zero.
+func WriteWithModTime(path string, data []byte, perm fs.FileMode, modified time.Time) error {
 	dir := filepath.Dir(path)
 	tmp, err := os.CreateTemp(dir, "."+filepath.Base(path)+tempMarker)
 	if err != nil {
@@ -49,9 +49,9 @@ func WriteDated(path string, data []byte, perm fs.FileMode, modified time.Time) 
 	return syncDir(dir)
 }
 
-// Sweep deletes the temporary files that a crash during Write left in dir. The caller must own the directory, and no
+// RemoveTempFiles deletes the temporary files that a crash during Write left in dir. The caller must own the directory, and no
 // Write to it may be in progress.
-func Sweep(dir string) error {
+func RemoveTempFiles(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.Type().IsRegular() && strings.Contains(e.Name(), tempMarker) {

@@ -88,7 +88,7 @@ func TestSweepDeletesOnlyTempFiles(t *testing.T) {
 	for _, name := range []string{"keys", ".keys.tmp-2", "keys.tmp-3"} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
-	if err := errors.Join(err, Sweep(dir)); err != nil {
+	if err := errors.Join(err, RemoveTempFiles(dir)); err != nil {
 		t.Fatal(err)
 	}
 	expectEntries(t, dir, "dir.tmp-1", "keys")

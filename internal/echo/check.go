@@ -14,23 +14,23 @@ const ExitNoConnection = 3
 // ErrNoConnection means that a server did not respond.
 var ErrNoConnection = errors.New("no response")
 
-// Check runs Ask concurrently for each request in a JSON list, and returns an error for each request that fails. Unlike
+// Check runs ExpectResponse concurrently for each request in a JSON list, and returns an error for each request that fails. Unlike
 // Client, it uses no streams, so a pod can report the result in its exit code and termination message.
 func Check(ctx context.Context, requests string) error {
-	var questions []Question
-	if err := json.Unmarshal([]byte(requests), &questions); err != nil {
+	var decoded []Request
+	if err := json.Unmarshal([]byte(requests), &decoded); err != nil {
 		return fmt.Errorf("read the requests: %w", err)
 	}
-	errs := make([]error, len(questions))
+	errs := make([]error, len(decoded))
 	var all sync.WaitGroup
-	for i, q := range questions {
+	for i, req := range decoded {
 		all.Go(func() {
-			conn, r := q.retryUntilResponse(ctx)
+			conn, r := req.retryUntilResponse(ctx)
 			if conn != nil {
 				_ = conn.Close()
 			}
 			if r.Error != "" {
-				errs[i] = fmt.Errorf("%w from %s: %s", ErrNoConnection, q.Address, r.Error)
+				errs[i] = fmt.Errorf("%w from %s: %s", ErrNoConnection, req.Address, r.Error)
 			}
 		})
 	}

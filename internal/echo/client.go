@@ -31,8 +31,8 @@ const (
 // Client reads a JSON list of requests from in, runs them concurrently, and writes the replies to out. It returns early
 // if in is closed.
 func Client(ctx context.Context, in io.Reader, out io.Writer) error {
-	var questions []Question
-	if err := json.NewDecoder(in).Decode(&questions); err != nil {
+	var requests []Request
+	if err := json.NewDecoder(in).Decode(&requests); err != nil {
 		return fmt.Errorf("read the requests: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxClientLifetime)
@@ -53,13 +53,13 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 	}
 	var all sync.WaitGroup
-	free := make(chan struct{}, maxConcurrentRequests)
-	for i, q := range questions {
+	slots := make(chan struct{}, maxConcurrentRequests)
+	for i, req := range requests {
 		all.Go(func() {
-			free <- struct{}{}
-			defer func() { <-free }()
-			q.execute(ctx, func(r Reply) {
-				r.Question = i
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			req.execute(ctx, func(r Reply) {
+				r.Index = i
 				send(r)
 			})
 		})
@@ -69,16 +69,16 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 }
 
 // execute performs the request and passes each resulting reply to send.
-func (q Question) execute(ctx context.Context, send func(Reply)) {
-	switch q.Kind {
-	case Deny:
-		send(q.retryUntilBlocked(ctx))
-	case Hold:
-		q.holdOpen(ctx, send)
-	case Measure:
-		send(q.measureThroughput(ctx))
+func (req Request) execute(ctx context.Context, send func(Reply)) {
+	switch req.Kind {
+	case ExpectBlocked:
+		send(req.retryUntilBlocked(ctx))
+	case HoldOpen:
+		req.holdOpen(ctx, send)
+	case MeasureThroughput:
+		send(req.measureThroughput(ctx))
 	default:
-		conn, r := q.retryUntilResponse(ctx)
+		conn, r := req.retryUntilResponse(ctx)
 		if conn != nil {
 			_ = conn.Close()
 		}
@@ -91,40 +91,40 @@ func (q Question) execute(ctx context.Context, send func(Reply)) {
 //
 // Each attempt uses a new connection, because conntrack keeps the NAT decision made for a connection's first packet.
 // For example, a connection to a Service that the node does not know yet would never recover.
-func (q Question) retryUntilResponse(ctx context.Context) (net.Conn, Reply) {
-	ctx, cancel := context.WithTimeout(ctx, q.Within)
+func (req Request) retryUntilResponse(ctx context.Context) (net.Conn, Reply) {
+	ctx, cancel := context.WithTimeout(ctx, req.Timeout)
 	defer cancel()
 	start := time.Now()
 	limit := time.Second
-	if q.Once {
-		limit = q.Within
+	if req.Once {
+		limit = req.Timeout
 	}
-	for ; ; limit = min(2*limit, max(maxAttemptTimeout, q.Within/4)) {
-		conn, r, err := q.attempt(ctx, limit)
+	for ; ; limit = min(2*limit, max(maxAttemptTimeout, req.Timeout/4)) {
+		conn, r, err := req.attempt(ctx, limit)
 		if err == nil {
-			r.Took = time.Since(start)
+			r.Duration = time.Since(start)
 			return conn, r
 		}
-		if q.Once {
+		if req.Once {
 			cancel()
 		}
 		select {
 		case <-ctx.Done():
-			return nil, Reply{Error: q.describeError(err), Refused: errors.Is(err, syscall.ECONNREFUSED), Took: time.Since(start)}
+			return nil, Reply{Error: req.describeError(err), Refused: errors.Is(err, syscall.ECONNREFUSED), Duration: time.Since(start)}
 		case <-time.After(retryDelay):
 		}
 	}
 }
 
 // describeError returns a short description of a failed attempt.
-func (q Question) describeError(err error) string {
+func (req Request) describeError(err error) string {
 	var name *net.DNSError
 	var op *net.OpError
 	switch {
 	case errors.As(err, &name):
 		return name.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("timed out after %s", q.Within)
+		return fmt.Sprintf("timed out after %s", req.Timeout)
 	case errors.As(err, &op):
 		return op.Err.Error()
 	}
@@ -133,11 +133,11 @@ func (q Question) describeError(err error) string {
 
 // attempt connects to the server once and, unless the request's kind is Connect, exchanges data. limit covers both
 // steps.
-func (q Question) attempt(ctx context.Context, limit time.Duration) (net.Conn, Reply, error) {
+func (req Request) attempt(ctx context.Context, limit time.Duration) (net.Conn, Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	conn, err := new(net.Dialer).DialContext(ctx, q.Network, q.Address)
-	if err != nil || q.Kind == Connect {
+	conn, err := new(net.Dialer).DialContext(ctx, req.Network, req.Address)
+	if err != nil || req.Kind == Connect {
 		if conn != nil {
 			_ = conn.Close()
 		}
@@ -145,8 +145,8 @@ func (q Question) attempt(ctx context.Context, limit time.Duration) (net.Conn, R
 	}
 	end, _ := ctx.Deadline()
 	_ = conn.SetDeadline(end)
-	r, err := q.exchange(conn)
-	if err != nil || q.Network == "udp" {
+	r, err := req.exchange(conn)
+	if err != nil || req.Network == "udp" {
 		_ = conn.Close()
 		return nil, r, err
 	}
@@ -156,10 +156,10 @@ func (q Question) attempt(ctx context.Context, limit time.Duration) (net.Conn, R
 
 // exchange sends the request header and payload, and reads the response: the identity line (the server's name and the
 // client address that it sees), followed by the server's payload.
-func (q Question) exchange(conn net.Conn) (r Reply, err error) {
-	bytes := q.Bytes
+func (req Request) exchange(conn net.Conn) (r Reply, err error) {
+	bytes := req.Bytes
 	want := requestHeader{uint32(bytes), uint32(bytes)}
-	if q.Kind == Measure {
+	if req.Kind == MeasureThroughput {
 		want = requestHeader{0, MaxBytes}
 	}
 	if err := binary.Write(conn, binary.BigEndian, want); err != nil {
@@ -168,22 +168,22 @@ func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 	if _, err := io.CopyN(conn, zeroReader{}, bytes); err != nil {
 		return r, err
 	}
-	line, err := q.readIdentityLine(conn)
+	line, err := req.readIdentityLine(conn)
 	if err != nil {
 		return r, err
 	}
-	r.Server, r.Saw, _ = strings.Cut(line, " ")
+	r.Server, r.ClientAddress, _ = strings.Cut(line, " ")
 	_, err = io.CopyN(io.Discard, conn, bytes)
 	return r, err
 }
 
 // readIdentityLine reads the first line of the response, which holds the server's name and the client's address. It
 // consumes no data after that line.
-func (q Question) readIdentityLine(conn net.Conn) (string, error) {
+func (req Request) readIdentityLine(conn net.Conn) (string, error) {
 	b := make([]byte, 128)
 	for n := 0; n < len(b); {
 		next := b[n : n+1]
-		if q.Network == "udp" {
+		if req.Network == "udp" {
 			next = b[n:] // a datagram must be read in one call, or its remainder is lost
 		}
 		got, err := conn.Read(next)
@@ -198,16 +198,16 @@ func (q Question) readIdentityLine(conn net.Conn) (string, error) {
 }
 
 // retryUntilBlocked retries until the server stops responding, or the request's timeout expires.
-func (q Question) retryUntilBlocked(ctx context.Context) Reply {
+func (req Request) retryUntilBlocked(ctx context.Context) Reply {
 	for start := time.Now(); ; {
-		conn, r, err := q.attempt(ctx, Quiet)
+		conn, r, err := req.attempt(ctx, BlockedAfter)
 		if conn != nil {
 			_ = conn.Close()
 		}
-		if r.Took = time.Since(start); err != nil {
-			return Reply{Silent: true, Took: r.Took}
+		if r.Duration = time.Since(start); err != nil {
+			return Reply{Unresponsive: true, Duration: r.Duration}
 		}
-		if r.Took > q.Within || ctx.Err() != nil {
+		if r.Duration > req.Timeout || ctx.Err() != nil {
 			return r
 		}
 		time.Sleep(retryDelay)
@@ -216,9 +216,9 @@ func (q Question) retryUntilBlocked(ctx context.Context) Reply {
 
 // holdOpen keeps a connection open until ctx is done or the server closes it. It sends a reply whenever the connection
 // stalls or recovers.
-func (q Question) holdOpen(ctx context.Context, send func(Reply)) {
-	conn, r := q.retryUntilResponse(ctx)
-	r.Silent = conn == nil
+func (req Request) holdOpen(ctx context.Context, send func(Reply)) {
+	conn, r := req.retryUntilResponse(ctx)
+	r.Unresponsive = conn == nil
 	send(r)
 	if conn == nil {
 		return
@@ -239,9 +239,9 @@ func (q Question) holdOpen(ctx context.Context, send func(Reply)) {
 			}
 		}
 	}()
-	keepalive, stall := time.NewTicker(keepaliveInterval), time.NewTimer(Quiet)
+	keepalive, stall := time.NewTicker(keepaliveInterval), time.NewTimer(BlockedAfter)
 	defer keepalive.Stop()
-	for silent := false; ; {
+	for stalled := false; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -249,24 +249,24 @@ func (q Question) holdOpen(ctx context.Context, send func(Reply)) {
 			_, _ = conn.Write([]byte{1}) // ignore the error: the reader goroutine detects a closed connection
 		case _, open := <-received:
 			if !open {
-				send(Reply{Silent: true, Error: "the connection was closed"})
+				send(Reply{Unresponsive: true, Error: "the connection was closed"})
 				return
 			}
-			if silent {
-				silent = false
+			if stalled {
+				stalled = false
 				send(r)
 			}
-			stall.Reset(Quiet)
+			stall.Reset(BlockedAfter)
 		case <-stall.C:
-			silent = true
-			send(Reply{Silent: true})
+			stalled = true
+			send(Reply{Unresponsive: true})
 		}
 	}
 }
 
 // measureThroughput counts the bytes that the server sends in one second.
-func (q Question) measureThroughput(ctx context.Context) Reply {
-	conn, r := q.retryUntilResponse(ctx)
+func (req Request) measureThroughput(ctx context.Context) Reply {
+	conn, r := req.retryUntilResponse(ctx)
 	if conn == nil {
 		return r
 	}
@@ -274,6 +274,6 @@ func (q Question) measureThroughput(ctx context.Context) Reply {
 	start := time.Now()
 	_ = conn.SetDeadline(start.Add(time.Second))
 	r.Bytes, _ = io.CopyN(io.Discard, conn, MaxBytes) // the deadline ends the copy
-	r.Took = time.Since(start)
+	r.Duration = time.Since(start)
 	return r
 }

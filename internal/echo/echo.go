@@ -26,29 +26,29 @@ const (
 // MaxBytes is the maximum payload of one connection in each direction.
 const MaxBytes = 256 << 20
 
-// Quiet is how long a server must fail to respond before a connection counts as blocked.
-const Quiet = 2 * time.Second
+// BlockedAfter is how long a server must fail to respond before a connection counts as blocked.
+const BlockedAfter = 2 * time.Second
 
 // Kind is the type of a request.
 type Kind string
 
 // The kinds of requests.
 const (
-	// Ask retries until the server responds.
-	Ask Kind = "ask"
+	// ExpectResponse retries until the server responds.
+	ExpectResponse Kind = "ask"
 	// Connect opens a connection to an arbitrary server, and sends no data.
 	Connect Kind = "connect"
-	// Deny retries until the server stops responding.
-	Deny Kind = "deny"
-	// Hold keeps a connection open until the client exits, and sends a reply whenever the connection stalls or
+	// ExpectBlocked retries until the server stops responding.
+	ExpectBlocked Kind = "deny"
+	// HoldOpen keeps a connection open until the client exits, and sends a reply whenever the connection stalls or
 	// recovers.
-	Hold Kind = "hold"
-	// Measure counts the bytes that the server can send in one second.
-	Measure Kind = "measure"
+	HoldOpen Kind = "hold"
+	// MeasureThroughput counts the bytes that the server can send in one second.
+	MeasureThroughput Kind = "measure"
 )
 
-// Question is a request to the client to test one connection.
-type Question struct {
+// Request is a request to the client to test one connection.
+type Request struct {
 	Kind Kind `json:"kind"`
 	// Network is tcp or udp.
 	Network string `json:"network"`
@@ -56,33 +56,33 @@ type Question struct {
 	Address string `json:"address"`
 	// Bytes is the size of an additional payload that is sent in each direction. It applies only to TCP.
 	Bytes int64 `json:"bytes,omitempty"`
-	// Within is how long the client keeps retrying.
-	Within time.Duration `json:"within"`
-	// Once makes the client try only once, with Within as the timeout. Clients up to v0.3.0 ignore it.
+	// Timeout is how long the client keeps retrying.
+	Timeout time.Duration `json:"within"`
+	// Once makes the client try only once, with Timeout as the timeout. Clients up to v0.3.0 ignore it.
 	Once bool `json:"once,omitempty"`
 }
 
-func (q Question) String() string {
-	text := fmt.Sprintf("%s %s %s", q.Kind, q.Network, q.Address)
-	if q.Bytes > 0 {
-		text += fmt.Sprintf(" with %d bytes", q.Bytes)
+func (req Request) String() string {
+	text := fmt.Sprintf("%s %s %s", req.Kind, req.Network, req.Address)
+	if req.Bytes > 0 {
+		text += fmt.Sprintf(" with %d bytes", req.Bytes)
 	}
 	return text
 }
 
 // Reply is the result of a request.
 type Reply struct {
-	// Question is the index of the request in the input list.
-	Question int `json:"question"`
-	// Server is the name of the pod that responded. Saw is the client's address and port, as seen by that pod.
-	Server string `json:"server,omitempty"`
-	Saw    string `json:"saw,omitempty"`
-	// Silent is true if the server does not respond, or has stopped responding.
-	Silent bool `json:"silent,omitempty"`
+	// Index is the index of the request in the input list.
+	Index int `json:"question"`
+	// Server is the name of the pod that responded. ClientAddress is the client's address and port, as seen by that pod.
+	Server        string `json:"server,omitempty"`
+	ClientAddress string `json:"saw,omitempty"`
+	// Unresponsive is true if the server does not respond, or has stopped responding.
+	Unresponsive bool `json:"silent,omitempty"`
 	// Refused is true if the server refused the last connection attempt. Older clients do not set it.
 	Refused bool `json:"refused,omitempty"`
-	// Bytes is the number of bytes that a Measure request received during Took.
-	Bytes int64         `json:"bytes,omitempty"`
-	Took  time.Duration `json:"took,omitempty"`
-	Error string        `json:"error,omitempty"`
+	// Bytes is the number of bytes that a MeasureThroughput request received during Duration.
+	Bytes    int64         `json:"bytes,omitempty"`
+	Duration time.Duration `json:"took,omitempty"`
+	Error    string        `json:"error,omitempty"`
 }

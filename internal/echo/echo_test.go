@@ -33,9 +33,9 @@ func startLoopbackServer(t *testing.T) (address string, stop func()) {
 	return l.Addr().String(), stop
 }
 
-func runClient(t *testing.T, questions ...Question) []Reply {
+func runClient(t *testing.T, requests ...Request) []Reply {
 	t.Helper()
-	text, err := json.Marshal(questions)
+	text, err := json.Marshal(requests)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func runClient(t *testing.T, questions ...Question) []Reply {
 		}
 		replies = append(replies, r)
 	}
-	slices.SortFunc(replies, func(a, b Reply) int { return a.Question - b.Question })
+	slices.SortFunc(replies, func(a, b Reply) int { return a.Index - b.Index })
 	return replies
 }
 
@@ -63,20 +63,20 @@ func TestEachRequestKindGivesExpectedReply(t *testing.T) {
 	address, _ := startLoopbackServer(t)
 	closed, stop := startLoopbackServer(t)
 	stop()
-	questions := []Question{
-		{Kind: Ask, Network: "tcp", Address: address, Within: time.Minute},
-		{Kind: Ask, Network: "udp", Address: address, Within: time.Minute},
-		{Kind: Ask, Network: "tcp", Address: address, Within: time.Minute, Bytes: 300_000},
-		{Kind: Connect, Network: "tcp", Address: address, Within: time.Minute},
-		{Kind: Ask, Network: "tcp", Address: closed, Within: time.Minute, Once: true},
-		{Kind: Deny, Network: "tcp", Address: closed, Within: time.Minute},
-		{Kind: Deny, Network: "tcp", Address: address, Within: 50 * time.Millisecond},
-		{Kind: Measure, Network: "tcp", Address: address, Within: time.Minute},
+	requests := []Request{
+		{Kind: ExpectResponse, Network: "tcp", Address: address, Timeout: time.Minute},
+		{Kind: ExpectResponse, Network: "udp", Address: address, Timeout: time.Minute},
+		{Kind: ExpectResponse, Network: "tcp", Address: address, Timeout: time.Minute, Bytes: 300_000},
+		{Kind: Connect, Network: "tcp", Address: address, Timeout: time.Minute},
+		{Kind: ExpectResponse, Network: "tcp", Address: closed, Timeout: time.Minute, Once: true},
+		{Kind: ExpectBlocked, Network: "tcp", Address: closed, Timeout: time.Minute},
+		{Kind: ExpectBlocked, Network: "tcp", Address: address, Timeout: 50 * time.Millisecond},
+		{Kind: MeasureThroughput, Network: "tcp", Address: address, Timeout: time.Minute},
 	}
 	var got strings.Builder
-	for i, r := range runClient(t, questions...) {
-		host, _, _ := strings.Cut(r.Saw, ":")
-		fmt.Fprintf(&got, "%s %s: %s saw %q, silent %v, bytes %v, %s\n", questions[i].Kind, questions[i].Network, r.Server, host, r.Silent, r.Bytes > 0, r.Error)
+	for i, r := range runClient(t, requests...) {
+		host, _, _ := strings.Cut(r.ClientAddress, ":")
+		fmt.Fprintf(&got, "%s %s: %s saw %q, silent %v, bytes %v, %s\n", requests[i].Kind, requests[i].Network, r.Server, host, r.Unresponsive, r.Bytes > 0, r.Error)
 	}
 	want := `ask tcp: here saw "127.0.0.1", silent false, bytes false, 
 ask udp: here saw "127.0.0.1", silent false, bytes false, 
@@ -92,7 +92,7 @@ measure tcp: here saw "127.0.0.1", silent false, bytes true,
 	}
 }
 
-// TestLongLivedConnectionReportsStallRecoveryAndClose checks that a Hold request sends a reply when its connection
+// TestLongLivedConnectionReportsStallRecoveryAndClose checks that a HoldOpen request sends a reply when its connection
 // opens, stalls, recovers and closes.
 func TestLongLivedConnectionReportsStallRecoveryAndClose(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -101,15 +101,15 @@ func TestLongLivedConnectionReportsStallRecoveryAndClose(t *testing.T) {
 	}
 	defer func() { _ = l.Close() }()
 	replies := make(chan Reply)
-	go Question{Kind: Hold, Network: "tcp", Address: l.Addr().String(), Within: time.Minute}.holdOpen(t.Context(), func(r Reply) { replies <- r })
+	go Request{Kind: HoldOpen, Network: "tcp", Address: l.Addr().String(), Timeout: time.Minute}.holdOpen(t.Context(), func(r Reply) { replies <- r })
 	conn, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantReply := func(silent bool) {
+	wantReply := func(stalled bool) {
 		t.Helper()
-		if r := <-replies; r.Silent != silent {
-			t.Fatalf("got %+v, want silent %v", r, silent)
+		if r := <-replies; r.Unresponsive != stalled {
+			t.Fatalf("got %+v, want silent %v", r, stalled)
 		}
 	}
 	_, _ = io.ReadFull(conn, make([]byte, 8))
@@ -122,10 +122,10 @@ func TestLongLivedConnectionReportsStallRecoveryAndClose(t *testing.T) {
 	wantReply(true)
 }
 
-// TestClientExitsWhenInputCloses checks that the client exits when its input is closed, even during a Hold request.
+// TestClientExitsWhenInputCloses checks that the client exits when its input is closed, even during a HoldOpen request.
 func TestClientExitsWhenInputCloses(t *testing.T) {
 	address, _ := startLoopbackServer(t)
-	text, err := json.Marshal([]Question{{Kind: Hold, Network: "tcp", Address: address, Within: time.Minute}})
+	text, err := json.Marshal([]Request{{Kind: HoldOpen, Network: "tcp", Address: address, Timeout: time.Minute}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RulesSetDF reports whether an nftables rule can write the DF flag of an IPv4 header on this kernel. Since Linux 7.2
-// such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). To detect that, RulesSetDF installs a
+// CanSetDontFragment reports whether an nftables rule can write the DF flag of an IPv4 header on this kernel. Since Linux 7.2
+// such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). To detect that, CanSetDontFragment installs a
 // rule that sets DF and then drops the packet: sending fails with EPERM only if evaluation got past the write.
-func RulesSetDF(t testing.TB) (can bool) {
+func CanSetDontFragment(t testing.TB) (can bool) {
 	t.Helper()
-	Inside(t, NewNamespace(t), func() {
+	InNamespace(t, NewNamespace(t), func() {
 		var c nftables.Conn
 		table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "try"})
 		chain := c.AddChain(&nftables.Chain{

@@ -14,7 +14,7 @@ func RequireLegacyIPTables(t *testing.T) {
 	t.Helper()
 	var out []byte
 	var err error
-	Inside(t, NewNamespace(t), func() { out, err = exec.Command("iptables-legacy", "-w", "-n", "-L").CombinedOutput() })
+	InNamespace(t, NewNamespace(t), func() { out, err = exec.Command("iptables-legacy", "-w", "-n", "-L").CombinedOutput() })
 	if err != nil && os.Getenv("CI") != "" {
 		t.Fatalf("iptables-legacy does not work: %v: %s", err, out)
 	} else if err != nil {

@@ -41,8 +41,8 @@ func NewNamespace(t testing.TB) netns.NsHandle {
 	return ns
 }
 
-// Inside runs do in a network namespace, on a locked OS thread.
-func Inside(t testing.TB, ns netns.NsHandle, do func()) {
+// InNamespace runs do in a network namespace, on a locked OS thread.
+func InNamespace(t testing.TB, ns netns.NsHandle, do func()) {
 	t.Helper()
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -112,8 +112,8 @@ type Name struct {
 	Prefix   netip.Prefix    // set for the kind CIDR
 }
 
-// In returns n with a default for its namespace.
-func (n Name) In(namespace string) Name {
+// WithDefaultNamespace returns n with a default for its namespace.
+func (n Name) WithDefaultNamespace(namespace string) Name {
 	if n.Kind.IsNamespaced() {
 		n.Namespace = cmp.Or(n.Namespace, namespace)
 	}

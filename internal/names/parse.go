@@ -13,8 +13,8 @@ import (
 
 // Syntax specifies how a command reads the forms that do not state their kind.
 type Syntax struct {
-	// Word is the kind of a name without a slash. If it is Namespace, a word with a dot is a domain.
-	Word Kind
+	// Unqualified is the kind of a name without a slash. If it is Namespace, a word with a dot is a domain.
+	Unqualified Kind
 	// Qualified is the kind of NAMESPACE/NAME. The default is Pod.
 	Qualified Kind
 	// IsNamespace reports whether a namespace exists that is spelled like a kind, such as svc. svc/db then means
@@ -61,7 +61,7 @@ func parseQualifiedLabels(text string) (Name, error) {
 		namespace, selector = "", text
 	}
 	n, err := ParseLabels(selector)
-	return n.In(namespace), err
+	return n.WithDefaultNamespace(namespace), err
 }
 
 func (s Syntax) parsePath(words []string) (Name, error) {
@@ -81,7 +81,7 @@ func (s Syntax) parsePath(words []string) (Name, error) {
 	case len(words) == 2:
 		return Name{Kind: cmp.Or(s.Qualified, Pod), Namespace: first, Name: last}, nil
 	case ParseKind(words[1]) != "":
-		return Name{Kind: ParseKind(words[1]), Name: last}.In(first), nil
+		return Name{Kind: ParseKind(words[1]), Name: last}.WithDefaultNamespace(first), nil
 	case strings.Contains(words[1], "*"):
 		return Name{Kind: Workload, Namespace: first, Name: words[1] + "/" + last}, nil
 	}
@@ -99,8 +99,8 @@ func (s Syntax) parseWord(word string) (Name, error) {
 	switch {
 	case len(parts) > 2 && parts[2] == "svc" && parts[0] != "" && parts[1] != "":
 		return Name{Kind: Service, Namespace: parts[1], Name: parts[0]}, nil
-	case s.Word != Namespace:
-		return Name{Kind: s.Word, Name: word}, nil
+	case s.Unqualified != Namespace:
+		return Name{Kind: s.Unqualified, Name: word}, nil
 	case len(parts) == 1:
 		return Name{Kind: Namespace, Namespace: word, Name: word}, nil
 	}

@@ -343,7 +343,7 @@ func TestReleasesAreBuiltWithTheGoThatTestsThem(t *testing.T) {
 
 func TestClaimRejectionAndGossipDropCausesAreDocumented(t *testing.T) {
 	text := readFile(t, "docs/reference/gossip.md")
-	for _, cause := range slices.Concat(stringConstants(t, "overlay/claim", "Cause"), stringConstants(t, "overlay/gossip", "Cause")) {
+	for _, cause := range slices.Concat(stringConstants(t, "overlay/claim", "Cause"), stringConstants(t, "overlay/gossip", "DropCause")) {
 		if !strings.Contains(text, "`"+cause+"`") {
 			t.Errorf("docs/reference/gossip.md does not explain %q", cause)
 		}

@@ -29,6 +29,7 @@ var otherTextReaders = map[string]string{
 	"uibackend.Follow":                 "anyone; it only skips a repetition",
 	"cli.explainNotFound":              "the CLI",
 	"suggest.classifyTraffic":          "the CLI",
+	"suggest.addOmission":              "the CLI; it only skips a repetition",
 	"diffcmd.otherNotes":               "the CLI; it only skips a repetition",
 	"diffcmd.rulesOf":                  "the CLI",
 	"install.ownershipWarnings":        "the CLI",
@@ -41,7 +42,7 @@ var otherTextReaders = map[string]string{
 
 var (
 	// messageName matches the fields and methods that hold text for people.
-	messageName   = regexp.MustCompile(`^(Detail|Effect|Remedy|Reasons?|Obstacles|Problems|DroppedBy|Failure|Error|ExecError|Message|Says|Notes|Warning|ProblemTexts)$`)
+	messageName   = regexp.MustCompile(`^(Detail|Effect|Remedy|Reasons?|Obstacles|Problems|DroppedBy|Failure|Error|ExecError|Message|Summary|Fix|Notes|Warning|ProblemTexts)$`)
 	matcherName   = regexp.MustCompile(`^((strings|bytes)\.(Contains|Has|Cut|Index|LastIndex|Count|Equal|Fields|Split)\w*|slices\.(Contains|Index)|fmt\.Sscan\w*|regexp\.\w+|.*\.(Match|Find\w*)String\w*)$`)
 	nameOrWording = regexp.MustCompile(`^([a-zA-Z].*|"[a-z].*|".* .*)$`)
 	// formattedValue matches a call that may format a problem.

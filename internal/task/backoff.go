@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// FirstPause and LastPause are the default initial and maximum delays of a Backoff.
+// DefaultInitialDelay and DefaultMaxDelay are the default initial and maximum delays of a Backoff.
 const (
-	FirstPause = 50 * time.Millisecond
-	LastPause  = 5 * time.Second
+	DefaultInitialDelay = 50 * time.Millisecond
+	DefaultMaxDelay     = 5 * time.Second
 )
 
-// Backoff computes exponential retry delays. The delay starts at First and doubles up to Last.
+// Backoff computes exponential retry delays. The delay starts at Initial and doubles up to Max.
 type Backoff struct {
-	First, Last time.Duration // default to FirstPause and LastPause if zero
-	lastDelay   time.Duration
+	Initial, Max time.Duration // default to DefaultInitialDelay and DefaultMaxDelay if zero
+	lastDelay    time.Duration
 }
 
 // Next returns the delay before the next retry.
 func (b *Backoff) Next() time.Duration {
-	b.lastDelay = min(max(2*b.lastDelay, cmp.Or(b.First, FirstPause)), cmp.Or(b.Last, LastPause))
+	b.lastDelay = min(max(2*b.lastDelay, cmp.Or(b.Initial, DefaultInitialDelay)), cmp.Or(b.Max, DefaultMaxDelay))
 	return b.lastDelay
 }
 

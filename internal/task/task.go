@@ -19,10 +19,10 @@ type Func func(ctx context.Context) error
 // Run runs all tasks in needed and tasks, which are keyed by name, until ctx is canceled or a task fails. The tasks in
 // needed are stopped last, after all other tasks have returned, so that the other tasks can still use them while
 // cleaning up.
-func Run(ctx context.Context, needed, tasks map[string]Func) error {
+func Run(ctx context.Context, dependencies, tasks map[string]Func) error {
 	g, ctx := errgroup.WithContext(ctx)
-	neededCtx, stopNeeded := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopNeeded()
+	dependencyCtx, stopDependencies := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopDependencies()
 	var others sync.WaitGroup
 	start := func(ctx context.Context, name string, t Func, onExit func()) {
 		g.Go(func() error {
@@ -33,15 +33,15 @@ func Run(ctx context.Context, needed, tasks map[string]Func) error {
 			return nil
 		})
 	}
-	for name, t := range needed {
-		start(neededCtx, name, t, func() {})
+	for name, t := range dependencies {
+		start(dependencyCtx, name, t, func() {})
 	}
 	for name, t := range tasks {
 		others.Add(1)
 		start(ctx, name, t, others.Done)
 	}
 	others.Wait()
-	stopNeeded()
+	stopDependencies()
 	return g.Wait()
 }
 

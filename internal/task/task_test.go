@@ -99,7 +99,7 @@ func TestRetryStopsWhenContextIsDone(t *testing.T) {
 }
 
 func TestBackoffDoublesUpToLimitAndResets(t *testing.T) {
-	b := Backoff{First: time.Second, Last: 3 * time.Second}
+	b := Backoff{Initial: time.Second, Max: 3 * time.Second}
 	got := []time.Duration{b.Next(), b.Next(), b.Next(), b.Next()}
 	b.Reset()
 	got = append(got, b.Next())

@@ -1,7 +1,7 @@
 // Package claim signs and verifies claims: a node's advertisement of its WireGuard keys and endpoints.
 //
 // [Sign] encodes a claim, and [Parse] and [SignedClaim.Verify] decode and authenticate it. A [Store] takes signing keys
-// and claims from Node annotations ([Node]) and claims from gossip ([Heard]). It returns each node's current [Claim],
+// and claims from Node annotations ([Node]) and claims from gossip ([GossipClaim]). It returns each node's current [Claim],
 // and the reasons why others were rejected.
 //
 // Invariants:
@@ -41,20 +41,20 @@ const FirstGeneration = 2
 // Claim is a node's advertisement of its WireGuard keys and endpoints. The claim with the highest Epoch replaces all
 // earlier ones. A lane with a zero key is unused.
 type Claim struct {
-	Node, UID           string // the name and UID of the Node object
-	Epoch               uint64
-	Keys                [Lanes]Key
-	Generation, Settled uint32
+	Node, UID                     string // the name and UID of the Node object
+	Epoch                         uint64
+	Keys                          [Lanes]Key
+	Generation, SettledGeneration uint32
 	// endpoints of the first WireGuard device; the second device uses the next port
 	Endpoints []netip.AddrPort
 	// the key that verified the claim; set by Store.Claims, and not part of the signed data
-	Signing SigningKey
+	SigningKey SigningKey
 }
 
-// Own is the local node's last claim as stored on disk: the signed encoding, and the Node UID that it was signed for.
-type Own struct {
+// Stored is the local node's last claim as stored on disk: the signed encoding, and the Node UID that it was signed for.
+type Stored struct {
 	UID    string
-	Sealed []byte
+	Signed []byte
 }
 
 // SigningKey is the Ed25519 public key that verifies a node's claims.
@@ -147,17 +147,17 @@ func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	if !key.Verify(c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig) {
 		return Claim{}, ErrSignature
 	}
-	for lane, held := range c.Keys {
-		if !held.IsZero() && !held.verifyProof(c.possessionMessage(lane), s.possessionProofs[lane]) {
+	for lane, laneKey := range c.Keys {
+		if !laneKey.IsZero() && !laneKey.verifyProof(c.possessionMessage(lane), s.possessionProofs[lane]) {
 			return Claim{}, fmt.Errorf("lane %d %w", lane, ErrPossession)
 		}
 	}
 	return c, nil
 }
 
-// MadeFor reports whether the claim was created for this node name and UID, judging by the signatures made with its
+// IsForNode reports whether the claim was created for this node name and UID, judging by the signatures made with its
 // WireGuard keys. Unlike Verify it needs no signing key, and so it does not authenticate the claim.
-func (s SignedClaim) MadeFor(node, uid string) bool {
+func (s SignedClaim) IsForNode(node, uid string) bool {
 	c := s.claim
 	c.Node, c.UID = node, uid
 	for lane, key := range c.Keys {

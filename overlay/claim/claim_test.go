@@ -39,7 +39,7 @@ func (n testNode) wireGuardPublicKey(lane int) Key {
 
 func (n testNode) claim(epoch uint64) Claim {
 	return Claim{
-		Node: n.name, UID: n.uid, Epoch: epoch, Keys: [Lanes]Key{n.wireGuardPublicKey(0), n.wireGuardPublicKey(1)}, Generation: 7, Settled: 6,
+		Node: n.name, UID: n.uid, Epoch: epoch, Keys: [Lanes]Key{n.wireGuardPublicKey(0), n.wireGuardPublicKey(1)}, Generation: 7, SettledGeneration: 6,
 		Endpoints: kithtest.AddrPorts("172.18.0."+string('0'+n.name[0]-'a'+1)+":51820", "[fd00:18::1]:51820"),
 	}
 }

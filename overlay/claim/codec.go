@@ -13,7 +13,7 @@ const (
 	maxEndpoints = 8
 )
 
-// appendBody appends the claim's canonical encoding to b: the format version, Epoch, Generation, Settled, Keys, the
+// appendBody appends the claim's canonical encoding to b: the format version, Epoch, Generation, SettledGeneration, Keys, the
 // number of endpoints, and the endpoints. An endpoint is a family byte (4 or 6), an IP and a port. Integers are
 // big-endian. The signatures are not included: Sign appends them.
 func (c Claim) appendBody(b []byte) ([]byte, error) {
@@ -26,7 +26,7 @@ func (c Claim) appendBody(b []byte) ([]byte, error) {
 	b = append(b, claimVersion)
 	b = binary.BigEndian.AppendUint64(b, c.Epoch)
 	b = binary.BigEndian.AppendUint32(b, c.Generation)
-	b = binary.BigEndian.AppendUint32(b, c.Settled)
+	b = binary.BigEndian.AppendUint32(b, c.SettledGeneration)
 	for _, key := range c.Keys {
 		b = append(b, key[:]...)
 	}
@@ -60,7 +60,7 @@ func Parse(b []byte) (SignedClaim, error) {
 	s := SignedClaim{raw: bytes.Clone(b)}
 	s.claim.Epoch = binary.BigEndian.Uint64(c.readBytes(8))
 	s.claim.Generation = binary.BigEndian.Uint32(c.readBytes(4))
-	s.claim.Settled = binary.BigEndian.Uint32(c.readBytes(4))
+	s.claim.SettledGeneration = binary.BigEndian.Uint32(c.readBytes(4))
 	for lane := range s.claim.Keys {
 		s.claim.Keys[lane] = Key(c.readBytes(len(Key{})))
 	}

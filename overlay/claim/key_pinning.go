@@ -26,13 +26,13 @@ func ParseAcceptance(text string) (Acceptance, error) {
 // String formats a in the form that ParseAcceptance parses.
 func (a Acceptance) String() string { return a.UID + " " + a.Key.String() }
 
-// FollowKeys disables signing key pinning, so that the Store always uses the key in each Node's annotation. Call it
+// DisablePinning disables signing key pinning, so that the Store always uses the key in each Node's annotation. Call it
 // before the first SetNodes.
-func (s *Store) FollowKeys() { s.pinningDisabled = true }
+func (s *Store) DisablePinning() { s.pinningDisabled = true }
 
-// Accept replaces the set of administrator-approved signing key changes, keyed by node name. The approvals take effect
+// SetAcceptedKeys replaces the set of administrator-approved signing key changes, keyed by node name. The approvals take effect
 // at the next SetNodes.
-func (s *Store) Accept(all map[string]Acceptance) { s.acceptances = all }
+func (s *Store) SetAcceptedKeys(all map[string]Acceptance) { s.acceptances = all }
 
 // isKeyAccepted reports whether an administrator has accepted the signing key in n's annotation.
 func (s *Store) isKeyAccepted(n *Node) bool {
@@ -44,22 +44,22 @@ func (s *Store) isKeyAccepted(n *Node) bool {
 // key, and returns a rejection the first time that it sees each different key. A missing annotation is not an error,
 // because the node's agent restores it.
 func (s *Store) keepPinnedKey(state *nodeState, n *Node) error {
-	before := state.unacceptedKey
+	previous := state.unacceptedKey
 	state.unacceptedKey = ""
 	if n.SigningKey == state.keyAnnotation || n.SigningKey == "" {
 		return nil
 	}
-	if state.unacceptedKey = n.SigningKey; state.unacceptedKey == before {
+	if state.unacceptedKey = n.SigningKey; state.unacceptedKey == previous {
 		return nil
 	}
-	return s.reject(n.Name, OtherKey, "annotation %s changed under the same UID", SigningKeyAnnotation)
+	return s.reject(n.Name, SigningKeyChanged, "annotation %s changed under the same UID", SigningKeyAnnotation)
 }
 
-// KeyChange describes a Node whose signing key annotation differs from the pinned key. Held is the pinned key. The
+// KeyChange describes a Node whose signing key annotation differs from the pinned key. PinnedKey is the pinned key. The
 // embedded Key is the annotation's key, or zero if the annotation is not a valid key.
 type KeyChange struct {
-	Node string
-	Held SigningKey
+	Node      string
+	PinnedKey SigningKey
 	Acceptance
 }
 
@@ -74,7 +74,7 @@ func (s *Store) KeyChanges() []KeyChange {
 		if err != nil {
 			key = SigningKey{}
 		}
-		out = append(out, KeyChange{Node: name, Held: a.key, Acceptance: Acceptance{UID: a.uid, Key: key}})
+		out = append(out, KeyChange{Node: name, PinnedKey: a.key, Acceptance: Acceptance{UID: a.uid, Key: key}})
 	}
 	slices.SortFunc(out, func(a, b KeyChange) int { return strings.Compare(a.Node, b.Node) })
 	return out

@@ -40,12 +40,12 @@ func TestPinnedKeyIgnoresAnnotationChanges(t *testing.T) {
 	}{"another": {forged, 1}, "none": {absent, 0}, "no key": {tampered, 1}} {
 		l := storeWithPinnedKey(t, a)
 		again := NewStore(gossipPort)
-		again.SetNodes(l.Published([]Node{a.nodeObject(nil)}))
+		again.SetNodes(l.WithVerifiedClaims([]Node{a.nodeObject(nil)}))
 		for when, l := range map[string]*Store{"live": l, "from disk": again} {
 			l.SetNodes([]Node{test.node})
 			rejected := l.SetNodes([]Node{test.node}) // a repeated update must not be rejected again
 			claims := l.Claims()
-			if len(claims) != 1 || claims[0].Epoch != 5 || claims[0].Signing != a.signingKey() {
+			if len(claims) != 1 || claims[0].Epoch != 5 || claims[0].SigningKey != a.signingKey() {
 				t.Errorf("%s, %s: claims %+v", name, when, claims)
 			}
 			if got := l.KeyChanges(); len(got) != test.changes || len(rejected) != 0 {
@@ -77,21 +77,21 @@ func TestAdministratorApprovalReplacesPinnedSigningKey(t *testing.T) {
 		"no key":      {UID: a.uid},
 	} {
 		l := storeWithPinnedKey(t, a)
-		l.Accept(map[string]Acceptance{"a": wrong})
+		l.SetAcceptedKeys(map[string]Acceptance{"a": wrong})
 		l.SetNodes([]Node{node})
-		want := []KeyChange{{Node: "a", Held: a.signingKey(), Acceptance: Acceptance{UID: a.uid, Key: next.signingKey()}}}
+		want := []KeyChange{{Node: "a", PinnedKey: a.signingKey(), Acceptance: Acceptance{UID: a.uid, Key: next.signingKey()}}}
 		if diff := cmp.Diff(want, l.KeyChanges()); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}
 	l := storeWithPinnedKey(t, a)
-	l.Accept(map[string]Acceptance{"a": {UID: a.uid, Key: next.signingKey()}, "b": {UID: a.uid, Key: a.signingKey()}})
+	l.SetAcceptedKeys(map[string]Acceptance{"a": {UID: a.uid, Key: next.signingKey()}, "b": {UID: a.uid, Key: a.signingKey()}})
 	l.SetNodes([]Node{node})
-	if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
+	if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 1 || claims[0].SigningKey != next.signingKey() || len(l.KeyChanges()) != 0 {
 		t.Errorf("got claims %+v and key changes %+v, want the new key and no changes", claims, l.KeyChanges())
 	}
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
-	if claims := l.Claims(); claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 1 {
+	if claims := l.Claims(); claims[0].SigningKey != next.signingKey() || len(l.KeyChanges()) != 1 {
 		t.Errorf("back to the old key: claims %+v, changes %+v", claims, l.KeyChanges())
 	}
 	l.SetNodes([]Node{node}) // the accepted key is already pinned
@@ -109,7 +109,7 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	l := NewStore(gossipPort)
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
 	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})
-	if claims := l.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
+	if claims := l.Claims(); len(claims) != 1 || claims[0].SigningKey != next.signingKey() || len(l.KeyChanges()) != 0 {
 		t.Errorf("got claims %+v and key changes %+v, want the new key and no changes", claims, l.KeyChanges())
 	}
 	l.SetNodes([]Node{a.nodeObject(nil)})
@@ -117,25 +117,25 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	reborn.uid = "reborn"
 	heard := storeWithPinnedKey(t, a)
 	heard.SetNodes([]Node{reborn.nodeObject(reborn.sign(reborn.claim(1)))})
-	if claims := heard.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(heard.KeyChanges()) != 0 {
+	if claims := heard.Claims(); len(claims) != 1 || claims[0].SigningKey != next.signingKey() || len(heard.KeyChanges()) != 0 {
 		t.Errorf("another UID: claims %+v, changes %+v", claims, heard.KeyChanges())
 	}
 }
 
-// TestSigningKeyCanChangeWhenPinningIsDisabled checks that after FollowKeys, a new key in the annotation replaces a key
+// TestSigningKeyCanChangeWhenPinningIsDisabled checks that after DisablePinning, a new key in the annotation replaces a key
 // that was pinned in the cache and verified through gossip.
 func TestSigningKeyCanChangeWhenPinningIsDisabled(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)
-	kept := storeWithPinnedKey(t, a).Published([]Node{a.nodeObject(nil)})
+	kept := storeWithPinnedKey(t, a).WithVerifiedClaims([]Node{a.nodeObject(nil)})
 	l := NewStore(gossipPort)
-	l.FollowKeys()
+	l.DisablePinning()
 	l.SetNodes(kept)
 	if err := l.Verify(a.gossipMessage(a.sign(a.claim(6))), testTime); err != nil {
 		t.Fatal(err)
 	}
 	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})
-	if claims := l.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
+	if claims := l.Claims(); len(claims) != 1 || claims[0].SigningKey != next.signingKey() || len(l.KeyChanges()) != 0 {
 		t.Errorf("got claims %+v and key changes %+v, want the new key and no changes", claims, l.KeyChanges())
 	}
 }

@@ -13,25 +13,25 @@ type Cause string
 
 // The causes for rejecting a claim.
 const (
-	UnknownNode     Cause = "unknown-node"
-	NoSigningKey    Cause = "no-signing-key"
-	OtherKey        Cause = "other-signing-key"
-	OtherVersion    Cause = "version"
-	Malformed       Cause = "malformed"
-	BadSignature    Cause = "bad-signature"
-	NotItsKey       Cause = "not-its-wireguard-key"
-	OldEpoch        Cause = "old-epoch"
-	EpochTwice      Cause = "epoch-twice"
-	WrongAddress    Cause = "wrong-address"
-	AddressConflict Cause = "address-conflict"
-	TooMany         Cause = "too-many"
+	UnknownNode       Cause = "unknown-node"
+	NoSigningKey      Cause = "no-signing-key"
+	SigningKeyChanged Cause = "other-signing-key"
+	UnknownVersion    Cause = "version"
+	Malformed         Cause = "malformed"
+	BadSignature      Cause = "bad-signature"
+	NoKeyPossession   Cause = "not-its-wireguard-key"
+	OldEpoch          Cause = "old-epoch"
+	DuplicateEpoch    Cause = "epoch-twice"
+	WrongAddress      Cause = "wrong-address"
+	AddressConflict   Cause = "address-conflict"
+	RateLimited       Cause = "too-many"
 )
 
 // Causes returns all causes.
 func Causes() []Cause {
 	return []Cause{
-		UnknownNode, NoSigningKey, OtherKey, OtherVersion, Malformed, BadSignature, NotItsKey, OldEpoch, EpochTwice, WrongAddress,
-		AddressConflict, TooMany,
+		UnknownNode, NoSigningKey, SigningKeyChanged, UnknownVersion, Malformed, BadSignature, NoKeyPossession, OldEpoch, DuplicateEpoch, WrongAddress,
+		AddressConflict, RateLimited,
 	}
 }
 
@@ -50,9 +50,9 @@ func (r Rejection) Error() string {
 	return fmt.Sprintf("claim of node %q rejected: %s", r.Node, r.Detail)
 }
 
-// Rejections is the number of claims rejected for one node and cause. Claims for unknown node names are counted
+// RejectionCount is the number of claims rejected for one node and cause. Claims for unknown node names are counted
 // together, with an empty Node field.
-type Rejections struct {
+type RejectionCount struct {
 	Node  string
 	Cause Cause
 	Count uint64
@@ -76,11 +76,11 @@ func rejectionOf(node string, err error) Rejection {
 	c := Malformed
 	switch {
 	case errors.Is(err, ErrVersion):
-		c = OtherVersion
+		c = UnknownVersion
 	case errors.Is(err, ErrSignature):
 		c = BadSignature
 	case errors.Is(err, ErrPossession):
-		c = NotItsKey
+		c = NoKeyPossession
 	}
 	return Rejection{Node: node, Cause: c, Detail: err.Error()}
 }
@@ -128,18 +128,18 @@ func (s *Store) anonymizeRejections(node string) {
 }
 
 // Rejected returns the rejection counts since the Store was created, sorted by node and cause.
-func (s *Store) Rejected() []Rejections { return sortedRejections(s.rejected) }
+func (s *Store) Rejected() []RejectionCount { return sortedRejections(s.rejected) }
 
 // Unresolved is like Rejected, but a node's counts start again when the Store adopts a new signing key or UID for the
 // node, and end when the Node is deleted.
-func (s *Store) Unresolved() []Rejections { return sortedRejections(s.unresolved) }
+func (s *Store) Unresolved() []RejectionCount { return sortedRejections(s.unresolved) }
 
-func sortedRejections(counts map[rejectionKey]uint64) []Rejections {
-	out := make([]Rejections, 0, len(counts))
+func sortedRejections(counts map[rejectionKey]uint64) []RejectionCount {
+	out := make([]RejectionCount, 0, len(counts))
 	for key, n := range counts {
-		out = append(out, Rejections{Node: key.node, Cause: key.cause, Count: n})
+		out = append(out, RejectionCount{Node: key.node, Cause: key.cause, Count: n})
 	}
-	slices.SortFunc(out, func(a, b Rejections) int {
+	slices.SortFunc(out, func(a, b RejectionCount) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Cause, b.Cause))
 	})
 	return out

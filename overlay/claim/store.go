@@ -25,7 +25,7 @@ type Store struct {
 	gossipPort        uint16
 	nodes             map[string]*nodeState
 	pending           pendingRecords
-	verifyRateLimiter Budget
+	verifyRateLimiter TokenBucket
 	rejected          map[rejectionKey]uint64
 	unresolved        map[rejectionKey]uint64
 	acceptances       map[string]Acceptance
@@ -38,7 +38,7 @@ type Node struct {
 	Name, UID  string
 	SigningKey string
 	Claim      string
-	KeyHeld    bool // true if SigningKey is pinned for this UID; set only in Nodes from Store.Published
+	KeyPinned  bool // true if SigningKey is pinned for this UID; set only in Nodes from Store.WithVerifiedClaims
 }
 
 // nodeState is the Store's state for one node.
@@ -51,12 +51,12 @@ type nodeState struct {
 	unacceptedKey     string // the Node's signing key annotation, if it differs from the pinned key
 	claim             Claim
 	signedBytes       []byte
-	verifyRateLimiter Budget
+	verifyRateLimiter TokenBucket
 	revision          *uint64 // points to Store.revision
 }
 
-// Heard is a claim received through gossip: the member's name, its advertised gossip address, and its signed claim.
-type Heard struct {
+// GossipClaim is a claim received through gossip: the member's name, its advertised gossip address, and its signed claim.
+type GossipClaim struct {
 	Name    string
 	Address netip.AddrPort
 	Record  []byte
@@ -68,7 +68,7 @@ func NewStore(port uint16) *Store {
 		gossipPort:        port,
 		nodes:             make(map[string]*nodeState),
 		pending:           pendingRecords{records: make(map[string][]byte)},
-		verifyRateLimiter: Budget{Burst: 4096, PerSecond: 512},
+		verifyRateLimiter: TokenBucket{Burst: 4096, PerSecond: 512},
 		rejected:          make(map[rejectionKey]uint64),
 		unresolved:        make(map[rejectionKey]uint64),
 	}
@@ -103,42 +103,42 @@ func (s *Store) SetNodes(nodes []Node) []Rejection {
 // setNode updates the state for one Node. It discards the old state if the Node's UID has changed, or if its signing
 // key has changed and either the old key is not pinned or an administrator has accepted the new key.
 func (s *Store) setNode(n *Node) error {
-	a := s.nodes[n.Name]
-	if a != nil && a.uid == n.UID && a.pinned && (n.SigningKey == a.keyAnnotation || !s.isKeyAccepted(n)) {
-		if err := s.keepPinnedKey(a, n); err != nil || a.unacceptedKey != "" {
+	state := s.nodes[n.Name]
+	if state != nil && state.uid == n.UID && state.pinned && (n.SigningKey == state.keyAnnotation || !s.isKeyAccepted(n)) {
+		if err := s.keepPinnedKey(state, n); err != nil || state.unacceptedKey != "" {
 			return err
 		}
-	} else if a == nil || a.uid != n.UID || a.keyAnnotation != n.SigningKey {
-		a = &nodeState{uid: n.UID, keyAnnotation: n.SigningKey, verifyRateLimiter: Budget{Burst: 64, PerSecond: 4}, revision: &s.revision}
-		s.nodes[n.Name] = a
+	} else if state == nil || state.uid != n.UID || state.keyAnnotation != n.SigningKey {
+		state = &nodeState{uid: n.UID, keyAnnotation: n.SigningKey, verifyRateLimiter: TokenBucket{Burst: 64, PerSecond: 4}, revision: &s.revision}
+		s.nodes[n.Name] = state
 		s.resolveRejections(n.Name)
 		s.revision++
 		if n.SigningKey == "" {
 			return nil
 		}
 		var err error
-		if a.key, err = ParseSigningKey(n.SigningKey); err != nil {
+		if state.key, err = ParseSigningKey(n.SigningKey); err != nil {
 			return s.reject(n.Name, NoSigningKey, "annotation %s: %v", SigningKeyAnnotation, err)
 		}
-		a.pinned = !s.pinningDisabled && (n.KeyHeld || s.isKeyAccepted(n))
+		state.pinned = !s.pinningDisabled && (n.KeyPinned || s.isKeyAccepted(n))
 	}
-	if n.Claim == a.claimAnnotation || a.key == (SigningKey{}) {
+	if n.Claim == state.claimAnnotation || state.key == (SigningKey{}) {
 		return nil
 	}
-	a.claimAnnotation = n.Claim
+	state.claimAnnotation = n.Claim
 	if n.Claim == "" {
 		return nil
 	}
-	return s.readClaimAnnotation(a, n)
+	return s.readClaimAnnotation(state, n)
 }
 
 // readClaimAnnotation verifies and stores the claim in a Node's annotation.
-func (s *Store) readClaimAnnotation(a *nodeState, n *Node) error {
+func (s *Store) readClaimAnnotation(state *nodeState, n *Node) error {
 	record, err := base64.StdEncoding.Strict().DecodeString(n.Claim)
 	if err != nil {
 		return s.reject(n.Name, Malformed, "annotation %s is not base64", Annotation)
 	}
-	err = a.parseAndStore(n.Name, record)
+	err = state.parseAndStore(n.Name, record)
 	if causeOf(err) == OldEpoch {
 		return nil // the annotation may simply lag behind gossip
 	}
@@ -147,55 +147,55 @@ func (s *Store) readClaimAnnotation(a *nodeState, n *Node) error {
 
 // verifyPendingRecord verifies the claim, if any, that arrived through gossip before the node's signing key was known.
 func (s *Store) verifyPendingRecord(name string) error {
-	a := s.nodes[name]
-	if a.key == (SigningKey{}) {
+	state := s.nodes[name]
+	if state.key == (SigningKey{}) {
 		return nil
 	}
 	record, ok := s.pending.remove(name)
 	if !ok {
 		return nil
 	}
-	return s.countRejection(name, a.parseAndStore(name, record))
+	return s.countRejection(name, state.parseAndStore(name, record))
 }
 
 // Verify checks a claim from gossip, stores it if it is new, and pins the node's signing key. A nil error means that
 // the claim is the node's current one, and that the member's gossip address is on one of the claim's endpoint IPs.
-func (s *Store) Verify(h Heard, now time.Time) error {
+func (s *Store) Verify(h GossipClaim, now time.Time) error {
 	if len(h.Name) > maxRecordSize || len(h.Record) > maxRecordSize {
 		return s.reject("", Malformed, "the name or record exceeds the size limit")
 	}
-	a := s.nodes[h.Name]
-	if a == nil || a.key == (SigningKey{}) {
+	state := s.nodes[h.Name]
+	if state == nil || state.key == (SigningKey{}) {
 		s.pending.put(h.Name, h.Record)
 		return s.reject(h.Name, UnknownNode, "its signing key has not been received from the API server yet")
 	}
-	if !bytes.Equal(h.Record, a.signedBytes) {
-		if err := s.verifyNewClaim(h, a, now); err != nil {
+	if !bytes.Equal(h.Record, state.signedBytes) {
+		if err := s.verifyNewClaim(h, state, now); err != nil {
 			return s.countRejection(h.Name, err)
 		}
 	}
-	if !s.permitsGossipAddress(a.claim, h.Address) {
+	if !s.permitsGossipAddress(state.claim, h.Address) {
 		return s.reject(h.Name, WrongAddress, "advertised at %s, which is not an endpoint of its claim", h.Address)
 	}
-	if !a.pinned && !s.pinningDisabled {
-		a.pinned = true
+	if !state.pinned && !s.pinningDisabled {
+		state.pinned = true
 		s.revision++ // makes the caller save the pinned key to the disk cache
 	}
 	return nil
 }
 
-func (s *Store) verifyNewClaim(h Heard, a *nodeState, now time.Time) error {
+func (s *Store) verifyNewClaim(h GossipClaim, state *nodeState, now time.Time) error {
 	signed, err := Parse(h.Record)
 	if err != nil {
 		return rejectionOf(h.Name, err)
 	}
-	if signed.Epoch() < a.claim.Epoch {
-		return oldEpochRejection(h.Name, signed.Epoch(), a.claim.Epoch)
+	if signed.Epoch() < state.claim.Epoch {
+		return oldEpochRejection(h.Name, signed.Epoch(), state.claim.Epoch)
 	}
-	if !a.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {
-		return newRejection(h.Name, TooMany, "verification rate limit exceeded")
+	if !state.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {
+		return newRejection(h.Name, RateLimited, "verification rate limit exceeded")
 	}
-	return a.verifyAndStore(h.Name, signed)
+	return state.verifyAndStore(h.Name, signed)
 }
 
 // permitsGossipAddress reports whether addr is the gossip port on one of the claim's endpoint IPs.
@@ -223,13 +223,13 @@ func (n *nodeState) verifyAndStore(name string, s SignedClaim) error {
 	if err != nil {
 		return rejectionOf(name, err)
 	}
-	twice := c.Epoch == n.claim.Epoch && n.signedBytes != nil && !bytes.Equal(s.raw, n.signedBytes)
-	if !twice || bytes.Compare(s.raw, n.signedBytes) > 0 {
+	isDuplicateEpoch := c.Epoch == n.claim.Epoch && n.signedBytes != nil && !bytes.Equal(s.raw, n.signedBytes)
+	if !isDuplicateEpoch || bytes.Compare(s.raw, n.signedBytes) > 0 {
 		n.claim, n.signedBytes = c, s.raw
 		*n.revision++
 	}
-	if twice {
-		return newRejection(name, EpochTwice, "two different claims of epoch %d", c.Epoch)
+	if isDuplicateEpoch {
+		return newRejection(name, DuplicateEpoch, "two different claims of epoch %d", c.Epoch)
 	}
 	return nil
 }
@@ -240,39 +240,39 @@ func (s *Store) Revision() uint64 { return s.revision }
 // Claims returns every node's current claim, sorted by node name.
 func (s *Store) Claims() []Claim {
 	out := slices.Grow([]Claim(nil), len(s.nodes))
-	for _, a := range s.nodes {
-		if a.signedBytes != nil {
-			c := a.claim
-			c.Endpoints, c.Signing = slices.Clone(c.Endpoints), a.key
+	for _, state := range s.nodes {
+		if state.signedBytes != nil {
+			c := state.claim
+			c.Endpoints, c.SigningKey = slices.Clone(c.Endpoints), state.key
 			out = append(out, c)
 		}
 	}
-	slices.SortFunc(out, func(a, b Claim) int { return strings.Compare(a.Node, b.Node) })
+	slices.SortFunc(out, func(state, b Claim) int { return strings.Compare(state.Node, b.Node) })
 	return out
 }
 
 // Endpoints returns the endpoints in the current claim of the node with this name and UID.
 func (s *Store) Endpoints(node, uid string) []netip.AddrPort {
-	a := s.nodes[node]
-	if a == nil || a.uid != uid {
+	state := s.nodes[node]
+	if state == nil || state.uid != uid {
 		return nil
 	}
-	return slices.Clone(a.claim.Endpoints)
+	return slices.Clone(state.claim.Endpoints)
 }
 
-// Published returns a copy of nodes with the annotations replaced by the Store's claims and signing keys. Passing the
+// WithVerifiedClaims returns a copy of nodes with the annotations replaced by the Store's claims and signing keys. Passing the
 // result to SetNodes on a new Store restores this state.
-func (s *Store) Published(nodes []Node) []Node {
+func (s *Store) WithVerifiedClaims(nodes []Node) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {
 		out[i].Claim = ""
-		a := s.nodes[n.Name]
-		if a == nil || a.uid != n.UID {
+		state := s.nodes[n.Name]
+		if state == nil || state.uid != n.UID {
 			continue
 		}
-		out[i].SigningKey, out[i].KeyHeld = a.keyAnnotation, a.pinned
-		if a.signedBytes != nil {
-			out[i].Claim = base64.StdEncoding.EncodeToString(a.signedBytes)
+		out[i].SigningKey, out[i].KeyPinned = state.keyAnnotation, state.pinned
+		if state.signedBytes != nil {
+			out[i].Claim = base64.StdEncoding.EncodeToString(state.signedBytes)
 		}
 	}
 	return out

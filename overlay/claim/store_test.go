@@ -20,9 +20,9 @@ const gossipPort = 7946
 
 var testTime = time.Unix(1_700_000_000, 0)
 
-func (n testNode) gossipMessage(record []byte) Heard {
+func (n testNode) gossipMessage(record []byte) GossipClaim {
 	addr := n.claim(0).Endpoints[0].Addr()
-	return Heard{Name: n.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
+	return GossipClaim{Name: n.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
 }
 
 // describeStore formats the Store's claims (node, epoch and first endpoint) and its rejection counts.
@@ -49,26 +49,26 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 	otherPort := a.gossipMessage(a.sign(valid))
 	otherPort.Address = netip.AddrPortFrom(otherPort.Address.Addr(), 1)
 	other := a.claim(5)
-	other.Settled++
+	other.SettledGeneration++
 	withKey := attacker.claim(9)
 	withKey.Keys[0] = a.wireGuardPublicKey(0)
 	for _, test := range []struct {
 		name  string
-		heard Heard
+		heard GossipClaim
 		cause Cause
 	}{
 		{"attacker's claim under the victim's name", a.gossipMessage(attacker.sign(attacker.claim(9))), BadSignature},
-		{"claim with the victim's WireGuard key", attacker.gossipMessage(attacker.sign(withKey)), NotItsKey},
+		{"claim with the victim's WireGuard key", attacker.gossipMessage(attacker.sign(withKey)), NoKeyPossession},
 		{"victim's claim under the attacker's name", attacker.gossipMessage(a.sign(a.claim(9))), BadSignature},
 		{"old epoch", a.gossipMessage(old), OldEpoch},
 		{"corrupted signature", a.gossipMessage(tampered), BadSignature},
 		{"truncated record", a.gossipMessage([]byte{claimVersion, 2, 3}), Malformed},
-		{"empty record", a.gossipMessage(nil), OtherVersion},
-		{"other version", a.gossipMessage([]byte("not a claim")), OtherVersion},
+		{"empty record", a.gossipMessage(nil), UnknownVersion},
+		{"other version", a.gossipMessage([]byte("not a claim")), UnknownVersion},
 		{"victim's claim from the attacker's address", elsewhere, WrongAddress},
 		{"valid claim from the wrong port", otherPort, WrongAddress},
-		{"unknown node name", Heard{Name: "x", Record: old}, UnknownNode},
-		{"different claim with the same epoch", a.gossipMessage(a.sign(other)), EpochTwice},
+		{"unknown node name", GossipClaim{Name: "x", Record: old}, UnknownNode},
+		{"different claim with the same epoch", a.gossipMessage(a.sign(other)), DuplicateEpoch},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			l := NewStore(gossipPort)
@@ -81,7 +81,7 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 				t.Errorf("error %v, want cause %s", err, test.cause)
 			}
 			after, rejected := describeStore(l)
-			if diff := cmp.Diff(before, after); diff != "" && test.cause != EpochTwice {
+			if diff := cmp.Diff(before, after); diff != "" && test.cause != DuplicateEpoch {
 				t.Errorf("the claims changed: %s", diff)
 			}
 			name := test.heard.Name
@@ -101,7 +101,7 @@ func TestGossipClaimOverridesStaleAnnotation(t *testing.T) {
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1)))})
 	moved := a.claim(3)
 	moved.Endpoints = kithtest.AddrPorts("9.9.9.9:1")
-	heard := Heard{Name: "a", Address: netip.MustParseAddrPort("9.9.9.9:7946"), Record: a.sign(moved)}
+	heard := GossipClaim{Name: "a", Address: netip.MustParseAddrPort("9.9.9.9:7946"), Record: a.sign(moved)}
 	for range 2 {
 		if err := l.Verify(heard, testTime); err != nil {
 			t.Fatal(err)
@@ -182,7 +182,7 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	final := []Node{a.nodeObject(a.sign(a.claim(3))), b.nodeObject(b.sign(b.claim(7)))}
 	twin := a.claim(4)
-	twin.Settled++
+	twin.SettledGeneration++
 	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	var want []string
 	for round := range 200 {
@@ -191,7 +191,7 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 		for _, nodes := range [][]Node{nil, final[:1], final, {b.nodeObject(b.sign(b.claim(2)))}} {
 			events = append(events, func() { l.SetNodes(nodes) })
 		}
-		for _, h := range []Heard{a.gossipMessage(a.sign(a.claim(4))), a.gossipMessage(a.sign(twin)), a.gossipMessage(a.sign(a.claim(2))), b.gossipMessage(b.sign(b.claim(6)))} {
+		for _, h := range []GossipClaim{a.gossipMessage(a.sign(a.claim(4))), a.gossipMessage(a.sign(twin)), a.gossipMessage(a.sign(a.claim(2))), b.gossipMessage(b.sign(b.claim(6)))} {
 			events = append(events, func() { _ = l.Verify(h, testTime) })
 		}
 		r.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
@@ -204,7 +204,7 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 		_ = l.Verify(a.gossipMessage(a.sign(a.claim(4))), testTime)
 		var got []string
 		for _, c := range l.Claims() {
-			got = append(got, fmt.Sprintf("%s %d %d", c.Node, c.Epoch, c.Settled))
+			got = append(got, fmt.Sprintf("%s %d %d", c.Node, c.Epoch, c.SettledGeneration))
 		}
 		if round == 0 {
 			want = got
@@ -238,7 +238,7 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 	for i := range 100_000 {
 		h := a.gossipMessage(tampered)
 		if i%2 == 0 {
-			h = Heard{Name: fmt.Sprint("stranger-", i), Record: tampered}
+			h = GossipClaim{Name: fmt.Sprint("stranger-", i), Record: tampered}
 		}
 		if l.Verify(h, testTime) == nil {
 			t.Fatal("Verify accepted an invalid claim")
@@ -246,9 +246,9 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 	}
 	long := make([]byte, 1<<20)
 	for i := range 2 * maxPendingRecords {
-		h := Heard{Name: fmt.Sprint("long-", i), Record: long}
+		h := GossipClaim{Name: fmt.Sprint("long-", i), Record: long}
 		if i%2 == 0 {
-			h = Heard{Name: string(long) + h.Name, Record: tampered}
+			h = GossipClaim{Name: string(long) + h.Name, Record: tampered}
 		}
 		if l.Verify(h, testTime) == nil {
 			t.Fatal("Verify accepted an invalid claim")
@@ -275,7 +275,7 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 }
 
 // TestStoreIsRestoredFromItsExportedNodes checks that a new Store has the same claims as the original after it is given
-// the result of Store.Published.
+// the result of Store.WithVerifiedClaims.
 func TestStoreIsRestoredFromItsExportedNodes(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	nodes := []Node{a.nodeObject(a.sign(a.claim(1))), b.nodeObject(nil)}
@@ -283,7 +283,7 @@ func TestStoreIsRestoredFromItsExportedNodes(t *testing.T) {
 	l.SetNodes(nodes)
 	_ = l.Verify(a.gossipMessage(a.sign(a.claim(5))), testTime)
 	again := NewStore(gossipPort)
-	if r := again.SetNodes(l.Published(nodes)); len(r) != 0 {
+	if r := again.SetNodes(l.WithVerifiedClaims(nodes)); len(r) != 0 {
 		t.Errorf("got rejections %v, want none", r)
 	}
 	if diff := cmp.Diff(l.Claims(), again.Claims(), cmpopts.EquateComparable(netip.AddrPort{})); diff != "" || len(again.Claims()) != 1 {

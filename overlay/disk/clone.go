@@ -13,7 +13,7 @@ import (
 // and reports whether that was the case. It detects a clone from the stored claim (signed key advertisement), whose
 // signatures cover the node's name. If the claim is unreadable, nothing is removed, because new keys would disconnect a
 // node that its peers already know.
-func (f Folder) DiscardIfCloned(node, keyFile string) (bool, error) {
+func (f Dir) DiscardIfCloned(node, keyFile string) (bool, error) {
 	if !f.hasForeignClaim(node) {
 		return false, nil
 	}
@@ -27,11 +27,11 @@ func (f Folder) DiscardIfCloned(node, keyFile string) (bool, error) {
 	return true, nil
 }
 
-func (f Folder) hasForeignClaim(node string) bool {
-	own, err := f.LoadOwn()
+func (f Dir) hasForeignClaim(node string) bool {
+	own, err := f.LoadClaim()
 	if err != nil {
 		return false
 	}
-	signed, err := claim.Parse(own.Sealed)
-	return err == nil && !signed.MadeFor(node, own.UID)
+	signed, err := claim.Parse(own.Signed)
+	return err == nil && !signed.IsForNode(node, own.UID)
 }

@@ -13,10 +13,10 @@ var headerVersionPattern = regexp.MustCompile(`^kith [a-z.-]+ ([0-9]{1,9})\s`)
 
 // SetAsideDamaged calls File.SetAside for each of this package's files whose content is invalid. The Load methods then
 // treat those files as missing, so LoadSigner generates a new key.
-func (f Folder) SetAsideDamaged() error {
+func (f Dir) SetAsideDamaged() error {
 	var errs []error
 	for _, name := range []string{claimFile, cacheFile, presharedKeysFile, rotationRequestFile, apiServerFile} {
-		if errors.Is(f.load(name, new(any)), ErrRefused) {
+		if errors.Is(f.load(name, new(any)), ErrInvalidFile) {
 			errs = append(errs, f.File(name).SetAside())
 		}
 	}
@@ -30,7 +30,7 @@ func (f Folder) SetAsideDamaged() error {
 
 // EraseDamagedKeys empties the ".damaged" versions of keyFile and of this package's files that hold secret keys. No
 // rotation would erase those keys. An emptied file keeps its modification time, which dates the damage.
-func (f Folder) EraseDamagedKeys(keyFile string) error {
+func (f Dir) EraseDamagedKeys(keyFile string) error {
 	var errs []error
 	for _, name := range []string{signerFile, keyFile, presharedKeysFile, cacheFile} {
 		file := f.File(name + atomicfile.DamagedSuffix)
@@ -57,5 +57,5 @@ func (f File) SetAside() error {
 			return nil
 		}
 	}
-	return atomicfile.SetAside(string(f))
+	return atomicfile.MarkDamaged(string(f))
 }

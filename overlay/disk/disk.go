@@ -27,11 +27,11 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Folder is the path of the agent's state directory.
-type Folder string
+// Dir is the path of the agent's state directory.
+type Dir string
 
-// ErrRefused is wrapped by the error for a state file that exists but is corrupt or has an unsupported version.
-var ErrRefused = errors.New("refused")
+// ErrInvalidFile is wrapped by the error for a state file that exists but is corrupt or has an unsupported version.
+var ErrInvalidFile = errors.New("refused")
 
 // The format version and names of the state files. schema.go defines their contents.
 const (
@@ -40,21 +40,21 @@ const (
 	cacheFile     = "mesh"
 )
 
-// LoadOwn returns this node's last saved claim (signed key advertisement), or the zero value if there is none.
-func (f Folder) LoadOwn() (claim.Own, error) {
+// LoadClaim returns this node's last saved claim (signed key advertisement), or the zero value if there is none.
+func (f Dir) LoadClaim() (claim.Stored, error) {
 	var r claimRecord
 	if err := f.load(claimFile, &r); err != nil {
-		return claim.Own{}, err
+		return claim.Stored{}, err
 	}
-	return claim.Own(r), nil
+	return claim.Stored(r), nil
 }
 
-// SaveOwn stores this node's claim (signed key advertisement). Call it before advertising the claim, so that the
+// SaveClaim stores this node's claim (signed key advertisement). Call it before advertising the claim, so that the
 // claim's epoch (sequence number) is never reused after a crash.
-func (f Folder) SaveOwn(own claim.Own) error { return f.save(claimFile, claimRecord(own)) }
+func (f Dir) SaveClaim(own claim.Stored) error { return f.save(claimFile, claimRecord(own)) }
 
 // LoadCache returns the cached mesh state, or the zero value if there is none.
-func (f Folder) LoadCache() (overlay.Cache, error) {
+func (f Dir) LoadCache() (overlay.Cache, error) {
 	var r meshRecord
 	if err := f.load(cacheFile, &r); err != nil {
 		return overlay.Cache{}, err
@@ -63,13 +63,13 @@ func (f Folder) LoadCache() (overlay.Cache, error) {
 }
 
 // SaveCache stores the state that the agent needs to rebuild the mesh while the API server is unavailable.
-func (f Folder) SaveCache(c overlay.Cache) error { return f.save(cacheFile, newMeshRecord(c)) }
+func (f Dir) SaveCache(c overlay.Cache) error { return f.save(cacheFile, newMeshRecord(c)) }
 
 func fileHeader(name string, body []byte) []byte {
 	return fmt.Appendf(nil, "kith %s %d %x\n", name, formatVersion, sha256.Sum256(body))
 }
 
-func (f Folder) save(name string, v any) error {
+func (f Dir) save(name string, v any) error {
 	body, err := json.Marshal(v)
 	if err == nil {
 		err = f.File(name).Write(append(fileHeader(name, body), body...), time.Time{})
@@ -80,7 +80,7 @@ func (f Folder) save(name string, v any) error {
 	return nil
 }
 
-func (f Folder) load(name string, v any) error {
+func (f Dir) load(name string, v any) error {
 	file := f.File(name)
 	text, err := file.Read()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,13 +91,13 @@ func (f Folder) load(name string, v any) error {
 	}
 	first, body, _ := bytes.Cut(text, []byte("\n"))
 	if want := fmt.Appendf(nil, "kith %s %d ", name, formatVersion); !bytes.HasPrefix(first, want) {
-		return fmt.Errorf("%s %w: it does not begin with %q", file, ErrRefused, want)
+		return fmt.Errorf("%s %w: it does not begin with %q", file, ErrInvalidFile, want)
 	}
 	if !bytes.Equal(append(first, '\n'), fileHeader(name, body)) {
-		return fmt.Errorf("%s %w: checksum mismatch: the file was truncated or modified", file, ErrRefused)
+		return fmt.Errorf("%s %w: checksum mismatch: the file was truncated or modified", file, ErrInvalidFile)
 	}
 	if err := json.Unmarshal(body, v); err != nil {
-		return fmt.Errorf("%s %w: %v", file, ErrRefused, err)
+		return fmt.Errorf("%s %w: %v", file, ErrInvalidFile, err)
 	}
 	return nil
 }

@@ -24,24 +24,24 @@ import (
 func sampleCache() overlay.Cache {
 	return overlay.Cache{
 		Nodes: []overlay.Node{{
-			Name: "a", UID: "1", Created: time.Unix(100, 0).UTC(), Requested: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")},
+			Name: "a", UID: "1", Created: time.Unix(100, 0).UTC(), RequestedPodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")},
 			InternalIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, SigningKey: "key", Claim: "claim",
-			Lost: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+			LostIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
 		}},
 		GossipKeys: [][]byte{{1, 2}, {3}},
 	}
 }
 
 func TestCacheAndClaimRoundTrip(t *testing.T) {
-	f := Folder(filepath.Join(t.TempDir(), "state"))
+	f := Dir(filepath.Join(t.TempDir(), "state"))
 	if m, err := f.LoadCache(); err != nil || len(m.Nodes) != 0 {
 		t.Errorf("without a file: got %v, %v, want the zero value", m, err)
 	}
-	if own, err := f.LoadOwn(); err != nil || own.Sealed != nil {
+	if own, err := f.LoadClaim(); err != nil || own.Signed != nil {
 		t.Errorf("without a file: got %v, %v, want the zero value", own, err)
 	}
 	for range 2 {
-		if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1", Sealed: []byte{9}})); err != nil {
+		if err := errors.Join(f.SaveCache(sampleCache()), f.SaveClaim(claim.Stored{UID: "1", Signed: []byte{9}})); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -49,7 +49,7 @@ func TestCacheAndClaimRoundTrip(t *testing.T) {
 	if diff := cmp.Diff(sampleCache(), m, cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" || err != nil {
 		t.Errorf("%s (%v)", diff, err)
 	}
-	if own, err := f.LoadOwn(); err != nil || own.UID != "1" || !bytes.Equal(own.Sealed, []byte{9}) {
+	if own, err := f.LoadClaim(); err != nil || own.UID != "1" || !bytes.Equal(own.Signed, []byte{9}) {
 		t.Errorf("got claim %v, %v, want the saved one", own, err)
 	}
 	entries, _ := os.ReadDir(string(f))
@@ -66,9 +66,9 @@ func TestCacheAndClaimRoundTrip(t *testing.T) {
 // TestCorruptFileIsRejected checks that a state file is rejected entirely, with an error that includes its path, if it
 // is truncated or modified at any offset, or replaced by a different state file.
 func TestCorruptFileIsRejected(t *testing.T) {
-	f := Folder(t.TempDir())
+	f := Dir(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)
-	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1"})); err != nil {
+	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveClaim(claim.Stored{UID: "1"})); err != nil {
 		t.Fatal(err)
 	}
 	good, _ := os.ReadFile(path)
@@ -84,14 +84,14 @@ func TestCorruptFileIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		m, err := f.LoadCache()
-		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), path) || len(m.Nodes) != 0 {
+		if !errors.Is(err, ErrInvalidFile) || !strings.Contains(err.Error(), path) || len(m.Nodes) != 0 {
 			t.Fatalf("%q: got %v, %v, want ErrRefused with the path", text, m, err)
 		}
 	}
 }
 
 func TestLoadSignerGeneratesKeyOnce(t *testing.T) {
-	f := Folder(filepath.Join(t.TempDir(), "state"))
+	f := Dir(filepath.Join(t.TempDir(), "state"))
 	first, err := f.LoadSigner()
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestLoadSignerGeneratesKeyOnce(t *testing.T) {
 }
 
 func TestSignerIsRedactedInLogs(t *testing.T) {
-	s, err := Folder(t.TempDir()).LoadSigner()
+	s, err := Dir(t.TempDir()).LoadSigner()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestSignerIsRedactedInLogs(t *testing.T) {
 // TestRepeatedWriteErrorsAreIdentical checks that a repeated write failure returns the same text, so that callers can
 // log it once, and leaves no temporary file.
 func TestRepeatedWriteErrorsAreIdentical(t *testing.T) {
-	f := Folder(t.TempDir())
+	f := Dir(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)
 	if err := os.MkdirAll(filepath.Join(path, "full"), 0o700); err != nil {
 		t.Fatal(err)
@@ -156,11 +156,11 @@ func TestRepeatedWriteErrorsAreIdentical(t *testing.T) {
 	}
 }
 
-// TestSweepRemovesOnlyTempFiles checks that Sweep removes the temporary files left by a crash, which may contain keys,
+// TestSweepRemovesOnlyTempFiles checks that RemoveTempFiles removes the temporary files left by a crash, which may contain keys,
 // and nothing else.
 func TestSweepRemovesOnlyTempFiles(t *testing.T) {
-	f := Folder(t.TempDir())
-	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1"}), os.Mkdir(filepath.Join(string(f), "ipam.tmp-1"), 0o700)); err != nil {
+	f := Dir(t.TempDir())
+	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveClaim(claim.Stored{UID: "1"}), os.Mkdir(filepath.Join(string(f), "ipam.tmp-1"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"wireguard.keys", "preshared", cacheFile} {
@@ -172,7 +172,7 @@ func TestSweepRemovesOnlyTempFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := f.Sweep(); err != nil {
+	if err := f.RemoveTempFiles(); err != nil {
 		t.Fatal(err)
 	}
 	entries, err := os.ReadDir(string(f))
@@ -182,7 +182,7 @@ func TestSweepRemovesOnlyTempFiles(t *testing.T) {
 	if m, err := f.LoadCache(); err != nil || len(m.Nodes) != 1 {
 		t.Errorf("got cache %v, %v after Sweep, want the saved one", m, err)
 	}
-	if err := Folder(filepath.Join(string(f), "none")).Sweep(); !errors.Is(err, fs.ErrNotExist) {
+	if err := Dir(filepath.Join(string(f), "none")).RemoveTempFiles(); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Sweep of a missing directory: got %v, want ErrNotExist", err)
 	}
 }

@@ -13,11 +13,11 @@ import (
 type File string
 
 // File returns the file with the given name in the state directory.
-func (f Folder) File(name string) File { return File(filepath.Join(string(f), name)) }
+func (f Dir) File(name string) File { return File(filepath.Join(string(f), name)) }
 
-// Sweep removes temporary files left by a crash, because they may contain keys. It must not run concurrently with a
+// RemoveTempFiles removes temporary files left by a crash, because they may contain keys. It must not run concurrently with a
 // write.
-func (f Folder) Sweep() error { return atomicfile.Sweep(string(f)) }
+func (f Dir) RemoveTempFiles() error { return atomicfile.RemoveTempFiles(string(f)) }
 
 func (f File) String() string { return string(f) }
 
@@ -33,8 +33,8 @@ func (f File) Read() ([]byte, error) {
 	return data, nil
 }
 
-// Written returns the file's modification time.
-func (f File) Written() (time.Time, error) {
+// ModTime returns the file's modification time.
+func (f File) ModTime() (time.Time, error) {
 	info, err := os.Stat(string(f))
 	if err != nil {
 		return time.Time{}, err
@@ -43,10 +43,10 @@ func (f File) Written() (time.Time, error) {
 }
 
 // Write atomically replaces the file's contents, creating the directory if needed. A repeated failure always has the
-// same error text. [File.Written] then returns written, or the time of the write if written is zero.
+// same error text. [File.ModTime] then returns written, or the time of the write if written is zero.
 func (f File) Write(data []byte, written time.Time) error {
 	if err := os.MkdirAll(filepath.Dir(string(f)), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.WriteDated(string(f), data, 0o600, written)
+	return atomicfile.WriteWithModTime(string(f), data, 0o600, written)
 }

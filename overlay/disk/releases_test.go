@@ -19,35 +19,35 @@ import (
 
 // releases returns the names of the testdata directories, one per release, oldest first. Kith supports rolling back to
 // every release except the oldest. e1667523, 46d732a5, 6f7a5da8, 0dbba369 and 639240e9 have no directory, because they
-// write the same bytes as c242c0ec. 0dbba369 adds the field Lost only for a node that has lost an IP.
+// write the same bytes as c242c0ec. 0dbba369 adds the field LostIPs only for a node that has lost an IP.
 func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec"} }
 
 // decodedState is the decoded content of a state directory.
 type decodedState struct {
 	keys    *wireguard.Keyring
 	signer  disk.Signer
-	own     claim.Own
+	own     claim.Stored
 	cache   overlay.Cache
 	secrets []preshared.Secret
 }
 
-func copyReleaseState(t *testing.T, release string) disk.Folder {
+func copyReleaseState(t *testing.T, release string) disk.Dir {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", release))); err != nil {
 		t.Fatal(err)
 	}
-	return disk.Folder(dir)
+	return disk.Dir(dir)
 }
 
-func loadState(t *testing.T, f disk.Folder) (s decodedState) {
+func loadState(t *testing.T, f disk.Dir) (s decodedState) {
 	t.Helper()
 	var errs [5]error
 	s.keys, errs[0] = wireguard.LoadKeys(f.File(wireguard.KeyFile))
 	s.signer, errs[1] = f.LoadSigner()
-	s.own, errs[2] = f.LoadOwn()
+	s.own, errs[2] = f.LoadClaim()
 	s.cache, errs[3] = f.LoadCache()
-	s.secrets, errs[4] = f.LoadSecrets()
+	s.secrets, errs[4] = f.LoadPresharedKeys()
 	if err := errors.Join(errs[:]...); err != nil {
 		t.Fatal(err)
 	}
@@ -61,28 +61,28 @@ func TestMeshIsRestoredFromStateFilesOfEveryRelease(t *testing.T) {
 		t.Run(release, func(t *testing.T) {
 			s := loadState(t, copyReleaseState(t, release))
 			public, generation := s.keys.Public()
-			signed, err := claim.Parse(s.own.Sealed)
+			signed, err := claim.Parse(s.own.Signed)
 			if err != nil {
 				t.Fatal(err)
 			}
 			own, err := signed.Verify("n1", s.own.UID, s.signer.Public())
-			if err != nil || own.Keys != public || own.Generation != generation || own.Settled != 2 || own.Epoch != 1700000000 {
+			if err != nil || own.Keys != public || own.Generation != generation || own.SettledGeneration != 2 || own.Epoch != 1700000000 {
 				t.Errorf("own claim: %+v, %v", own, err)
 			}
 			claims := claim.NewStore(7950)
-			claims.SetNodes(overlay.Claimants(s.cache.Nodes))
-			nodes := overlay.Grant(overlay.Bounds{Self: "n1"}, overlay.Reached(s.cache.Nodes, claims), s.cache.Nodes).Nodes
+			claims.SetNodes(overlay.ClaimNodes(s.cache.Nodes))
+			nodes := overlay.Grant(overlay.Bounds{Self: "n1"}, overlay.WithEndpointIPs(s.cache.Nodes, claims), s.cache.Nodes).Nodes
 			mesh, problems := overlay.Compute(overlay.Local{Name: "n1", Keys: public, UnderlayMTU: 1500}, nodes, claims.Claims(), nil)
 			if len(problems) > 0 || len(mesh.Routes) != 2 || len(mesh.Lanes[0].Peers) != 1 {
 				t.Fatalf("routes %v, problems %v", mesh.Routes, problems)
 			}
 			peer := mesh.Lanes[0].Peers[0]
 			const want = "192.0.2.2:51820 [10.244.2.0/24 fd00:244:0:2::/64] [203.0.113.2] map[zone:a] 2"
-			if got := fmt.Sprint(peer.Endpoint, peer.AllowedIPs, nodes[1].Stated, nodes[1].Labels, len(s.cache.GossipKeys)); got != want {
+			if got := fmt.Sprint(peer.Endpoint, peer.AllowedIPs, nodes[1].UnverifiedIPs, nodes[1].Labels, len(s.cache.GossipKeys)); got != want {
 				t.Errorf("got %s, want %s", got, want)
 			}
 			secret := preshared.Secret{
-				Pair: preshared.Pair{Own: public[0], Other: peer.Key}, Key: overlay.Preshared(bytes.Repeat([]byte{7}, 32)), Number: 5,
+				KeyPair: preshared.KeyPair{Local: public[0], Remote: peer.Key}, Key: overlay.PresharedKey(bytes.Repeat([]byte{7}, 32)), Sequence: 5,
 			}
 			if !slices.Equal(s.secrets, []preshared.Secret{secret}) {
 				t.Errorf("preshared keys: %v", s.secrets)
@@ -103,11 +103,11 @@ func checkRewrittenState(t *testing.T, release string) {
 	f := copyReleaseState(t, release)
 	s := loadState(t, f)
 	claims := claim.NewStore(7950)
-	claims.SetNodes(overlay.Claimants(s.cache.Nodes))
+	claims.SetNodes(overlay.ClaimNodes(s.cache.Nodes))
 	own := claims.Claims()[0]
-	sealed, err := claim.Sign(own, s.signer.Sign, [claim.Lanes]claim.Signer{s.keys.Prover(own.Keys[0]), s.keys.Prover(own.Keys[1])})
+	sealed, err := claim.Sign(own, s.signer.Sign, [claim.Lanes]claim.Signer{s.keys.SignerFor(own.Keys[0]), s.keys.SignerFor(own.Keys[1])})
 	err = errors.Join(err, os.RemoveAll(string(f)),
-		f.SaveOwn(claim.Own{UID: own.UID, Sealed: sealed}), f.SaveCache(s.cache), f.SaveSecrets(s.secrets), s.keys.Label(own.Generation))
+		f.SaveClaim(claim.Stored{UID: own.UID, Signed: sealed}), f.SaveCache(s.cache), f.SavePresharedKeys(s.secrets), s.keys.Renumber(own.Generation))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,19 +123,19 @@ func checkRewrittenState(t *testing.T, release string) {
 // TestStoredKeysAreDiscardedOnlyIfCopiedFromAnotherNode checks that keys are replaced only on proof that they belong to
 // another node.
 func TestStoredKeysAreDiscardedOnlyIfCopiedFromAnotherNode(t *testing.T) {
-	intact := func(disk.Folder) error { return nil }
-	without := func(name string) func(disk.Folder) error {
-		return func(f disk.Folder) error { return os.Remove(f.File(name).String()) }
+	intact := func(disk.Dir) error { return nil }
+	without := func(name string) func(disk.Dir) error {
+		return func(f disk.Dir) error { return os.Remove(f.File(name).String()) }
 	}
 	for name, c := range map[string]struct {
 		node   string
-		damage func(disk.Folder) error
+		damage func(disk.Dir) error
 		cloned bool
 	}{
 		"same node":           {"n1", intact, false},
 		"lost signing key":    {"n1", without("signing.key"), false},
 		"lost claim":          {"n1", without("claim"), false},
-		"corrupt claim":       {"n1", func(f disk.Folder) error { return f.File("claim").Write([]byte("x"), time.Time{}) }, false},
+		"corrupt claim":       {"n1", func(f disk.Dir) error { return f.File("claim").Write([]byte("x"), time.Time{}) }, false},
 		"clone":               {"n3", intact, true},
 		"interrupted discard": {"n3", without("signing.key"), true},
 	} {

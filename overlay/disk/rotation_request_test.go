@@ -7,7 +7,7 @@ import "testing"
 func TestRotationRequestKeepsItsFormat(t *testing.T) {
 	const stored = "kith rotation-request 1 087264bedf692c94b3884c805b55e2b6f379902885b232c6ffa9ab158d9f1510\n" +
 		`{"generation":7}`
-	f := Folder(t.TempDir())
+	f := Dir(t.TempDir())
 	if got, err := f.LoadRotationRequest(); got != 0 || err != nil {
 		t.Errorf("without a file: got generation %d and error %v, want 0 and none", got, err)
 	}

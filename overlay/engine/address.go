@@ -11,10 +11,10 @@ import (
 )
 
 // Address returns this node's underlay IP: the IP that the configuration selects, or else the Node's InternalIP, or
-// else the source IP of the route to the API server. It also records any error for [Self.Obstacle] to report.
-func (s *Self) Address() (netip.Addr, error) {
+// else the source IP of the route to the API server. It also records any error for [LocalNode.NotReadyReason] to report.
+func (s *LocalNode) Address() (netip.Addr, error) {
 	address, err := s.selectAddress()
-	s.SetObstacle(err)
+	s.SetError(err)
 	return address, err
 }
 
@@ -30,12 +30,12 @@ const missingAddressGrace = time.Minute
 //
 // A tunneled IP is then published as lost while the Node lists it. Otherwise all nodes would stop encrypting its traffic
 // until some seconds after it is back.
-func (s *Self) addressesToPublish(self overlay.Node, local []netip.Addr) (verified, lost []netip.Addr) {
+func (s *LocalNode) addressesToPublish(self overlay.Node, local []netip.Addr) (verified, lost []netip.Addr) {
 	var missing []netip.Addr
 	lastSeen := map[netip.Addr]time.Time{}
-	for _, ip := range self.Found(slices.Concat(local, self.Own, self.Lost)) {
+	for _, ip := range self.FilterKnownIPs(slices.Concat(local, self.InterfaceIPs, self.LostIPs)) {
 		switch {
-		case slices.Contains(local, ip), slices.Contains(self.Reached, ip):
+		case slices.Contains(local, ip), slices.Contains(self.EndpointIPs, ip):
 			verified, lastSeen[ip] = append(verified, ip), time.Now()
 		case isReplacedEndpoint(self, ip), s.isOnAnotherNode(ip):
 		case time.Since(s.lastSeen[ip]) < missingAddressGrace:
@@ -52,40 +52,40 @@ func (s *Self) addressesToPublish(self overlay.Node, local []netip.Addr) (verifi
 // has moved to another IP of that family.
 func isReplacedEndpoint(self overlay.Node, ip netip.Addr) bool {
 	sameFamily := func(endpoint netip.Addr) bool { return endpoint.Is4() == ip.Is4() }
-	return slices.Index(self.Own, ip) == 0 && slices.ContainsFunc(self.Reached, sameFamily)
+	return slices.Index(self.InterfaceIPs, ip) == 0 && slices.ContainsFunc(self.EndpointIPs, sameFamily)
 }
 
-func (s *Self) isOnAnotherNode(ip netip.Addr) bool {
+func (s *LocalNode) isOnAnotherNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(s.Nodes.List(), func(n overlay.Node) bool {
-		return n.Name != s.Name && slices.Contains(slices.Concat(n.Own, n.Secondary), ip)
+		return n.Name != s.Name && slices.Contains(slices.Concat(n.InterfaceIPs, n.SecondaryIPs), ip)
 	})
 }
 
-// LostFamily returns a lost node IP: one that the node publishes and no interface has, or an InternalIP in whose family
+// LostIP returns a lost node IP: one that the node publishes and no interface has, or an InternalIP in whose family
 // the node has no address. The tunnels use only one IP, so they do not show the loss. The kernel deletes an interface's
 // IPv6 addresses when its MTU falls below 1280, for example.
-func (s *Self) LostFamily() (netip.Addr, bool) {
+func (s *LocalNode) LostIP() (netip.Addr, bool) {
 	self, _ := s.Node()
 	local, err := s.Interfaces.Addresses()
 	if err != nil { // Obstacle reports it
 		return netip.Addr{}, false
 	}
-	for _, ip := range slices.Concat(self.Own, self.Lost) {
-		if !slices.ContainsFunc(local, func(p overlay.Placed) bool { return p.Addr == ip }) {
+	for _, ip := range slices.Concat(self.InterfaceIPs, self.LostIPs) {
+		if !slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool { return p.Addr == ip }) {
 			return ip, true
 		}
 	}
 	if len(self.InternalIPs) < 2 {
 		return netip.Addr{}, false
 	}
-	return withoutLocalFamily(self.InternalIPs, local, s.OwnInterfaces)
+	return withoutLocalFamily(self.InternalIPs, local, s.InterfacePrefix)
 }
 
 // withoutLocalFamily returns the first listed IP whose family has no global address outside Kith's interfaces. It does
 // not look for the IP itself, because a Node may list an IP that NAT translates.
-func withoutLocalFamily(listed []netip.Addr, local []overlay.Placed, ownInterfaces string) (netip.Addr, bool) {
+func withoutLocalFamily(listed []netip.Addr, local []overlay.InterfaceAddr, ownInterfaces string) (netip.Addr, bool) {
 	for _, ip := range listed {
-		if !slices.ContainsFunc(local, func(p overlay.Placed) bool {
+		if !slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool {
 			return p.Addr.Is4() == ip.Is4() && p.Addr.IsGlobalUnicast() && !strings.HasPrefix(p.Interface, ownInterfaces)
 		}) {
 			return ip, true
@@ -94,10 +94,10 @@ func withoutLocalFamily(listed []netip.Addr, local []overlay.Placed, ownInterfac
 	return netip.Addr{}, false
 }
 
-func (s *Self) selectAddress() (netip.Addr, error) {
+func (s *LocalNode) selectAddress() (netip.Addr, error) {
 	self, _ := s.Node()
 	switch {
-	case s.Choice.Interface != "" || len(s.Choice.CIDRs) > 0 || s.Choice.Reaches != "":
+	case s.Selector.Interface != "" || len(s.Selector.CIDRs) > 0 || s.Selector.Reaches != "":
 		return s.configuredAddress(self)
 	case len(self.InternalIPs) == 0 && s.APIServers != nil:
 		return s.fallbackAddress()
@@ -111,30 +111,30 @@ func (s *Self) selectAddress() (netip.Addr, error) {
 // The IP that this node already advertises is preferred, so that the IP does not change when the status is cleared or
 // the API server is unavailable. Otherwise the result is the source IP of the route to the API server. Peers learn the
 // IP from this node's signed advertisement, and overlay.Grant rejects it if it belongs to another node.
-func (s *Self) fallbackAddress() (netip.Addr, error) {
+func (s *LocalNode) fallbackAddress() (netip.Addr, error) {
 	local, err := s.Interfaces.Addresses()
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	servers := s.APIServers()
 	for _, addr := range slices.Concat(s.advertisedAddresses(), sourceAddresses(servers, s.Interfaces.SourceTo)) {
-		assigned := slices.ContainsFunc(local, func(p overlay.Placed) bool {
-			return p.Addr == addr && !strings.HasPrefix(p.Interface, s.OwnInterfaces)
+		assigned := slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool {
+			return p.Addr == addr && !strings.HasPrefix(p.Interface, s.InterfacePrefix)
 		})
-		if assigned && addr.IsGlobalUnicast() && (s.Choice.Family == overlay.Auto || s.Choice.Family == overlay.FamilyOf(addr)) {
+		if assigned && addr.IsGlobalUnicast() && (s.Selector.Family == overlay.Auto || s.Selector.Family == overlay.FamilyOf(addr)) {
 			return addr, nil
 		}
 	}
 	return netip.Addr{}, fmt.Errorf("node %s has no InternalIP, and no address of family %s with a route to the API server (known endpoints: %v): "+
-		"set the kubelet's --node-ip, or underlay.interface in Kith's configuration", s.Name, s.Choice.Family, servers)
+		"set the kubelet's --node-ip, or underlay.interface in Kith's configuration", s.Name, s.Selector.Family, servers)
 }
 
 // configuredAddress returns the local IP that matches the underlay configuration. If several match, it prefers the
 // InternalIP, then the IP that this node already advertises.
-func (s *Self) configuredAddress(self overlay.Node) (netip.Addr, error) {
-	choice, claimed := s.Choice, s.advertisedAddresses()
+func (s *LocalNode) configuredAddress(self overlay.Node) (netip.Addr, error) {
+	choice, claimed := s.Selector, s.advertisedAddresses()
 	if choice.Reaches != "" {
-		to, err := s.Targets()
+		to, err := s.ResolveReaches()
 		switch {
 		case err == nil:
 			choice.Sources = sourceAddresses(to, s.Interfaces.SourceTo)
@@ -148,12 +148,12 @@ func (s *Self) configuredAddress(self overlay.Node) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	local = slices.DeleteFunc(local, func(p overlay.Placed) bool { return strings.HasPrefix(p.Interface, s.OwnInterfaces) })
-	return choice.Pick(local, slices.Concat(self.InternalIPs, claimed))
+	local = slices.DeleteFunc(local, func(p overlay.InterfaceAddr) bool { return strings.HasPrefix(p.Interface, s.InterfacePrefix) })
+	return choice.Select(local, slices.Concat(self.InternalIPs, claimed))
 }
 
 // advertisedAddresses returns the WireGuard endpoint IPs in this node's current claim (its signed advertisement).
-func (s *Self) advertisedAddresses() []netip.Addr {
+func (s *LocalNode) advertisedAddresses() []netip.Addr {
 	current, _ := s.Claim.Current()
 	var out []netip.Addr
 	for _, endpoint := range current.Endpoints {
@@ -163,7 +163,7 @@ func (s *Self) advertisedAddresses() []netip.Addr {
 }
 
 // interfaceAddresses returns the IPs of all local interfaces.
-func (s *Self) interfaceAddresses() ([]netip.Addr, error) {
+func (s *LocalNode) interfaceAddresses() ([]netip.Addr, error) {
 	all, err := s.Interfaces.Addresses()
 	out := make([]netip.Addr, len(all))
 	for i, p := range all {
@@ -185,8 +185,8 @@ func sourceAddresses(to []netip.Addr, source func(netip.Addr) (netip.Addr, error
 
 // internalAddress returns the node's InternalIP. If no interface has that IP, as when the node's IP has changed but the
 // Node's status has not, it returns the source IP of the route to the other nodes.
-func (s *Self) internalAddress(self overlay.Node) (netip.Addr, error) {
-	family := s.Choice.Family
+func (s *LocalNode) internalAddress(self overlay.Node) (netip.Addr, error) {
+	family := s.Selector.Family
 	wanted := slices.DeleteFunc(slices.Clone(self.InternalIPs), func(ip netip.Addr) bool {
 		return family != overlay.Auto && overlay.FamilyOf(ip) != family
 	})
@@ -213,7 +213,7 @@ func (s *Self) internalAddress(self overlay.Node) (netip.Addr, error) {
 // loopback or pod IP as its own.
 func sourceTowardPeers(nodes []overlay.Node, self overlay.Node, family overlay.Family, source func(netip.Addr) (netip.Addr, error)) (netip.Addr, bool) {
 	for _, n := range nodes {
-		for _, ip := range n.Underlay() {
+		for _, ip := range n.UnderlayIPs() {
 			if n.Name == self.Name || overlay.FamilyOf(ip) != family {
 				continue
 			}

@@ -46,7 +46,7 @@ func TestNodeThatLostAnIPFamilyIsDetected(t *testing.T) {
 	}{
 		{"2001:db8::1", "eth0", false}, {"2001:db8::2", "eth1", false}, {"fe80::1", "eth0", true}, {"::1", "lo", true}, {"fd00:1::1", "kith0", true},
 	} {
-		local := []overlay.Placed{{Addr: listed[0], Interface: "eth0"}, {Addr: netip.MustParseAddr(tt.address), Interface: tt.device}}
+		local := []overlay.InterfaceAddr{{Addr: listed[0], Interface: "eth0"}, {Addr: netip.MustParseAddr(tt.address), Interface: tt.device}}
 		if ip, lost := withoutLocalFamily(listed, local, "kith"); lost != tt.lost || lost && ip != listed[1] {
 			t.Errorf("%s on %s: got %s and %t, want %t", tt.address, tt.device, ip, lost, tt.lost)
 		}

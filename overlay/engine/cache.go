@@ -41,8 +41,8 @@ type Cache struct {
 	Nodes      *Nodes
 	Claims     *Claims
 	GossipKeys GossipKeys
-	// ServerPorts returns the API server's ports. It may be nil.
-	ServerPorts func() []uint16
+	// APIServerPorts returns the API server's ports. It may be nil.
+	APIServerPorts func() []uint16
 	// JoinedUID returns the value of overlay.Cache.JoinedUID. It may be nil.
 	JoinedUID func() *string
 	// PodRange returns what the guard of the pod range has learned. It may be nil.
@@ -58,8 +58,8 @@ type Cache struct {
 // minSaveInterval is the minimum time between two writes of the cache file by Run.
 const minSaveInterval = time.Second
 
-// Touch notifies Run that the state to save may have changed.
-func (c *Cache) Touch() { c.changed.Notify() }
+// MarkDirty notifies Run that the state to save may have changed.
+func (c *Cache) MarkDirty() { c.changed.Notify() }
 
 // Run saves the cache whenever its contents change, until ctx is canceled.
 func (c *Cache) Run(ctx context.Context) error {
@@ -101,11 +101,11 @@ func (c *Cache) saveIfChanged() bool {
 // snapshot returns the state to save, and false if the gossip keys or the Nodes are not known yet.
 func (c *Cache) snapshot() (overlay.Cache, bool) {
 	keys, err := c.GossipKeys.Keys()
-	nodes := c.Claims.Published(c.Nodes.List())
+	nodes := c.Claims.WithVerifiedClaims(c.Nodes.List())
 	slices.SortFunc(nodes, func(x, y overlay.Node) int { return cmp.Compare(x.Name, y.Name) })
 	cache := overlay.Cache{Nodes: nodes, GossipKeys: keys}
-	if c.ServerPorts != nil {
-		cache.ServerPorts = c.ServerPorts()
+	if c.APIServerPorts != nil {
+		cache.APIServerPorts = c.APIServerPorts()
 	}
 	if c.JoinedUID != nil {
 		cache.JoinedUID = c.JoinedUID()

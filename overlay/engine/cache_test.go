@@ -71,11 +71,11 @@ func (n *laneTestNode) signedClaim(t *testing.T, epoch uint64) []byte {
 	c := n.claim
 	c.Epoch = epoch
 	ring := n.keys.(*wireguard.Keyring)
-	sealed, err := claim.Sign(c, n.sign, [claim.Lanes]claim.Signer{ring.Prover(c.Keys[0]), ring.Prover(c.Keys[1])})
+	signed, err := claim.Sign(c, n.sign, [claim.Lanes]claim.Signer{ring.SignerFor(c.Keys[0]), ring.SignerFor(c.Keys[1])})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return sealed
+	return signed
 }
 
 // annotatedNodes returns the nodes' Node objects, each annotated with a claim of the given epoch.
@@ -126,7 +126,7 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
 	for _, n := range all {
 		from := netip.AddrPortFrom(n.node.InternalIPs[0], 7946)
-		if err := a.Claims.Verify(claim.Heard{Name: n.node.Name, Address: from, Record: n.signedClaim(t, 2)}); err != nil {
+		if err := a.Claims.Verify(claim.GossipClaim{Name: n.node.Name, Address: from, Record: n.signedClaim(t, 2)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -142,7 +142,7 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 	if plan := overlay.Diff(o.deviceState, all[0].desiredMesh(o, keys, paths)); !plan.Empty() {
 		t.Errorf("got a plan after a restart, want none:\n%s", plan)
 	}
-	if kept, err := all[0].stateDir.LoadSecrets(); err != nil || len(kept) != claim.Lanes {
+	if kept, err := all[0].stateDir.LoadPresharedKeys(); err != nil || len(kept) != claim.Lanes {
 		t.Errorf("got %d preshared keys on disk (%v), want one per lane", len(kept), err)
 	}
 	old[1].UID = "reborn"
@@ -164,7 +164,7 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 	a := newCacheFromDisk(t, all[0])
 	a.Claims.SetNodes(a.Nodes.List())
 	from := netip.AddrPortFrom(victim.node.InternalIPs[0], 7946)
-	if err := a.Claims.Verify(claim.Heard{Name: "n2", Address: from, Record: victim.signedClaim(t, 2)}); err != nil {
+	if err := a.Claims.Verify(claim.GossipClaim{Name: "n2", Address: from, Record: victim.signedClaim(t, 2)}); err != nil {
 		t.Fatal(err)
 	}
 	waitUntilCached(t, a, victim.signedClaim(t, 2))
@@ -186,7 +186,7 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 		}
 		changed := a.Claims.Changed()
 		<-changed // drain the notification for the earlier claims
-		a.Claims.Accept(map[string]claim.Acceptance{"n2": {UID: thief.node.UID, Key: thief.claim.Signing}})
+		a.Claims.SetAcceptedKeys(map[string]claim.Acceptance{"n2": {UID: thief.node.UID, Key: thief.claim.SigningKey}})
 		select {
 		case <-changed:
 		default:
@@ -206,13 +206,13 @@ func TestAdvertisedIPOverridesNodeStatusForIPBlocks(t *testing.T) {
 	a := newCacheFromDisk(t, all[0])
 	nodes := annotatedNodes(t, all, 1)
 	for i := range nodes {
-		nodes[i].Requested = nodes[i].PodCIDRs
+		nodes[i].RequestedPodCIDRs = nodes[i].PodCIDRs
 	}
 	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7", "192.0.2.2", "2001:db8::2")
 	nodeIPs := func() []netip.Addr {
-		granted := overlay.Grant(overlay.Bounds{Self: "n1"}, a.Claims.Reached(nodes), nil).Nodes
-		n := policy.Node{Addresses: granted[1].Addresses, Stated: granted[1].Stated, Mesh: overlay.MeshAddresses(granted[1].PodCIDRs)}
-		return slices.Concat([]netip.Addr{n.Behind(n.Mesh[0], policy.Accept)}, n.Addresses, n.Stated)
+		granted := overlay.Grant(overlay.Bounds{Self: "n1"}, a.Claims.WithEndpointIPs(nodes), nil).Nodes
+		n := policy.Node{Addresses: granted[1].Addresses, UnverifiedIPs: granted[1].UnverifiedIPs, MeshIPs: overlay.MeshAddresses(granted[1].PodCIDRs)}
+		return slices.Concat([]netip.Addr{n.NodeIPForMeshIP(n.MeshIPs[0], policy.Accept)}, n.Addresses, n.UnverifiedIPs)
 	}
 	if got, want := nodeIPs(), kithtest.Addrs("203.0.113.7", "203.0.113.7", "2001:db8::2", "192.0.2.2"); !slices.Equal(got, want) {
 		t.Errorf("without a claim %v, want %v", got, want)
@@ -280,7 +280,7 @@ func waitUntilCached(t *testing.T, a *Cache, record []byte) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	done := make(chan error)
 	go func() { done <- a.Run(ctx) }()
-	a.Touch()
+	a.MarkDirty()
 	for found := false; !found; {
 		m, err := a.Store.LoadCache()
 		if err != nil || ctx.Err() != nil {

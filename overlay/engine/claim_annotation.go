@@ -40,11 +40,11 @@ func (a *claimAnnotation) update(current claim.Claim, signed []byte, now time.Ti
 
 func (a *claimAnnotation) delayFor(current claim.Claim) time.Duration {
 	rest := current
-	rest.Epoch, rest.Settled = a.claim.Epoch, a.claim.Settled
+	rest.Epoch, rest.SettledGeneration = a.claim.Epoch, a.claim.SettledGeneration
 	switch {
-	case !claimsEqual(rest, a.claim) || current.Settled > a.claim.Settled:
+	case !claimsEqual(rest, a.claim) || current.SettledGeneration > a.claim.SettledGeneration:
 		return 0
-	case current.Settled < a.claim.Settled:
+	case current.SettledGeneration < a.claim.SettledGeneration:
 		return unsettledClaimDelay
 	}
 	return reissuedClaimDelay

@@ -29,7 +29,7 @@ func TestOnlyClaimsThatLowerOrRestoreTheSettledGenerationWait(t *testing.T) {
 		{"the rotation ends", 0, 7, 3, 3, 7},
 	} {
 		now = now.Add(step.after)
-		current := claim.Claim{Epoch: uint64(step.epoch), Generation: step.generation, Settled: step.settled}
+		current := claim.Claim{Epoch: uint64(step.epoch), Generation: step.generation, SettledGeneration: step.settled}
 		if got := a.update(current, []byte{step.epoch}, now); got[0] != step.wantEpoch {
 			t.Errorf("%s: got the claim of epoch %d, want %d", step.what, got[0], step.wantEpoch)
 		}

@@ -30,7 +30,7 @@ type Claims struct {
 	// time of the last rejection that is a problem, with keys like those of lastLogged
 	lastRejected map[claim.Rejection]time.Time
 	// when gossip last had a claim that fits no known Node; zero if the Nodes have changed since
-	unknownNodeHeard time.Time
+	unknownNodeSeenAt time.Time
 }
 
 const (
@@ -52,7 +52,7 @@ func NewClaims(log *slog.Logger, gossipPort uint16) *Claims {
 func (c *Claims) Changed() <-chan struct{} { return c.changed.Subscribe() }
 
 // Verify checks a claim received through gossip, and stores it if it is valid and newer.
-func (c *Claims) Verify(h claim.Heard) error {
+func (c *Claims) Verify(h claim.GossipClaim) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.store.Revision()
@@ -62,29 +62,29 @@ func (c *Claims) Verify(h claim.Heard) error {
 	}
 	var r claim.Rejection
 	if errors.As(err, &r) {
-		c.noteRejection(r)
+		c.recordRejection(r)
 	}
 	if r.Cause == claim.UnknownNode || r.Cause == claim.BadSignature { // a signature covers the Node's UID
-		c.unknownNodeHeard = c.now()
+		c.unknownNodeSeenAt = c.now()
 	}
 	return err
 }
 
-// HearsUnknownNode reports whether gossip has a member whose Node is new, or has registered again, but has not reached
+// SeesUnknownNode reports whether gossip has a member whose Node is new, or has registered again, but has not reached
 // SetNodes.
-func (c *Claims) HearsUnknownNode() bool {
+func (c *Claims) SeesUnknownNode() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.now().Sub(c.unknownNodeHeard) < unknownNodeRetention
+	return c.now().Sub(c.unknownNodeSeenAt) < unknownNodeRetention
 }
 
-// Conflict records that gossip reported a live member at a second address.
-func (c *Claims) Conflict(name string) {
+// ReportAddressConflict records that gossip reported a live member at a second address.
+func (c *Claims) ReportAddressConflict(name string) {
 	r := claim.Rejection{Node: name, Cause: claim.AddressConflict, Detail: "it gossips from two addresses: its address changed, or two nodes have the same name"}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.store.Reject(r)
-	c.noteRejection(r)
+	c.recordRejection(r)
 }
 
 // SetNodes updates the store with the current list of Nodes, and returns the verified claim of each node that has one.
@@ -93,54 +93,54 @@ func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 	defer c.mu.Unlock()
 	c.nodeCount = len(nodes)
 	before := c.store.Revision()
-	for _, r := range c.store.SetNodes(overlay.Claimants(nodes)) {
-		c.noteRejection(r)
+	for _, r := range c.store.SetNodes(overlay.ClaimNodes(nodes)) {
+		c.recordRejection(r)
 	}
 	if c.store.Revision() != before {
-		c.unknownNodeHeard = time.Time{}
+		c.unknownNodeSeenAt = time.Time{}
 		c.changed.Notify() // the validation of pod CIDRs and node IPs depends on the claims, and must run again
 	}
 	return c.store.Claims()
 }
 
-// FollowKeys disables signing key pinning, so that the key in each Node's annotation is always used.
-func (c *Claims) FollowKeys() {
+// DisablePinning disables signing key pinning, so that the key in each Node's annotation is always used.
+func (c *Claims) DisablePinning() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.store.FollowKeys()
+	c.store.DisablePinning()
 }
 
-// Reached returns a copy of nodes in which each Reached field lists the endpoint IPs in that node's claim.
-func (c *Claims) Reached(nodes []overlay.Node) []overlay.Node {
+// WithEndpointIPs returns a copy of nodes in which each WithEndpointIPs field lists the endpoint IPs in that node's claim.
+func (c *Claims) WithEndpointIPs(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return overlay.Reached(nodes, c.store)
+	return overlay.WithEndpointIPs(nodes, c.store)
 }
 
-// Accept sets the new signing keys that administrators have accepted, by node name.
-func (c *Claims) Accept(all map[string]claim.Acceptance) {
+// SetAcceptedKeys sets the new signing keys that administrators have accepted, by node name.
+func (c *Claims) SetAcceptedKeys(all map[string]claim.Acceptance) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.store.Accept(all)
+	c.store.SetAcceptedKeys(all)
 	c.changed.Notify()
 }
 
-// Published returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
-func (c *Claims) Published(nodes []overlay.Node) []overlay.Node {
+// WithVerifiedClaims returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
+func (c *Claims) WithVerifiedClaims(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return overlay.Published(nodes, c.store)
+	return overlay.WithVerifiedClaims(nodes, c.store)
 }
 
 // Rejected returns the counts of rejected claims, by node and cause.
-func (c *Claims) Rejected() []claim.Rejections {
+func (c *Claims) Rejected() []claim.RejectionCount {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.store.Rejected()
 }
 
-// noteRejection records the time of a rejection for Diagnostics, and logs the rejection.
-func (c *Claims) noteRejection(r claim.Rejection) {
+// recordRejection records the time of a rejection for Diagnostics, and logs the rejection.
+func (c *Claims) recordRejection(r claim.Rejection) {
 	now, key := c.now(), claim.Rejection{Node: r.Node, Cause: r.Cause}
 	if !r.Cause.Stale() {
 		c.lastRejected[key] = now

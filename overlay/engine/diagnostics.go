@@ -82,12 +82,12 @@ func keyChangeProblem(c claim.KeyChange) agentapi.Problem {
 		Code:    agentapi.CodeSigningKeyChanged,
 		Object:  "node " + c.Node,
 		Subject: c.Key.String(),
-		Detail:  fmt.Sprintf("signing key %s does not match pinned key %s and is ignored", c.Key, c.Held),
+		Detail:  fmt.Sprintf("signing key %s does not match pinned key %s and is ignored", c.Key, c.PinnedKey),
 		Remedy:  fmt.Sprintf("If the node lost /var/lib/kith, run `kubectl kith mesh accept %s`. Otherwise, check who modified the Node.", c.Node),
 	})
 	if c.Key == (claim.SigningKey{}) {
 		p.Subject = ""
-		p.Detail = fmt.Sprintf("annotation %s is not a valid key, so pinned key %s stays in use", claim.SigningKeyAnnotation, c.Held)
+		p.Detail = fmt.Sprintf("annotation %s is not a valid key, so pinned key %s stays in use", claim.SigningKeyAnnotation, c.PinnedKey)
 		p.Remedy = "The node's agent restores the annotation. Check who modified the Node."
 	}
 	return p
@@ -116,20 +116,20 @@ func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 func BlockedGossip(nodes []overlay.Node, paths []path.Path, failures map[netip.Addr]overlay.DialFailure, port uint16) []agentapi.Problem {
 	responsive := make(map[string]time.Time, len(paths))
 	for _, p := range paths {
-		responsive[p.Node] = p.Responsive
+		responsive[p.Node] = p.ResponsiveSince
 	}
 	var out []agentapi.Problem
 	for _, n := range nodes {
 		since := responsive[n.Name]
-		if since.IsZero() || len(n.Reached) == 0 {
+		if since.IsZero() || len(n.EndpointIPs) == 0 {
 			continue
 		}
-		f := failures[n.Reached[0]]
+		f := failures[n.EndpointIPs[0]]
 		blockedFor := min(f.Last.Sub(f.First), f.Last.Sub(since))
 		out = append(out, problems.AfterGrace(blockedFor, agentapi.Problem{
 			Code:   agentapi.CodeGossipPortBlocked,
 			Object: "node " + n.Name,
-			Detail: fmt.Sprintf("gossip port %s is unreachable, although the agent responds through the tunnel", netip.AddrPortFrom(n.Reached[0], port)),
+			Detail: fmt.Sprintf("gossip port %s is unreachable, although the agent responds through the tunnel", netip.AddrPortFrom(n.EndpointIPs[0], port)),
 			Remedy: fmt.Sprintf("Allow TCP and UDP port %d between all nodes, and check that all agents use the same gossip.port.", port),
 		})...)
 	}

@@ -16,7 +16,7 @@ import (
 
 func TestRestartingAgentIsNotReportedAsBlockedGossipPort(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(1000+second, 0) }
-	nodes := []overlay.Node{{Name: "n2", Reached: kithtest.Addrs("192.0.2.2")}}
+	nodes := []overlay.Node{{Name: "n2", EndpointIPs: kithtest.Addrs("192.0.2.2")}}
 	for name, c := range map[string]struct {
 		responsive time.Time
 		failure    overlay.DialFailure
@@ -28,8 +28,8 @@ func TestRestartingAgentIsNotReportedAsBlockedGossipPort(t *testing.T) {
 		"stopped":       {time.Time{}, overlay.DialFailure{First: at(10), Last: at(60)}, 0},
 		"just returned": {at(58), overlay.DialFailure{First: at(10), Last: at(60)}, 0},
 	} {
-		failures := map[netip.Addr]overlay.DialFailure{nodes[0].Reached[0]: c.failure}
-		if got := BlockedGossip(nodes, []path.Path{{Node: "n2", Responsive: c.responsive}}, failures, 7950); len(got) != c.want {
+		failures := map[netip.Addr]overlay.DialFailure{nodes[0].EndpointIPs[0]: c.failure}
+		if got := BlockedGossip(nodes, []path.Path{{Node: "n2", ResponsiveSince: c.responsive}}, failures, 7950); len(got) != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -48,14 +48,14 @@ func (f *fakeRoutes) Conflicts(m overlay.Mesh) ([]overlay.RouteConflict, error) 
 	if f.checks.Add(1); !f.conflict.Load() {
 		return nil, nil
 	}
-	return []overlay.RouteConflict{{Rule: 5270, Table: 52, Route: "10.0.0.0/8 dev vpn0", CIDRs: m.Unreachable, Selector: f.selector}}, nil
+	return []overlay.RouteConflict{{Rule: 5270, Table: 52, Route: "10.0.0.0/8 dev vpn0", CIDRs: m.LocalPodCIDRs, Selector: f.selector}}, nil
 }
 
 func TestRouteMonitorChecksOnlyAfterChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		routes, reconciled := &fakeRoutes{changed: make(chan struct{})}, make(chan struct{})
 		m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), StateChanged: reconciled, State: func() State {
-			return State{Up: true, Mesh: overlay.Mesh{Unreachable: kithtest.Prefixes("10.244.1.0/24")}}
+			return State{Up: true, Mesh: overlay.Mesh{LocalPodCIDRs: kithtest.Prefixes("10.244.1.0/24")}}
 		}}
 		go m.Run(t.Context(), routes)
 		for range 3 {
@@ -93,7 +93,7 @@ func TestConflictForMarkIsReportedOnlyWhilePacketsAreMisrouted(t *testing.T) {
 			routes.conflict.Store(true)
 			misrouted.Store(true)
 			m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), Misrouted: func() bool { return misrouted.Swap(false) }, State: func() State {
-				return State{Up: true, Mesh: overlay.Mesh{Unreachable: kithtest.Prefixes("10.244.1.0/24")}}
+				return State{Up: true, Mesh: overlay.Mesh{LocalPodCIDRs: kithtest.Prefixes("10.244.1.0/24")}}
 			}}
 			go m.Run(t.Context(), routes)
 			for i, step := range steps {

@@ -41,10 +41,10 @@ type (
 		Changed() <-chan struct{}
 	}
 	// PathProber reports the results of probing other nodes through the tunnel. MTUs returns the path MTU to each node,
-	// and Remake returns the unresponsive nodes whose WireGuard peer should be recreated.
+	// and PeersToRecreate returns the unresponsive nodes whose WireGuard peer should be recreated.
 	PathProber interface {
 		MTUs() map[string]int
-		Remake() []string
+		PeersToRecreate() []string
 		Changed() <-chan struct{}
 	}
 	// LaneSelector decides which of the two WireGuard devices (lanes) and which keys to use for each node. Step returns
@@ -169,7 +169,7 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	want, problems := overlay.Compute(e.Local, nodes, claims, paths)
 	problems = e.dropTransientProblems(problems, o.now)
 	if err == nil {
-		err = e.apply(ctx, o.deviceState.Roamed(want, paths), want, paths, problems)
+		err = e.apply(ctx, o.deviceState.IgnoreRoaming(want, paths), want, paths, problems)
 	}
 	up := err == nil && len(want.Lanes[0].Addresses) > 0
 	err = errors.Join(err, lanesErr)
@@ -214,15 +214,15 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 		}
 	}
 	have, removals := have.RemoveResetPeers(want, paths)
-	plan := overlay.Diff(have, want.Within(e.Paths.MTUs(), have.Routes))
+	plan := overlay.Diff(have, want.ClampRouteMTUs(e.Paths.MTUs(), have.Routes))
 	plan.Steps = append(removals, plan.Steps...)
-	stuck := e.Paths.Remake()
+	stuck := e.Paths.PeersToRecreate()
 	for _, node := range stuck {
 		e.Log.Warn("recreating the WireGuard peer of a node that is alive in gossip but unresponsive in the tunnel", "node", node)
 	}
 	e.peersToRecreate = append(e.peersToRecreate, stuck...)
 	for _, node := range e.peersToRecreate {
-		plan.Steps = append(plan.Steps, withoutKeptLanes(want, paths[node]).Remake(node).Steps...)
+		plan.Steps = append(plan.Steps, withoutKeptLanes(want, paths[node]).RecreatePeerPlan(node).Steps...)
 	}
 	if plan.Empty() {
 		e.peersToRecreate = nil // any remaining entries are for deleted nodes
@@ -239,7 +239,7 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 
 // withoutKeptLanes returns m without the peers of the lanes on which p forbids recreating a peer.
 func withoutKeptLanes(m overlay.Mesh, p overlay.Path) overlay.Mesh {
-	for lane, keep := range p.Keep {
+	for lane, keep := range p.KeepPeer {
 		if keep {
 			m.Lanes[lane].Peers = nil
 		}
@@ -272,7 +272,7 @@ func (e *Engine) syncGossipSeeds(nodes []overlay.Node, members []overlay.Member)
 		if n.Name == e.Local.Name {
 			continue
 		}
-		for _, a := range n.Underlay() {
+		for _, a := range n.UnderlayIPs() {
 			seeds[n.Name] = append(seeds[n.Name], netip.AddrPortFrom(a, e.GossipPort))
 		}
 	}
@@ -295,7 +295,7 @@ func (e *Engine) setState(next State, err error) {
 	for _, p := range next.Problems {
 		switch {
 		case logged[p]:
-		case p.Kind.IsStepOfJoin():
+		case p.Kind.IsNormalDuringJoin():
 			e.Log.Info("waiting for a node to join", "kind", p.Kind, "node", p.Node, "state", p.Detail)
 		default:
 			e.Log.Warn("mesh problem", "kind", p.Kind, "node", p.Node, "problem", p.Detail)

@@ -83,7 +83,7 @@ func (f fakeDevice) Changed() <-chan struct{}                   { return f.devic
 func (f fakeDevice) Read(context.Context) (overlay.Mesh, error) { return f.deviceState, nil }
 func (f fakePaths) MTUs() map[string]int                        { return f.mtus }
 func (f fakePaths) Changed() <-chan struct{}                    { return nil }
-func (f fakePaths) Remake() []string                            { return f.stalledPeers }
+func (f fakePaths) PeersToRecreate() []string                   { return f.stalledPeers }
 func (f fakeDevice) Apply(_ context.Context, p overlay.Plan) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -181,7 +181,7 @@ func TestReconcileSeedsGossipAndRemovesDeadMembersWithoutNode(t *testing.T) {
 func TestGossipSeedsPreferAdvertisedAddress(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
-	f.nodes[1].Reached = kithtest.Addrs("10.50.0.2")
+	f.nodes[1].EndpointIPs = kithtest.Addrs("10.50.0.2")
 	if err := newTestEngine(f).reconcile(t.Context()); err != nil {
 		t.Fatal(err)
 	}

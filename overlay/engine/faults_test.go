@@ -21,7 +21,7 @@ func (n *laneTestNode) canReach(o *laneTestNode) bool {
 		if r.CIDR == o.node.PodCIDRs[0] {
 			mine, ok := n.findPeer(o, r.Lane)
 			theirs, known := o.findPeer(n, r.Lane)
-			return ok && known && mine.Preshared == theirs.Preshared && !n.lastHandshakes[mine.Key].IsZero()
+			return ok && known && mine.PresharedKey == theirs.PresharedKey && !n.lastHandshakes[mine.Key].IsZero()
 		}
 	}
 	return false
@@ -75,7 +75,7 @@ func TestMeshSurvivesFullDisk(t *testing.T) {
 	awaitFullMesh(t, all, &now, time.Minute)
 	for lane, l := range all[0].deviceState.Lanes {
 		for _, p := range l.Peers {
-			if p.Name == "n2" && p.Preshared.IsZero() || p.Name == "n3" && !p.Preshared.IsZero() {
+			if p.Name == "n2" && p.PresharedKey.IsZero() || p.Name == "n3" && !p.PresharedKey.IsZero() {
 				t.Errorf("lane %d to %s does not have the preshared key that is on disk", lane, p.Name)
 			}
 		}

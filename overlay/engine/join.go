@@ -9,15 +9,15 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// NewKeys is the keyring of a node that has never signed a claim.
-type NewKeys interface {
+// InitialKeyring is the keyring of a node that has never signed a claim.
+type InitialKeyring interface {
 	Public() ([claim.Lanes]claim.Key, uint32)
-	Adopt(generation uint32) error
+	SetInitialGeneration(generation uint32) error
 }
 
 // AdoptGeneration gives a new node's keys the cluster's key generation. The node would otherwise catch up by rotating,
 // and each of its rotations would change the claim of every other node. claims are the verified claims of all Nodes.
-func AdoptGeneration(self string, keys NewKeys, claims []claim.Claim) error {
+func AdoptGeneration(self string, keys InitialKeyring, claims []claim.Claim) error {
 	public, own := keys.Public()
 	var others []uint32
 	for _, c := range claims {
@@ -29,7 +29,7 @@ func AdoptGeneration(self string, keys NewKeys, claims []claim.Claim) error {
 		}
 	}
 	if generation := rotation.StartGeneration(others, time.Now()); own == claim.FirstGeneration && generation > own {
-		return keys.Adopt(generation)
+		return keys.SetInitialGeneration(generation)
 	}
 	return nil
 }
@@ -46,15 +46,15 @@ const (
 
 // joinProgress tracks a new node's wait for its first sessions. The zero value is that of a node that has joined.
 type joinProgress struct {
-	pending      bool
-	started      time.Time
-	hasObstacles func() bool // may be nil
+	pending   bool
+	started   time.Time
+	isBlocked func() bool // may be nil
 }
 
 // waited returns the time since the node was first free of other obstacles. Until then, its peers may not have accepted
 // its signing key, and it does not advertise the support for sites that its tunnels to other sites need.
 func (j *joinProgress) waited(now time.Time) time.Duration {
-	if j.started.IsZero() && j.hasObstacles != nil && j.hasObstacles() {
+	if j.started.IsZero() && j.isBlocked != nil && j.isBlocked() {
 		return 0
 	}
 	j.started = cmp.Or(j.started, now)
@@ -68,10 +68,10 @@ func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, n
 		return nil
 	}
 	waited := l.join.waited(now)
-	knowsDeadPeers := waited >= memberListWait && slices.ContainsFunc(peerViews, func(o peerView) bool { return o.isMember })
-	for _, o := range peerViews {
-		if (o.alive || !knowsDeadPeers) && !l.hasReached(o, sendingLanes[o.Name], now) {
-			awaited = append(awaited, o.Name)
+	knowsDeadPeers := waited >= memberListWait && slices.ContainsFunc(peerViews, func(peer peerView) bool { return peer.isMember })
+	for _, peer := range peerViews {
+		if (peer.alive || !knowsDeadPeers) && !l.hasHadTunnel(peer, sendingLanes[peer.Name], now) {
+			awaited = append(awaited, peer.Name)
 		}
 	}
 	slices.Sort(awaited)
@@ -83,14 +83,14 @@ func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, n
 	return awaited
 }
 
-// hasReached reports whether this node has had a usable tunnel to the peer. That needs a session on both lanes, because
+// hasHadTunnel reports whether this node has had a usable tunnel to the peer. That needs a session on both lanes, because
 // the peer may send on either.
-func (l *Lanes) hasReached(o peerView, sending int, now time.Time) bool {
-	canSend := o.routeLane == sending && !l.preshared.lastValidHandshake(o, sending, now).IsZero()
+func (l *Lanes) hasHadTunnel(peer peerView, sending int, now time.Time) bool {
+	canSend := peer.routeLane == sending && !l.preshared.lastValidHandshake(peer, sending, now).IsZero()
 	// Between sites, the first sessions carry the negotiation, and are replaced when it ends.
-	isFinal := !o.inOtherSite || l.preshared.isNegotiatedAndSaved(o, 0) && l.preshared.isNegotiatedAndSaved(o, 1)
-	if canSend && isFinal && o.hasSession[1-sending] {
-		o.history.reached = true
+	isFinal := !peer.inOtherSite || l.preshared.isNegotiatedAndSaved(peer, 0) && l.preshared.isNegotiatedAndSaved(peer, 1)
+	if canSend && isFinal && peer.hasSession[1-sending] {
+		peer.history.hadTunnel = true
 	}
-	return o.history.reached
+	return peer.history.hadTunnel
 }

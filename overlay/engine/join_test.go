@@ -26,9 +26,9 @@ func TestNewNodeAdoptsGenerationOfMajority(t *testing.T) {
 		"the keys have rotated": {others: []uint32{52}, rotated: true, want: claim.FirstGeneration + 1},
 		"the keys are in use":   {others: []uint32{3}, advertised: true, want: claim.FirstGeneration},
 	} {
-		keys, err := wireguard.LoadKeys(disk.Folder(t.TempDir()).File(wireguard.KeyFile))
+		keys, err := wireguard.LoadKeys(disk.Dir(t.TempDir()).File(wireguard.KeyFile))
 		if err == nil && test.rotated {
-			err = keys.Renew()
+			err = keys.Rekey()
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -43,8 +43,8 @@ type keylessHandshakeTrial struct {
 }
 
 // trialLane returns the lane on which this node runs trials with the given peer.
-func (l *Lanes) trialLane(o peerView) int {
-	if l.self < o.Name {
+func (l *Lanes) trialLane(peer peerView) int {
+	if l.self < peer.Name {
 		return 0
 	}
 	return 1
@@ -52,31 +52,31 @@ func (l *Lanes) trialLane(o peerView) int {
 
 // recoverFromPeerKeyLoss discards the preshared keys shared with a node in another site if that node has lost its
 // copies. It also restarts handshakes that do not complete.
-func (l *Lanes) recoverFromPeerKeyLoss(o peerView, seen Observation) {
-	trial, lane := &o.history.trial, l.trialLane(o)
+func (l *Lanes) recoverFromPeerKeyLoss(peer peerView, observed Observation) {
+	trial, lane := &peer.history.trial, l.trialLane(peer)
 	switch {
-	case trial.running && o.keylessSession[lane]:
+	case trial.running && peer.keylessSession[lane]:
 		trial.running = false
 		// The handshake succeeded without a key, so the peer has lost its keys. Discard the other lane's key too,
 		// except in two cases. If the peer never used the trial lane's key, it may not have received that key, or may
 		// have given up on it. If the other lane has completed a handshake during the trial, the peer still has that
 		// lane's key.
-		if l.preshared.usedByPeer[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
-			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
-			o.history.lanes[1-lane].requestReset(seen.now)
+		if l.preshared.usedByPeer[peer.keyPair(lane)] && !peer.lastHandshake[1-lane].After(trial.started) {
+			l.preshared.discard(peer, 1-lane, "the node has lost its preshared keys")
+			peer.history.lanes[1-lane].requestReset(observed.now)
 		}
-		l.preshared.discard(o, lane, "the node completed a handshake without it")
+		l.preshared.discard(peer, lane, "the node completed a handshake without it")
 	case trial.running:
-		trial.running = seen.now.Sub(trial.started) < keyTrialDuration
+		trial.running = observed.now.Sub(trial.started) < keyTrialDuration
 		if !trial.running {
-			o.history.lanes[lane].resetAt = seen.now
+			peer.history.lanes[lane].resetAt = observed.now
 		}
-	case o.remoteSite:
-		l.restartHandshakes(o, seen.now)
+	case peer.remoteSite:
+		l.restartHandshakes(peer, observed.now)
 	}
 	for lane := range claim.Lanes {
-		if o.remoteSite && !trial.running && l.peerLostOnlyPresharedKey(o, lane) {
-			l.preshared.discard(o, lane, "the node sends on the lane that has no preshared key")
+		if peer.remoteSite && !trial.running && l.peerLostOnlyPresharedKey(peer, lane) {
+			l.preshared.discard(peer, lane, "the node sends on the lane that has no preshared key")
 		}
 	}
 }
@@ -98,22 +98,22 @@ func (v peerView) handshakeRoundTrip(now time.Time) time.Duration {
 // restartHandshakes recreates the WireGuard peer on each lane where the remote node's handshake initiations lead to no
 // session, and starts a trial if the remote node is unresponsive. Recreating the peer sends an initiation immediately,
 // which prompts the remote node to run its own trial.
-func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
-	lanes, trialLane := &o.history.lanes, l.trialLane(o)
-	roundTrip := o.handshakeRoundTrip(now)
+func (l *Lanes) restartHandshakes(peer peerView, now time.Time) {
+	lanes, trialLane := &peer.history.lanes, l.trialLane(peer)
+	roundTrip := peer.handshakeRoundTrip(now)
 	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
 	wait := time.Duration(1+trialLane) * (handshakeCompletionWait + 2*roundTrip)
-	unresponsive := o.probe.Responsive.IsZero()
+	unresponsive := peer.probe.ResponsiveSince.IsZero()
 	var failing [claim.Lanes]bool
 	for lane, h := range lanes {
 		timedOut := !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) >= wait
 		// The peer completes a handshake first, and may move its routes to the lane before this node has the session.
-		mayCarryTraffic := o.hasSession[lane] || now.Sub(h.lastInitiation) < 2*roundTrip
+		mayCarryTraffic := peer.hasSession[lane] || now.Sub(h.lastInitiation) < 2*roundTrip
 		failing[lane] = timedOut && (unresponsive || !mayCarryTraffic)
 	}
 	overdue := false
 	if unresponsive && now.Sub(lanes[0].lastActive) >= pathDeadAfter && now.Sub(lanes[1].lastActive) >= pathDeadAfter {
-		overdue = now.Sub(lanes[trialLane].lastHandshake) >= unpromptedTrialsAfter && now.Sub(o.history.trial.started) >= unpromptedTrialInterval
+		overdue = now.Sub(lanes[trialLane].lastHandshake) >= unpromptedTrialsAfter && now.Sub(peer.history.trial.started) >= unpromptedTrialInterval
 		failing[trialLane] = failing[trialLane] || failing[1-trialLane] || overdue
 	}
 	for lane := range lanes {
@@ -130,9 +130,9 @@ func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	peerInitiated := now.Sub(lanes[0].lastInitiation) < pathDeadAfter || now.Sub(lanes[1].lastInitiation) < pathDeadAfter
 	// After an outage, handshakes complete before the probes notice. A recent handshake on the other lane shows that the
 	// peer has that lane's key. No trial starts then, because a successful trial would discard that key too.
-	hasOtherKey := l.preshared.isLaneProtected(o, 1-trialLane) && now.Sub(o.lastHandshake[1-trialLane]) < probeRecoveryWait
-	if unresponsive && !hasOtherKey && (peerInitiated || overdue) && lanes[trialLane].resetAt.Equal(now) && !l.preshared.savedKey(o, trialLane).IsZero() {
-		o.history.trial = keylessHandshakeTrial{started: now, running: true}
+	hasOtherKey := l.preshared.isLaneProtected(peer, 1-trialLane) && now.Sub(peer.lastHandshake[1-trialLane]) < probeRecoveryWait
+	if unresponsive && !hasOtherKey && (peerInitiated || overdue) && lanes[trialLane].resetAt.Equal(now) && !l.preshared.savedKey(peer, trialLane).IsZero() {
+		peer.history.trial = keylessHandshakeTrial{started: now, running: true}
 	}
 }
 
@@ -141,11 +141,11 @@ func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 // then be sending on the unprotected lane, which it would not do if it had ever used the key and still had it.
 //
 // A trial gives stronger evidence, and itself removes the session. It therefore decides wherever it can run.
-func (l *Lanes) peerLostOnlyPresharedKey(o peerView, lane int) bool {
-	if lane == l.trialLane(o) && o.probe.Responsive.IsZero() {
+func (l *Lanes) peerLostOnlyPresharedKey(peer peerView, lane int) bool {
+	if lane == l.trialLane(peer) && peer.probe.ResponsiveSince.IsZero() {
 		return false
 	}
-	needed := o.routeLane == lane || lane == o.preferredLane()
-	return needed && l.preshared.isOnlyProtectedLane(o, lane) && !o.hasSession[lane] && o.hasSession[1-lane] &&
-		o.probe.Probed.Sub(o.history.lanes[lane].noSessionSince) > activeStepInterval
+	needed := peer.routeLane == lane || lane == peer.preferredLane()
+	return needed && l.preshared.isOnlyProtectedLane(peer, lane) && !peer.hasSession[lane] && peer.hasSession[1-lane] &&
+		peer.probe.LastProbeReceived.Sub(peer.history.lanes[lane].noSessionSince) > activeStepInterval
 }

@@ -18,10 +18,10 @@ type keylessPeers struct {
 
 func (k *keylessPeers) observe(now time.Time, peerViews []peerView, lanes map[string]PeerLanes) {
 	since := map[string]time.Time{}
-	for _, o := range peerViews {
-		p := lanes[o.Name]
-		if p.Preshared[p.Lane] == PresharedPending && o.hasSession[p.Lane] {
-			since[o.Name] = cmp.Or(k.since[o.Name], now)
+	for _, peer := range peerViews {
+		p := lanes[peer.Name]
+		if p.Preshared[p.Lane] == PresharedPending && peer.hasSession[p.Lane] {
+			since[peer.Name] = cmp.Or(k.since[peer.Name], now)
 		}
 	}
 	k.since, k.observedAt = since, now

@@ -33,11 +33,11 @@ type laneTestNode struct {
 	network         map[string]*laneTestNode
 	restart         func()
 	sign            claim.Signer
-	stateDir        disk.Folder
+	stateDir        disk.Dir
 	agentStopped    bool // the agent is stopped, but the device keeps working
 	deadInGossip    bool // gossip reports the node as dead
 	diskFull        bool // errors from Step are expected
-	badMessages     int  // number of calls to BadMessage
+	badMessages     int  // number of calls to CountBadMessage
 	droppedMessages int
 	// If intercept is set, it receives the node's outgoing messages instead of their recipients. If delayHandshake is
 	// set, it postpones a handshake by returning true.
@@ -45,8 +45,8 @@ type laneTestNode struct {
 	delayHandshake func() bool
 }
 
-func (n *laneTestNode) BadMessage() { n.badMessages++ }
-func (n *laneTestNode) InboxFull()  { n.droppedMessages++ }
+func (n *laneTestNode) CountBadMessage() { n.badMessages++ }
+func (n *laneTestNode) CountInboxFull()  { n.droppedMessages++ }
 
 func (n *laneTestNode) Send(to string, message []byte) {
 	if n.intercept != nil {
@@ -81,7 +81,7 @@ func newLaneTestNodes(t *testing.T, presharedEnabled ...bool) []*laneTestNode {
 		}
 		sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, m)) }
 		n.sign = sign
-		n.stateDir = disk.Folder(t.TempDir())
+		n.stateDir = disk.Dir(t.TempDir())
 		n.restart = func() {
 			keys, err := wireguard.LoadKeys(n.stateDir.File(wireguard.KeyFile))
 			if err != nil {
@@ -92,14 +92,14 @@ func newLaneTestNodes(t *testing.T, presharedEnabled ...bool) []*laneTestNode {
 				stepTimer: time.NewTimer(time.Hour),
 				inbox:     newInbox(name, n.node.UID, n), updateClaim: func(f func(*claim.Claim)) error { f(&n.claim); return nil },
 			}
-			n.preshared = newPresharedKeys(n.log, preshared.Self{Name: name, UID: n.node.UID, Sign: sign, Willing: w}, n.stateDir, n)
+			n.preshared = newPresharedKeys(n.log, preshared.Self{Name: name, UID: n.node.UID, Sign: sign, Enabled: w}, n.stateDir, n)
 			n.requests = n.stateDir
 			n.resumeRotationRequest()
 		}
 		n.restart()
 		n.claim = claim.Claim{Node: name, UID: n.node.UID, Endpoints: []netip.AddrPort{netip.AddrPortFrom(n.node.InternalIPs[0], 51820)}}
 		n.claim.Keys, n.claim.Generation = n.keys.Public()
-		n.claim.Signing = claim.SigningKey(public)
+		n.claim.SigningKey = claim.SigningKey(public)
 		network[name] = n
 		all = append(all, n)
 	}
@@ -167,17 +167,17 @@ func (n *laneTestNode) desiredMesh(v Observation, keys [claim.Lanes]claim.Key, p
 // would have no session yet, so packets would be lost.
 func (n *laneTestNode) checkRouteMoves(t *testing.T, all []*laneTestNode, plan overlay.Plan) {
 	t.Helper()
-	made := map[overlay.On]map[string]bool{{Lane: 0}: {}, {Lane: 1}: {}}
+	made := map[overlay.LaneRef]map[string]bool{{Lane: 0}: {}, {Lane: 1}: {}}
 	for _, step := range plan.Steps {
 		if s, ok := step.(overlay.SetPeer); ok && s.New {
-			made[s.On][s.Name] = true
+			made[s.LaneRef][s.Name] = true
 		}
 	}
 	for _, step := range plan.Steps {
 		s, ok := step.(overlay.SetRoute)
 		had := slices.ContainsFunc(n.deviceState.Routes, func(r overlay.Route) bool { return ok && r.CIDR == s.Route.CIDR })
 		for _, o := range all {
-			if had && o.node.PodCIDRs[0] == s.Route.CIDR && made[overlay.On{Lane: s.Route.Lane}][o.node.Name] {
+			if had && o.node.PodCIDRs[0] == s.Route.CIDR && made[overlay.LaneRef{Lane: s.Route.Lane}][o.node.Name] {
 				t.Errorf("%s moves its route to %s to lane %d, where the peer is recreated:\n%s", n.node.Name, o.node.Name, s.Route.Lane, plan)
 			}
 		}
@@ -188,7 +188,7 @@ func (n *laneTestNode) tryHandshakes(o *laneTestNode, now time.Time) {
 	for lane := range claim.Lanes {
 		mine, ok := n.findPeer(o, lane)
 		theirs, known := o.findPeer(n, lane)
-		if ok && known && mine.Preshared == theirs.Preshared && mine.Keepalive+theirs.Keepalive > 0 && (n.delayHandshake == nil || !n.delayHandshake()) {
+		if ok && known && mine.PresharedKey == theirs.PresharedKey && mine.Keepalive+theirs.Keepalive > 0 && (n.delayHandshake == nil || !n.delayHandshake()) {
 			n.lastHandshakes[mine.Key] = now
 		}
 	}
@@ -213,7 +213,7 @@ func awaitRotationComplete(t *testing.T, all []*laneTestNode, now *time.Time, ge
 		done := true
 		for _, n := range all {
 			state := n.Status()
-			done = done && state.Settled >= generation && len(state.Peers) == len(all)-1
+			done = done && state.SettledGeneration >= generation && len(state.Peers) == len(all)-1
 			for _, p := range state.Peers {
 				done = done && p.Lane == int(generation%claim.Lanes) && p.Preshared[p.Lane] == want
 			}
@@ -280,7 +280,7 @@ func TestPresharedKeyIsReportedAsDeclinedIfPeerDisablesIt(t *testing.T) {
 		now = now.Add(activeStepInterval)
 		stepAllNodes(t, all, now)
 	}
-	if p := all[0].Status().Peers["n2"]; p.Preshared[p.Lane] != PresharedDeclined || all[0].Status().Settled != claim.FirstGeneration {
+	if p := all[0].Status().Peers["n2"]; p.Preshared[p.Lane] != PresharedDeclined || all[0].Status().SettledGeneration != claim.FirstGeneration {
 		t.Errorf("got status %+v, want settled with declined preshared keys", all[0].Status())
 	}
 }
@@ -309,7 +309,7 @@ func TestRotationWaitsForStoppedAgent(t *testing.T) {
 			t.Errorf("%s has lost the lane to the stopped node", n.node.Name)
 		}
 	}
-	if held := all[0].Status().HeldBy; !slices.Equal(held, []string{"n2", "n3"}) && !slices.Equal(held, []string{"n3"}) {
+	if held := all[0].Status().BlockedBy; !slices.Equal(held, []string{"n2", "n3"}) && !slices.Equal(held, []string{"n3"}) {
 		t.Errorf("got HeldBy %v, want it to include n3", held)
 	}
 	all[2].agentStopped = false
@@ -324,8 +324,8 @@ func TestPresharedKeysAreRenegotiatedAfterStateLoss(t *testing.T) {
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	all[1].restart()
 	all[1].preshared = newPresharedKeys(all[1].log, preshared.Self{
-		Name: "n2", UID: all[1].node.UID, Sign: all[1].sign, Willing: true,
-	}, disk.Folder(t.TempDir()), all[1])
+		Name: "n2", UID: all[1].node.UID, Sign: all[1].sign, Enabled: true,
+	}, disk.Dir(t.TempDir()), all[1])
 	all[1].deviceState, all[1].lastHandshakes = overlay.Mesh{}, map[claim.Key]time.Time{}
 	now = now.Add(4 * time.Minute)
 	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)

@@ -13,8 +13,8 @@ import (
 // signedRequest returns a correctly signed preshared key request from n to o, for WireGuard keys that n does not have.
 func (n *laneTestNode) signedRequest(t *testing.T, o *laneTestNode, at time.Time) []byte {
 	t.Helper()
-	self := preshared.Self{Name: n.node.Name, UID: n.node.UID, Sign: n.sign, Willing: true}
-	text, err := preshared.New(self, nil).Ask(preshared.Other{Name: o.node.Name, UID: o.node.UID, Own: [claim.Lanes]claim.Key{{1}, {2}}}, 0, at)
+	self := preshared.Self{Name: n.node.Name, UID: n.node.UID, Sign: n.sign, Enabled: true}
+	text, err := preshared.New(self, nil).Request(preshared.Peer{Name: o.node.Name, UID: o.node.UID, LocalKeys: [claim.Lanes]claim.Key{{1}, {2}}}, 0, at)
 	if err != nil {
 		t.Fatal(err)
 	}

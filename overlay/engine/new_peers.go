@@ -54,11 +54,11 @@ func (l *Lanes) markNewPeers(peerViews []peerView, now time.Time) {
 	if l.knownPeers == nil {
 		l.knownPeers = map[claim.SigningKey]time.Time{}
 	}
-	for _, o := range peerViews {
-		if _, known := l.knownPeers[o.claim.Signing]; !known && !restarted {
-			o.history.firstContact = firstContact{since: now}
+	for _, peer := range peerViews {
+		if _, known := l.knownPeers[peer.claim.SigningKey]; !known && !restarted {
+			peer.history.firstContact = firstContact{since: now}
 		}
-		l.knownPeers[o.claim.Signing] = now
+		l.knownPeers[peer.claim.SigningKey] = now
 	}
 	// A deleted Node can register again, and still have its sessions and pods.
 	maps.DeleteFunc(l.knownPeers, func(_ claim.SigningKey, seen time.Time) bool { return now.Sub(seen) >= rotation.RejectAfterTime })
@@ -67,47 +67,47 @@ func (l *Lanes) markNewPeers(peerViews []peerView, now time.Time) {
 // updateNewPeers ends the waits that are over, and prepares the other new peers for their first session.
 func (l *Lanes) updateNewPeers(peerViews []peerView, now time.Time) {
 	for i := range peerViews {
-		o, h := &peerViews[i], peerViews[i].history
-		if !o.isNew() {
+		peer, h := &peerViews[i], peerViews[i].history
+		if !peer.isNew() {
 			continue
 		}
 		// Between sites, the negotiation itself needs a session.
-		needsSession := o.inOtherSite || l.hasWaitingPackets(*o)
-		if needsSession || o.hasSession[0] || o.hasSession[1] || h.firstContact.isOverdue(now, l.keyWait(len(peerViews))) {
+		needsSession := peer.inOtherSite || l.hasWaitingPackets(*peer)
+		if needsSession || peer.hasSession[0] || peer.hasSession[1] || h.firstContact.isOverdue(now, l.keyWait(len(peerViews))) {
 			h.firstContact = firstContact{}
 			continue
 		}
 		// The routes to a Node without a claim use the first lane. They have carried nothing, so they may move at once.
-		o.routeLane = -1
+		peer.routeLane = -1
 		// The wait for the peer's handshake on the idle lane starts only when that lane is no longer quiet. That wait
 		// is doubled, because the peer may stay quiet a little longer.
-		h.lanes[1-o.preferredLane()].noSessionSince = now.Add(secondInitiatorDelay)
+		h.lanes[1-peer.preferredLane()].noSessionSince = now.Add(secondInitiatorDelay)
 	}
 }
 
 // hasWaitingPackets reports whether traffic has made WireGuard initiate a handshake before the key has arrived. If that
 // happens on both nodes, their initiations can keep crossing, and only the idle lane gets a session. A node that only
 // responds sends fewer bytes than it receives, because a response is shorter than an initiation.
-func (l *Lanes) hasWaitingPackets(o peerView) bool {
-	lane := o.preferredLane()
-	h := &o.history.lanes[lane]
-	return h.sentBytes > h.receivedBytes && !l.preshared.isNegotiatedAndSaved(o, lane)
+func (l *Lanes) hasWaitingPackets(peer peerView) bool {
+	lane := peer.preferredLane()
+	h := &peer.history.lanes[lane]
+	return h.sentBytes > h.receivedBytes && !l.preshared.isNegotiatedAndSaved(peer, lane)
 }
 
 // selectQuietLanes returns the lanes on which this node starts no handshake with the peer yet. The idle lane waits for
 // the session on the preferred lane, because the routes move to the lane that has a session first.
-func (l *Lanes) selectQuietLanes(o peerView, now time.Time) (quiet [claim.Lanes]bool) {
-	if !o.isNew() {
+func (l *Lanes) selectQuietLanes(peer peerView, now time.Time) (quiet [claim.Lanes]bool) {
+	if !peer.isNew() {
 		return quiet
 	}
-	c, preferred := &o.history.firstContact, o.preferredLane()
-	if !l.preshared.savedKey(o, preferred).IsZero() {
+	c, preferred := &peer.history.firstContact, peer.preferredLane()
+	if !l.preshared.savedKey(peer, preferred).IsZero() {
 		c.keyedAt = cmp.Or(c.keyedAt, now)
 	}
 	// The node with the lower name requests the key and installs it last, so that node initiates. On a slow link,
 	// initiations from both nodes would keep canceling each other.
-	awaitsPeer := o.Name < l.self && c.awaitsHandshake(now)
-	hasKey := l.preshared.isNegotiatedAndSaved(o, preferred)
+	awaitsPeer := peer.Name < l.self && c.awaitsHandshake(now)
+	hasKey := l.preshared.isNegotiatedAndSaved(peer, preferred)
 	idle := 1 - preferred
 	quiet[preferred] = awaitsPeer || !hasKey
 	quiet[idle] = true

@@ -63,7 +63,7 @@ func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agen
 			Code:   agentapi.CodeRouteConflict,
 			Detail: fmt.Sprintf("%s overrides Kith's route for node IP %s", c, c.CIDRs[0].Addr()),
 			Effect: "Traffic to the IPs that it covers is dropped, because it would leave unencrypted.",
-			Remedy: fmt.Sprintf("Delete the rule, or give it a priority of %d or more, so that Kith's rules can precede it.", overlay.FirstOvertakenPriority),
+			Remedy: fmt.Sprintf("Delete the rule, or give it a priority of %d or more, so that Kith's rules can precede it.", overlay.MinPrecedablePriority),
 		})
 		if c.Table == overlay.MainTable {
 			p.Detail = fmt.Sprintf("ip rule %d, with %s", c.Rule, p.Detail)
@@ -96,8 +96,8 @@ func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (
 func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
-		if hub, ok := sites.Hub(p.Node); ok && sites.Separates(p.Node) && !p.Silent.IsZero() {
-			out = append(out, problems.AfterGrace(now.Sub(p.Silent), agentapi.Problem{
+		if hub, ok := sites.Hub(p.Node); ok && sites.IsRemote(p.Node) && !p.UnresponsiveSince.IsZero() {
+			out = append(out, problems.AfterGrace(now.Sub(p.UnresponsiveSince), agentapi.Problem{
 				Code:   agentapi.CodeHubUnreachable,
 				Object: "node " + p.Node,
 				Detail: fmt.Sprintf("the hub does not respond at %s", hub.Endpoint),
@@ -128,7 +128,7 @@ func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tun
 	for i := range peers {
 		p, n := &peers[i], byName[peers[i].Node]
 		addresses := n.TunnelIPs()
-		p.Site, p.Via = n.Labels[overlay.SiteLabel], state.Sites.Via(p.Endpoint)
+		p.Site, p.Via = n.Labels[overlay.SiteLabel], state.Sites.RelayHub(p.Endpoint)
 		p.NodeTrafficEncrypted = len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !routed[a] || !tunnels(a) })
 		_, isProtected := slices.BinarySearch(state.Mesh.ProtectedFromPods, p.Node)
 		p.PodsToNodeEncrypted = p.NodeTrafficEncrypted || isProtected

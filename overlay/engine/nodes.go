@@ -37,7 +37,7 @@ type Nodes struct {
 	granted overlay.Grants // the last result of overlay.Grant
 	// the inputs from which granted was computed; nil until the first computation
 	lastInputs       *grantInputs
-	reportedProblems map[overlay.Problem]bool // the problems as of the last call to News
+	reportedProblems map[overlay.Problem]bool // the problems as of the last call to NewProblems
 }
 
 // grantInputs holds the inputs of overlay.Grant that have no change notification, so that changes can be detected by
@@ -94,7 +94,7 @@ func (n *Nodes) recomputeGrants(inputs *grantInputs) {
 		nodes = n.watch.List()
 		n.claims.SetNodes(nodes)
 	}
-	n.granted, n.lastInputs = overlay.Grant(inputs.bounds, n.claims.Reached(nodes), n.granted.Nodes), inputs
+	n.granted, n.lastInputs = overlay.Grant(inputs.bounds, n.claims.WithEndpointIPs(nodes), n.granted.Nodes), inputs
 }
 
 func tryReceive(signal <-chan struct{}) bool {
@@ -106,20 +106,20 @@ func tryReceive(signal <-chan struct{}) bool {
 	}
 }
 
-// News returns the validation problems that are new since the previous call.
-func (n *Nodes) News() []overlay.Problem {
+// NewProblems returns the validation problems that are new since the previous call.
+func (n *Nodes) NewProblems() []overlay.Problem {
 	problems := n.currentGrants().Problems
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	currentProblems := make(map[overlay.Problem]bool, len(problems))
-	var news []overlay.Problem
+	var newProblems []overlay.Problem
 	for _, p := range problems {
 		if currentProblems[p] = true; !n.reportedProblems[p] {
-			news = append(news, p)
+			newProblems = append(newProblems, p)
 		}
 	}
 	n.reportedProblems = currentProblems
-	return news
+	return newProblems
 }
 
 // Changed returns a new subscription that fires when the Nodes change.

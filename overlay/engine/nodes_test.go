@@ -30,7 +30,7 @@ func (w *countingWatch) Touch()                         { w.changed.Notify() }
 func nodesWithPodCIDRs(count int) (nodes []overlay.Node) {
 	for i := range count {
 		nodes = append(nodes, overlay.Node{
-			Name: fmt.Sprint("n", i), Requested: kithtest.Prefixes(fmt.Sprintf("10.%d.%d.0/24", 128+i/256, i%256)),
+			Name: fmt.Sprint("n", i), RequestedPodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.%d.%d.0/24", 128+i/256, i%256)),
 			InternalIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 1, byte(i / 200), byte(1 + i%200)})},
 		})
 	}
@@ -49,8 +49,8 @@ func TestNodesAreRevalidatedOnlyWhenInputsChange(t *testing.T) {
 		{"cache", func() {}, 1},
 		{"first list", func() { watch.synced = true }, 2},
 		{"new Node", func() { watch.nodes = nodesWithPodCIDRs(3); watch.Touch() }, 3},
-		{"bounds", func() { bounds.Services = kithtest.Prefixes("10.128.0.0/24") }, 2},
-		{"claims", func() { watch.nodes = nodesWithPodCIDRs(4); claims.Accept(nil) }, 3},
+		{"bounds", func() { bounds.ServiceCIDRs = kithtest.Prefixes("10.128.0.0/24") }, 2},
+		{"claims", func() { watch.nodes = nodesWithPodCIDRs(4); claims.SetAcceptedKeys(nil) }, 3},
 	} {
 		step.change()
 		granted := slices.DeleteFunc(known.List(), func(n overlay.Node) bool { return len(n.PodCIDRs) == 0 })

@@ -26,8 +26,8 @@ func TestPartitionKeepsWireGuardPeers(t *testing.T) {
 		s.runFor(length + 30*time.Second)
 		for _, n := range s.nodes {
 			for _, p := range n.agent.prober.Paths() {
-				if p.Remade.After(start) {
-					s.fail("%s recreated its peer %s after %s", n.name, p.Node, p.Remade.Sub(start))
+				if p.RecreatedAt.After(start) {
+					s.fail("%s recreated its peer %s after %s", n.name, p.Node, p.RecreatedAt.Sub(start))
 				}
 			}
 		}

@@ -12,11 +12,11 @@ import (
 )
 
 type (
-	// OwnStore persists this node's last claim (signed key advertisement) across restarts. LoadOwn returns the zero
+	// OwnClaimStore persists this node's last claim (signed key advertisement) across restarts. LoadClaim returns the zero
 	// value if there is none.
-	OwnStore interface {
-		LoadOwn() (claim.Own, error)
-		SaveOwn(claim.Own) error
+	OwnClaimStore interface {
+		LoadClaim() (claim.Stored, error)
+		SaveClaim(claim.Stored) error
 	}
 	// Signer signs with this node's signing key.
 	Signer interface {
@@ -29,7 +29,7 @@ type (
 // higher epoch and saved to disk before subscribers are notified.
 type OwnClaim struct {
 	node   string
-	store  OwnStore
+	store  OwnClaimStore
 	signer Signer
 	// returns the signer for a WireGuard public key, or nil if this node lacks its private key
 	signerForKey func(claim.Key) claim.Signer
@@ -44,7 +44,7 @@ type OwnClaim struct {
 // NewOwnClaim resumes from the claim in store. If that is unusable, it logs the reason and starts without a claim.
 // prove returns a signer that uses the private key of the given WireGuard public key, or nil if this node does not have
 // it.
-func NewOwnClaim(log *slog.Logger, node string, store OwnStore, signer Signer, prove func(claim.Key) claim.Signer) *OwnClaim {
+func NewOwnClaim(log *slog.Logger, node string, store OwnClaimStore, signer Signer, prove func(claim.Key) claim.Signer) *OwnClaim {
 	o := &OwnClaim{
 		node: node, store: store, signer: signer, signerForKey: prove, now: time.Now,
 	}
@@ -55,18 +55,18 @@ func NewOwnClaim(log *slog.Logger, node string, store OwnStore, signer Signer, p
 }
 
 func (o *OwnClaim) loadStored() error {
-	own, err := o.store.LoadOwn()
-	if err != nil || own.Sealed == nil {
+	own, err := o.store.LoadClaim()
+	if err != nil || own.Signed == nil {
 		return err
 	}
-	sealed, err := claim.Parse(own.Sealed)
+	signed, err := claim.Parse(own.Signed)
 	if err != nil {
 		return err
 	}
-	if o.claim, err = sealed.Verify(o.node, own.UID, o.signer.Public()); err != nil {
+	if o.claim, err = signed.Verify(o.node, own.UID, o.signer.Public()); err != nil {
 		return err
 	}
-	o.signedBytes = own.Sealed
+	o.signedBytes = own.Signed
 	return nil
 }
 
@@ -90,14 +90,14 @@ func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 			return fmt.Errorf("claim key %s: this node has no private key for it", key)
 		}
 	}
-	sealed, err := claim.Sign(next, o.signer.Sign, lanes)
+	signed, err := claim.Sign(next, o.signer.Sign, lanes)
 	if err == nil {
-		err = o.store.SaveOwn(claim.Own{UID: next.UID, Sealed: sealed})
+		err = o.store.SaveClaim(claim.Stored{UID: next.UID, Signed: signed})
 	}
 	if err != nil {
 		return err
 	}
-	o.claim, o.signedBytes = next, sealed
+	o.claim, o.signedBytes = next, signed
 	o.changed.Notify()
 	return nil
 }
@@ -117,5 +117,5 @@ func (o *OwnClaim) SigningKey() claim.SigningKey { return o.signer.Public() }
 
 func claimsEqual(a, b claim.Claim) bool {
 	return a.Node == b.Node && a.UID == b.UID && a.Epoch == b.Epoch && a.Keys == b.Keys &&
-		a.Generation == b.Generation && a.Settled == b.Settled && slices.Equal(a.Endpoints, b.Endpoints)
+		a.Generation == b.Generation && a.SettledGeneration == b.SettledGeneration && slices.Equal(a.Endpoints, b.Endpoints)
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // newTestOwnClaim returns an OwnClaim, stored in dir, that advertises key and the given endpoint.
-func newTestOwnClaim(t *testing.T, dir disk.Folder, key wireguard.PrivateKey, address string) *OwnClaim {
+func newTestOwnClaim(t *testing.T, dir disk.Dir, key wireguard.PrivateKey, address string) *OwnClaim {
 	t.Helper()
 	signer, err := dir.LoadSigner()
 	if err != nil {
@@ -58,11 +58,11 @@ func newTestKey(t *testing.T) wireguard.PrivateKey {
 // advertisement). A restart alone keeps the epoch. A change increases it, even after a disk loss or a backward clock
 // step.
 func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
-	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	dir, key := disk.Dir(t.TempDir()), newTestKey(t)
 	first := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
-	claim, sealed := first.Current()
+	claim, signed := first.Current()
 	again := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
-	if _, same := again.Current(); !bytes.Equal(same, sealed) {
+	if _, same := again.Current(); !bytes.Equal(same, signed) {
 		t.Error("got a new claim after a restart without changes, want the stored one")
 	}
 	again.now = func() time.Time { return time.Unix(1, 0) }
@@ -89,12 +89,12 @@ func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
 // TestUnsavedClaimIsNotAdvertised checks that if a new claim cannot be saved to disk, the old claim stays current and
 // subscribers are not notified.
 func TestUnsavedClaimIsNotAdvertised(t *testing.T) {
-	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	dir, key := disk.Dir(t.TempDir()), newTestKey(t)
 	s := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	_, before := s.Current()
 	changed := s.Changed()
 	<-changed
-	s.store = disk.Folder("/dev/null/no-folder")
+	s.store = disk.Dir("/dev/null/no-folder")
 	if err := s.setEndpoint(key.Public(), "192.0.2.2:51820"); err == nil {
 		t.Error("Update succeeded although the claim could not be saved")
 	}
@@ -109,7 +109,7 @@ func TestUnsavedClaimIsNotAdvertised(t *testing.T) {
 // TestCorruptStoredClaimIsIgnored checks that an unreadable claim file is logged and ignored, and does not stop the
 // agent.
 func TestCorruptStoredClaimIsIgnored(t *testing.T) {
-	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	dir, key := disk.Dir(t.TempDir()), newTestKey(t)
 	newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	path := filepath.Join(string(dir), "claim")
 	if err := os.Truncate(path, 100); err != nil {
@@ -121,7 +121,7 @@ func TestCorruptStoredClaimIsIgnored(t *testing.T) {
 	if err != nil || !strings.Contains(log.String(), path) {
 		t.Errorf("got error %v and log %s, want no error and a warning that names the file", err, &log)
 	}
-	if _, sealed := s.Current(); sealed != nil {
+	if _, signed := s.Current(); signed != nil {
 		t.Error("got a claim from a truncated file, want none")
 	}
 }
@@ -129,28 +129,28 @@ func TestCorruptStoredClaimIsIgnored(t *testing.T) {
 // TestRejectedClaimsAreCountedButRarelyLogged checks that a flood of invalid claims causes only a few log lines, while
 // every rejection is counted.
 func TestRejectedClaimsAreCountedButRarelyLogged(t *testing.T) {
-	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	dir, key := disk.Dir(t.TempDir()), newTestKey(t)
 	s := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
-	_, sealed := s.Current()
+	_, signed := s.Current()
 	var log bytes.Buffer
 	n := NewClaims(slog.New(slog.NewTextHandler(&log, nil)), 7946)
-	node := overlay.Node{Name: "n1", UID: "u1", SigningKey: s.SigningKey().String(), Claim: base64.StdEncoding.EncodeToString(sealed)}
+	node := overlay.Node{Name: "n1", UID: "u1", SigningKey: s.SigningKey().String(), Claim: base64.StdEncoding.EncodeToString(signed)}
 	if claims := n.SetNodes([]overlay.Node{node}); len(claims) != 1 {
 		t.Fatalf("got claims %v, want one", claims)
 	}
 	changed := n.Changed()
 	<-changed
-	tampered := bytes.Clone(sealed)
+	tampered := bytes.Clone(signed)
 	epoch := tampered[1:9]
 	// raise the epoch, so that the claim looks new and its signature is checked
 	binary.BigEndian.PutUint64(epoch, binary.BigEndian.Uint64(epoch)+1)
 	for i := range 1000 {
 		for _, name := range []string{"n1", fmt.Sprint("stranger", i)} {
-			if n.Verify(claim.Heard{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: tampered}) == nil {
+			if n.Verify(claim.GossipClaim{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: tampered}) == nil {
 				t.Fatal("Verify accepted a tampered claim")
 			}
 		}
-		n.Conflict("n1")
+		n.ReportAddressConflict("n1")
 	}
 	if lines := strings.Count(log.String(), "\n"); lines > 5 || !strings.Contains(log.String(), "member=n1 cause=bad-signature") {
 		t.Errorf("got %d log lines, want at most 5 including the bad signature:\n%s", lines, &log)
@@ -169,7 +169,7 @@ func TestRejectedClaimsAreCountedButRarelyLogged(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, moved := s.Current()
-	if err := n.Verify(claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.9:7946"), Record: moved}); err != nil && !strings.Contains(err.Error(), "rate limit") {
+	if err := n.Verify(claim.GossipClaim{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.9:7946"), Record: moved}); err != nil && !strings.Contains(err.Error(), "rate limit") {
 		t.Errorf("a valid claim was rejected after the flood: %v", err)
 	}
 }

@@ -16,35 +16,35 @@ import (
 type (
 	// Prober sends probes to nodes through the tunnel.
 	Prober interface {
-		// Follow sets this node's mesh IPs and the nodes to probe.
-		Follow(own []netip.Addr, to []path.Destination) error
+		// SetTargets sets this node's mesh IPs and the nodes to probe.
+		SetTargets(own []netip.Addr, to []path.Destination) error
 		Paths() []path.Path
 	}
-	// Rules manages the nftables rules that drop ICMP errors that report an MTU below a path MTU that probes have
-	// confirmed. Each confirmed path MTU is a Proof.
-	Rules interface {
-		// Proved returns the confirmed path MTUs that the previous agent process left in the nftables rules.
-		Proved(context.Context) []Proof
-		SetProved([]Proof)
-		// Contradictions returns, for each Proof, the number of dropped ICMP errors that reported a lower MTU. Several
+	// PMTURules manages the nftables rules that drop ICMP errors that report an MTU below a path MTU that probes have
+	// confirmed. Each confirmed path MTU is a ConfirmedMTU.
+	PMTURules interface {
+		// ConfirmedMTUs returns the confirmed path MTUs that the previous agent process left in the nftables rules.
+		ConfirmedMTUs(context.Context) []ConfirmedMTU
+		SetConfirmedMTUs([]ConfirmedMTU)
+		// ICMPDropCounts returns, for each ConfirmedMTU, the number of dropped ICMP errors that reported a lower MTU. Several
 		// Proofs may share one counter.
-		Contradictions([]Proof) (map[Proof]uint64, error)
+		ICMPDropCounts([]ConfirmedMTU) (map[ConfirmedMTU]uint64, error)
 	}
-	// Carrier returns two underlay MTUs for an endpoint: the limit of the local route, and the kernel's cached path
+	// UnderlayMTUFunc returns two underlay MTUs for an endpoint: the limit of the local route, and the kernel's cached path
 	// MTU, which ICMP errors can lower.
-	Carrier func(endpoint netip.AddrPort) (limit, cachedMTU int, err error)
+	UnderlayMTUFunc func(endpoint netip.AddrPort) (limit, cachedMTU int, err error)
 )
 
 // PathTracker tells the Prober which nodes to probe, and passes the path MTUs that the probes confirm to the nftables
 // Rules. Set the exported fields before calling Run.
 type PathTracker struct {
-	Log     *slog.Logger
-	Mesh    func() overlay.Mesh
-	Members func() []overlay.Member
-	Peers   PeerLister
-	Carrier Carrier
-	Prober  Prober
-	Rules   Rules
+	Log         *slog.Logger
+	Mesh        func() overlay.Mesh
+	Members     func() []overlay.Member
+	Peers       PeerLister
+	UnderlayMTU UnderlayMTUFunc
+	Prober      Prober
+	Rules       PMTURules
 	// Changed fires when the mesh may have changed, so that a new node is probed immediately.
 	Changed <-chan struct{}
 	// PingFails pings a node outside the tunnel, and reports whether the ping was lost. It may be nil.
@@ -78,7 +78,7 @@ func (t *PathTracker) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-t.Changed:
-		case <-task.Beat(peerPollInterval):
+		case <-task.AfterAligned(peerPollInterval):
 		}
 		select {
 		case <-ctx.Done():
@@ -95,7 +95,7 @@ func (t *PathTracker) Track(ctx context.Context) error {
 		t.now = time.Now
 	}
 	if t.evidence == nil {
-		before := t.Rules.Proved(ctx)
+		before := t.Rules.ConfirmedMTUs(ctx)
 		t.evidence = &pmtuEvidence{inherited: before, confirmed: before, agentStart: time.Now()}
 	}
 	mtus, mesh := t.evidence, t.Mesh()
@@ -103,21 +103,21 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	doubted, err := mtus.contradictedAddresses(t.Rules.Contradictions)
+	contradicted, err := mtus.contradictedAddresses(t.Rules.ICMPDropCounts)
 	if err != nil {
 		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
 	t.index.update(mesh, peers, t.Members(), t.now())
-	targets := t.index.probeTargets(t.Carrier, doubted)
+	targets := t.index.probeTargets(t.UnderlayMTU, contradicted)
 	for i := range targets {
 		targets[i].Quiet = mesh.QuietNodes[targets[i].Name]
 	}
 	t.pingSilentNodes(targets)
-	err = t.Prober.Follow(mesh.OwnAddresses(), targets)
+	err = t.Prober.SetTargets(mesh.OwnAddresses(), targets)
 	now := time.Now()
-	if proved := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(&t.index, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
-		t.Rules.SetProved(proved)
-		mtus.confirmed = proved
+	if confirmed := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(&t.index, t.Prober.Paths(), now), now); !slices.Equal(confirmed, mtus.confirmed) {
+		t.Rules.SetConfirmedMTUs(confirmed)
+		mtus.confirmed = confirmed
 	}
 	return err
 }
@@ -133,7 +133,7 @@ func (t *PathTracker) pingSilentNodes(targets []path.Destination) {
 	}
 	silent := map[string]bool{}
 	for _, p := range t.Prober.Paths() {
-		if p.Remade.Before(p.Silent) {
+		if p.RecreatedAt.Before(p.UnresponsiveSince) {
 			silent[p.Node] = true
 		}
 	}
@@ -151,7 +151,7 @@ func (t *PathTracker) pingSilentNodes(targets []path.Destination) {
 // probeSizes returns two packet sizes for probing endpoint. limit is the largest packet that this node can send into
 // the tunnel. hint is the largest packet that fits the kernel's cached path MTU, or zero if that is unknown. The hint
 // is only a reason to probe, and does not limit the probes.
-func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, hint int) {
+func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU UnderlayMTUFunc) (limit, hint int) {
 	if !endpoint.IsValid() {
 		return mtu, 0
 	}
@@ -159,5 +159,5 @@ func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, h
 	if err != nil {
 		return mtu, 0
 	}
-	return min(mtu, overlay.Fits(routeMTU, endpoint)), overlay.Fits(cachedMTU, endpoint)
+	return min(mtu, overlay.InnerMTU(routeMTU, endpoint)), overlay.InnerMTU(cachedMTU, endpoint)
 }

@@ -15,7 +15,7 @@ import (
 
 type countingProber struct{ followCalls atomic.Int64 }
 
-func (p *countingProber) Follow([]netip.Addr, []path.Destination) error {
+func (p *countingProber) SetTargets([]netip.Addr, []path.Destination) error {
 	p.followCalls.Add(1)
 	return nil
 }
@@ -23,9 +23,9 @@ func (*countingProber) Paths() []path.Path { return nil }
 
 type nopRules struct{}
 
-func (nopRules) Proved(context.Context) []Proof                   { return nil }
-func (nopRules) SetProved([]Proof)                                {}
-func (nopRules) Contradictions([]Proof) (map[Proof]uint64, error) { return nil, nil }
+func (nopRules) ConfirmedMTUs(context.Context) []ConfirmedMTU                   { return nil }
+func (nopRules) SetConfirmedMTUs([]ConfirmedMTU)                                {}
+func (nopRules) ICMPDropCounts([]ConfirmedMTU) (map[ConfirmedMTU]uint64, error) { return nil, nil }
 
 type noPeers struct{}
 

@@ -61,7 +61,7 @@ func (x *peerIndex) update(mesh overlay.Mesh, statuses []overlay.PeerStatus, mem
 				continue
 			}
 			l := &peer.lanes[lane]
-			l.configured, l.hasPresharedKey = p.Endpoint, !p.Preshared.IsZero()
+			l.configured, l.hasPresharedKey = p.Endpoint, !p.PresharedKey.IsZero()
 			if i, ok := x.statusByKey[p.Key]; ok {
 				l.current, l.hasSession = statuses[i].Endpoint, now.Sub(x.handshakes.last(p.Key)) < rotation.RejectAfterTime
 				peer.received += statuses[i].ReceivedBytes
@@ -104,18 +104,18 @@ func (x *peerIndex) firstPodRoute(cidrs []netip.Prefix) overlay.Route {
 // probeTargets returns a target for each peer that shares an IP family with this node. The target's address is the
 // peer's first mesh IP in a shared family. Each target combines the peer's status on both lanes, because probes simply
 // follow the route, to whichever lane it uses. A target is Doubted if one of its endpoints has an IP in contradicted.
-func (x *peerIndex) probeTargets(underlayMTU Carrier, contradicted map[netip.Addr]bool) []path.Destination {
+func (x *peerIndex) probeTargets(underlayMTU UnderlayMTUFunc, contradicted map[netip.Addr]bool) []path.Destination {
 	out := make([]path.Destination, 0, len(x.peers))
 	for i := range x.peers {
 		p := &x.peers[i]
 		if !p.route.CIDR.IsValid() {
 			continue
 		}
-		t := path.Target{Name: p.name, Received: p.received, Alive: p.alive, Sessions: p.sessions()}
+		t := path.Target{Name: p.name, ReceivedBytes: p.received, Alive: p.alive, Sessions: p.sessions()}
 		t.NoSession = t.Sessions == [claim.Lanes]path.LaneSession{}
-		t.Limit, t.Hint = probeSizes(p.route.MTU, p.endpoint(), underlayMTU)
+		t.MaxMTU, t.CachedMTU = probeSizes(p.route.MTU, p.endpoint(), underlayMTU)
 		for _, l := range p.lanes {
-			t.Doubted = t.Doubted || contradicted[l.current.Addr().Unmap()]
+			t.MTUContradicted = t.MTUContradicted || contradicted[l.current.Addr().Unmap()]
 		}
 		out = append(out, path.Destination{Address: overlay.MeshAddress(p.route.CIDR), Target: t})
 	}
@@ -145,9 +145,9 @@ func (p *indexedPeer) endpoint() (last netip.AddrPort) {
 	return last
 }
 
-// ownEndpoint returns the peer's endpoint. It returns false if the lanes have endpoints at different IPs, or if one is
+// verifiedEndpoint returns the peer's endpoint. It returns false if the lanes have endpoints at different IPs, or if one is
 // not the node's address, because the peer could then be spoofing another host's IP.
-func (p *indexedPeer) ownEndpoint() (netip.AddrPort, bool) {
+func (p *indexedPeer) verifiedEndpoint() (netip.AddrPort, bool) {
 	endpoint := p.endpoint()
 	for _, l := range p.lanes {
 		if at := l.current.Addr(); at.IsValid() && (at != endpoint.Addr() || at.Unmap() != l.configured.Addr().Unmap()) {

@@ -11,37 +11,37 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// Proof is a confirmed path MTU: the size of the largest underlay packet that recently reached a node's IP
+// ConfirmedMTU is a confirmed path MTU: the size of the largest underlay packet that recently reached a node's IP
 // unfragmented.
-type Proof struct {
+type ConfirmedMTU struct {
 	Address netip.Addr
 	Size    uint16
 }
 
 // pmtuEvidence tracks the confirmed path MTUs, and the counts of dropped ICMP errors that contradict them.
 type pmtuEvidence struct {
-	confirmed  []Proof
-	dropCounts map[Proof]uint64     // ICMP drop counters at the last poll
-	firstSeen  map[string]time.Time // by node name
-	scanStart  int                  // index in confirmed at which the next search for contradicted paths starts
+	confirmed  []ConfirmedMTU
+	dropCounts map[ConfirmedMTU]uint64 // ICMP drop counters at the last poll
+	firstSeen  map[string]time.Time    // by node name
+	scanStart  int                     // index in confirmed at which the next search for contradicted paths starts
 	// the confirmed path MTUs that the previous agent process left in the nftables rules
-	inherited  []Proof
+	inherited  []ConfirmedMTU
 	agentStart time.Time
 }
 
 // mergeInherited returns current plus the path MTUs that the previous agent process confirmed, so that a restart does
 // not change the nftables rules. If both lists have an IP, the smaller size wins. Once this agent's own probes have had
 // time to complete, it returns only current.
-func (e *pmtuEvidence) mergeInherited(current []Proof, at time.Time) []Proof {
+func (e *pmtuEvidence) mergeInherited(current []ConfirmedMTU, at time.Time) []ConfirmedMTU {
 	if at.Sub(e.agentStart) >= initialProbeGrace {
 		return current
 	}
 	out := slices.Concat(current, e.inherited)
 	slices.SortFunc(out, compareByAddressAndSize)
-	return slices.CompactFunc(out, func(a, b Proof) bool { return a.Address == b.Address })
+	return slices.CompactFunc(out, func(a, b ConfirmedMTU) bool { return a.Address == b.Address })
 }
 
-func compareByAddressAndSize(a, b Proof) int {
+func compareByAddressAndSize(a, b ConfirmedMTU) int {
 	return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Size, b.Size))
 }
 
@@ -52,7 +52,7 @@ const maxReprobesPerPoll = 64
 // contradictedAddresses returns the IPs whose confirmed path MTU is in doubt, because more ICMP errors reporting a
 // lower MTU have been dropped since the previous call. It returns at most maxReprobesPerPoll IPs, and each call resumes
 // the search where the previous call stopped.
-func (e *pmtuEvidence) contradictedAddresses(count func([]Proof) (map[Proof]uint64, error)) (map[netip.Addr]bool, error) {
+func (e *pmtuEvidence) contradictedAddresses(count func([]ConfirmedMTU) (map[ConfirmedMTU]uint64, error)) (map[netip.Addr]bool, error) {
 	before := e.dropCounts
 	dropCounts, err := count(e.confirmed)
 	if err != nil {
@@ -91,10 +91,10 @@ func confirmedMTU(p path.Path, deviceMTU int, firstSeen, now time.Time) int {
 	switch {
 	case p.MTU == 0 && now.Sub(firstSeen) < initialProbeGrace:
 		return deviceMTU
-	case now.Sub(p.ProvedAt) < confirmationTTL:
-		return p.Proved
-	case !p.Silent.IsZero() && p.Silent.Sub(p.ProvedAt) < confirmationTTL && now.Sub(p.Silent) < unresponsiveConfirmationTTL:
-		return p.Proved
+	case now.Sub(p.ConfirmedAt) < confirmationTTL:
+		return p.ConfirmedMTU
+	case !p.UnresponsiveSince.IsZero() && p.UnresponsiveSince.Sub(p.ConfirmedAt) < confirmationTTL && now.Sub(p.UnresponsiveSince) < unresponsiveConfirmationTTL:
+		return p.ConfirmedMTU
 	}
 	return 0
 }
@@ -113,18 +113,18 @@ func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
 }
 
 // confirmedUnderlayMTUs returns the confirmed underlay path MTU for the IP of each peer that is at its own address.
-func (e *pmtuEvidence) confirmedUnderlayMTUs(peers *peerIndex, paths []path.Path, now time.Time) []Proof {
+func (e *pmtuEvidence) confirmedUnderlayMTUs(peers *peerIndex, paths []path.Path, now time.Time) []ConfirmedMTU {
 	e.updateFirstSeen(paths, now)
-	out := slices.Grow([]Proof(nil), len(e.confirmed))
+	out := slices.Grow([]ConfirmedMTU(nil), len(e.confirmed))
 	for _, p := range paths {
 		peer := peers.find(p.Node)
 		if peer == nil {
 			continue
 		}
 		size := confirmedMTU(p, peers.deviceMTU, e.firstSeen[p.Node], now)
-		if endpoint, own := peer.ownEndpoint(); own && size > 0 {
-			size = overlay.Carries(size, peers.deviceMTU, endpoint)
-			out = append(out, Proof{Address: endpoint.Addr().Unmap(), Size: uint16(min(size, math.MaxUint16))})
+		if endpoint, own := peer.verifiedEndpoint(); own && size > 0 {
+			size = overlay.OuterPacketSize(size, peers.deviceMTU, endpoint)
+			out = append(out, ConfirmedMTU{Address: endpoint.Addr().Unmap(), Size: uint16(min(size, math.MaxUint16))})
 		}
 	}
 	slices.SortFunc(out, compareByAddressAndSize)

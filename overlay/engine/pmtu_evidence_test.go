@@ -55,8 +55,8 @@ func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 		return 9000, 1300, nil
 	}, nil)
 	want := []path.Destination{
-		{Target: path.Target{Name: "n2", Limit: 1440, Hint: 1232, Received: 17, Alive: true, Sessions: [claim.Lanes]path.LaneSession{path.LaneUp}}, Address: kithtest.Addrs("10.244.2.1")[0]},
-		{Target: path.Target{Name: "n3", Limit: 1440, NoSession: true}, Address: kithtest.Addrs("fd00:3::1")[0]},
+		{Target: path.Target{Name: "n2", MaxMTU: 1440, CachedMTU: 1232, ReceivedBytes: 17, Alive: true, Sessions: [claim.Lanes]path.LaneSession{path.LaneUp}}, Address: kithtest.Addrs("10.244.2.1")[0]},
+		{Target: path.Target{Name: "n3", MaxMTU: 1440, NoSession: true}, Address: kithtest.Addrs("fd00:3::1")[0]},
 	}
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("targets (-want +got):\n%s", diff)
@@ -85,22 +85,22 @@ func TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize(t *testing.T) {
 		peers        []overlay.PeerStatus
 		size         int
 		age          time.Duration
-		want         []Proof
+		want         []ConfirmedMTU
 		nodeEndpoint string
 	}{
-		"full size":                           {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
-		"padded":                              {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"over IPv6":                           {at("[2001:db8::2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
-		"mapped":                              {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"full size":                           {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []ConfirmedMTU{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
+		"padded":                              {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []ConfirmedMTU{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"over IPv6":                           {at("[2001:db8::2]:51820", ""), 1296, 0, []ConfirmedMTU{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
+		"mapped":                              {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []ConfirmedMTU{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
 		"old":                                 {at("192.0.2.2:51820", "192.0.2.2:51821"), device, confirmationTTL, nil, ""},
 		"nothing confirmed":                   {at("192.0.2.2:51820", "192.0.2.2:51821"), 0, 0, nil, ""},
 		"no endpoint":                         {at("", ""), device, 0, nil, ""},
 		"devices have different endpoint IPs": {at("192.0.2.2:51820", "192.0.2.7:51821"), device, 0, nil, ""},
-		"endpoint only on the second device":  {at("", "192.0.2.2:51821"), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"size overflows uint16":               {at("192.0.2.2:51820", ""), 65535, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
+		"endpoint only on the second device":  {at("", "192.0.2.2:51821"), 1296, 0, []ConfirmedMTU{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"size overflows uint16":               {at("192.0.2.2:51820", ""), 65535, 0, []ConfirmedMTU{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
 		"endpoint is another host":            {at("198.51.100.7:51820", "198.51.100.7:51821"), device, 0, nil, ""},
 	} {
-		paths := []path.Path{{Node: name, MTU: device, Proved: c.size, ProvedAt: now.Add(-c.age)}, {Node: "unknown", Proved: device, ProvedAt: now}}
+		paths := []path.Path{{Node: name, MTU: device, ConfirmedMTU: c.size, ConfirmedAt: now.Add(-c.age)}, {Node: "unknown", ConfirmedMTU: device, ConfirmedAt: now}}
 		var e pmtuEvidence
 		for i := range mesh.Lanes {
 			mesh.Lanes[i].Peers[0].Endpoint = netip.MustParseAddrPort("192.0.2.2:51820")
@@ -122,12 +122,12 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 		is4  bool
 		size uint16
 	}
-	counterKeyOf := func(p Proof) counterKey { return counterKey{p.Address.Is4(), p.Size} }
+	counterKeyOf := func(p ConfirmedMTU) counterKey { return counterKey{p.Address.Is4(), p.Size} }
 	counts := map[counterKey]uint64{}
 	failing := errors.New("cannot count")
 	var countErr error
-	count := func(all []Proof) (map[Proof]uint64, error) {
-		out := map[Proof]uint64{}
+	count := func(all []ConfirmedMTU) (map[ConfirmedMTU]uint64, error) {
+		out := map[ConfirmedMTU]uint64{}
 		for _, p := range all {
 			out[p] = counts[counterKeyOf(p)]
 		}
@@ -135,18 +135,18 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 	}
 	poll := func(e *pmtuEvidence) (out []string) {
 		t.Helper()
-		doubted, err := e.contradictedAddresses(count)
+		contradicted, err := e.contradictedAddresses(count)
 		if !errors.Is(err, countErr) {
 			t.Errorf("got unexpected error %v", err)
 		}
 		for _, p := range e.confirmed {
-			if doubted[p.Address] {
+			if contradicted[p.Address] {
 				out = append(out, p.Address.String())
 			}
 		}
 		return out
 	}
-	e := pmtuEvidence{confirmed: []Proof{
+	e := pmtuEvidence{confirmed: []ConfirmedMTU{
 		{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.3")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.4")[0], Size: 1400},
 		{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1500},
 	}}
@@ -177,7 +177,7 @@ func TestReprobeMatchesPeerEndpointOnEitherDevice(t *testing.T) {
 	carrier := func(netip.AddrPort) (int, int, error) { return 1500, 1500, nil }
 	for ip, want := range map[string]bool{"192.0.2.2": true, "192.0.2.3": false} {
 		got := indexPeers(mesh, peers).probeTargets(carrier, map[netip.Addr]bool{kithtest.Addrs(ip)[0]: true})
-		if got[0].Doubted != want {
+		if got[0].MTUContradicted != want {
 			t.Errorf("contradicted %s: got targets %+v", ip, got)
 		}
 	}
@@ -213,15 +213,15 @@ func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
 		want int
 	}{
 		"no response yet": {path.Path{}, 0, 1440},
-		"no response, just within the grace period": {path.Path{Silent: after(time.Second)}, initialProbeGrace - 1, 1440},
+		"no response, just within the grace period": {path.Path{UnresponsiveSince: after(time.Second)}, initialProbeGrace - 1, 1440},
 		"no response after the grace period":        {path.Path{}, initialProbeGrace, 0},
 		"found only by fragmentable probes":         {path.Path{MTU: 1440}, 0, 0},
-		"lower MTU confirmed":                       {path.Path{MTU: 1296, Proved: 1296, ProvedAt: start}, time.Second, 1296},
-		"fresh":                                     {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL - 1, 1440},
-		"responsive but not renewed":                {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL, 0},
-		"unresponsive":                              {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, confirmationTTL + unresponsiveConfirmationTTL/2, 1440},
-		"unresponsive for too long":                 {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, time.Second + unresponsiveConfirmationTTL, 0},
-		"unresponsive after expiry":                 {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Hour)}, time.Hour, 0},
+		"lower MTU confirmed":                       {path.Path{MTU: 1296, ConfirmedMTU: 1296, ConfirmedAt: start}, time.Second, 1296},
+		"fresh":                                     {path.Path{MTU: 1440, ConfirmedMTU: 1440, ConfirmedAt: start}, confirmationTTL - 1, 1440},
+		"responsive but not renewed":                {path.Path{MTU: 1440, ConfirmedMTU: 1440, ConfirmedAt: start}, confirmationTTL, 0},
+		"unresponsive":                              {path.Path{MTU: 1440, ConfirmedMTU: 1440, ConfirmedAt: start, UnresponsiveSince: after(time.Second)}, confirmationTTL + unresponsiveConfirmationTTL/2, 1440},
+		"unresponsive for too long":                 {path.Path{MTU: 1440, ConfirmedMTU: 1440, ConfirmedAt: start, UnresponsiveSince: after(time.Second)}, time.Second + unresponsiveConfirmationTTL, 0},
+		"unresponsive after expiry":                 {path.Path{MTU: 1440, ConfirmedMTU: 1440, ConfirmedAt: start, UnresponsiveSince: after(time.Hour)}, time.Hour, 0},
 	} {
 		if got := confirmedMTU(c.path, 1440, start, after(c.now)); got != c.want {
 			t.Errorf("%s: got confirmed MTU %d, want %d", what, got, c.want)
@@ -251,11 +251,11 @@ func TestProbeGracePeriodRestartsOnlyAfterNodeIsRemoved(t *testing.T) {
 func TestReprobesAreLimitedPerPollButReachAllPaths(t *testing.T) {
 	e, n := pmtuEvidence{}, uint64(0)
 	for i := range 200 {
-		e.confirmed = append(e.confirmed, Proof{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
+		e.confirmed = append(e.confirmed, ConfirmedMTU{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
 	}
-	count := func(all []Proof) (map[Proof]uint64, error) {
+	count := func(all []ConfirmedMTU) (map[ConfirmedMTU]uint64, error) {
 		n++
-		out := map[Proof]uint64{}
+		out := map[ConfirmedMTU]uint64{}
 		for _, p := range all {
 			out[p] = n
 		}
@@ -277,23 +277,23 @@ func TestReprobesAreLimitedPerPollButReachAllPaths(t *testing.T) {
 // TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete checks that the path MTUs that the previous agent confirmed
 // are kept for initialProbeGrace after a restart.
 func TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete(t *testing.T) {
-	proof := func(addr string, size uint16) Proof {
-		return Proof{Address: netip.MustParseAddr(addr), Size: size}
+	proof := func(addr string, size uint16) ConfirmedMTU {
+		return ConfirmedMTU{Address: netip.MustParseAddr(addr), Size: size}
 	}
-	before := []Proof{proof("192.0.2.2", 1500), proof("192.0.2.3", 1400), proof("2001:db8::4", 1500)}
+	before := []ConfirmedMTU{proof("192.0.2.2", 1500), proof("192.0.2.3", 1400), proof("2001:db8::4", 1500)}
 	start := time.Now()
 	e := pmtuEvidence{inherited: before, agentStart: start}
 	for _, tt := range []struct {
 		name    string
-		current []Proof
+		current []ConfirmedMTU
 		after   time.Duration
-		want    []Proof
+		want    []ConfirmedMTU
 	}{
 		{"nothing is known yet", nil, time.Second, before},
-		{"the full MTU is only assumed", []Proof{proof("192.0.2.3", 1500)}, time.Second, before},
-		{"a lower MTU is confirmed", []Proof{proof("192.0.2.2", 1300)}, time.Second, []Proof{proof("192.0.2.2", 1300), before[1], before[2]}},
-		{"another node", []Proof{proof("192.0.2.1", 1500)}, time.Second, append([]Proof{proof("192.0.2.1", 1500)}, before...)},
-		{"after the grace period", []Proof{proof("192.0.2.3", 1500)}, initialProbeGrace, []Proof{proof("192.0.2.3", 1500)}},
+		{"the full MTU is only assumed", []ConfirmedMTU{proof("192.0.2.3", 1500)}, time.Second, before},
+		{"a lower MTU is confirmed", []ConfirmedMTU{proof("192.0.2.2", 1300)}, time.Second, []ConfirmedMTU{proof("192.0.2.2", 1300), before[1], before[2]}},
+		{"another node", []ConfirmedMTU{proof("192.0.2.1", 1500)}, time.Second, append([]ConfirmedMTU{proof("192.0.2.1", 1500)}, before...)},
+		{"after the grace period", []ConfirmedMTU{proof("192.0.2.3", 1500)}, initialProbeGrace, []ConfirmedMTU{proof("192.0.2.3", 1500)}},
 	} {
 		if got := e.mergeInherited(tt.current, start.Add(tt.after)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)

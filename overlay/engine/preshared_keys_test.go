@@ -12,7 +12,7 @@ import (
 func (n *laneTestNode) viewOf(o *laneTestNode) peerView {
 	nodes := []overlay.Node{n.node, o.node}
 	view := n.buildPeerViews(Observation{nodes: nodes, claims: []claim.Claim{o.claim}, sites: overlay.NewSites(n.node.Name, nodes)})[0]
-	view.history = &pairHistory{}
+	view.history = &peerHistory{}
 	return view
 }
 
@@ -40,7 +40,7 @@ func TestLastResortDiscardNeedsTwoSitesAndTwoDeadLanes(t *testing.T) {
 func TestRequestForLaneWithoutKeyExpires(t *testing.T) {
 	all, now := newLaneTestNodes(t, true, true), time.Now()
 	requester, responder := all[0], all[1]
-	request, err := requester.preshared.agreements.Ask(requester.viewOf(responder).presharedPeer, 0, now)
+	request, err := requester.preshared.negotiator.Request(requester.viewOf(responder).presharedPeer, 0, now)
 	if err != nil {
 		t.Fatal(err)
 	}

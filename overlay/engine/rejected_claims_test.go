@@ -18,11 +18,11 @@ func TestClaimRejectedEndsWithItsCause(t *testing.T) {
 		var own *OwnClaim
 		var nodes []overlay.Node
 		for installation := range 2 {
-			own = newTestOwnClaim(t, disk.Folder(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
+			own = newTestOwnClaim(t, disk.Dir(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
 			_, signed := own.Current()
 			nodes = []overlay.Node{{Name: "n1", UID: "u1", SigningKey: own.SigningKey().String(), Claim: base64.StdEncoding.EncodeToString(signed)}}
 			claims.SetNodes(nodes)
-			err := claims.Verify(claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed})
+			err := claims.Verify(claim.GossipClaim{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed})
 			if (err == nil) != (installation == 0) {
 				t.Fatalf("installation %d: got %v, want only the first key to be trusted", installation, err)
 			}
@@ -31,7 +31,7 @@ func TestClaimRejectedEndsWithItsCause(t *testing.T) {
 			t.Errorf("got %v, want the changed key, and rejections of the annotation and the signature", claims.Diagnostics())
 		}
 		if remedy == "accept the key" {
-			claims.Accept(map[string]claim.Acceptance{"n1": {UID: "u1", Key: own.SigningKey()}})
+			claims.SetAcceptedKeys(map[string]claim.Acceptance{"n1": {UID: "u1", Key: own.SigningKey()}})
 		} else {
 			nodes = nil
 		}
@@ -42,9 +42,9 @@ func TestClaimRejectedEndsWithItsCause(t *testing.T) {
 }
 
 func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
-	own := newTestOwnClaim(t, disk.Folder(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
+	own := newTestOwnClaim(t, disk.Dir(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
 	_, signed := own.Current()
-	for name, heard := range map[string]claim.Heard{
+	for name, heard := range map[string]claim.GossipClaim{
 		"wrong address":    {Name: "n1", Address: netip.MustParseAddrPort("192.0.2.2:7946"), Record: signed},
 		"oversized record": {Name: "stranger", Record: make([]byte, 1000)},
 	} {
@@ -65,10 +65,10 @@ func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
 	}
 }
 
-func TestUnknownNodeIsHeardUntilItsNodeArrivesOrItFallsSilent(t *testing.T) {
-	own := newTestOwnClaim(t, disk.Folder(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
+func TestUnknownNodeIsSeenUntilItsNodeArrivesOrItFallsSilent(t *testing.T) {
+	own := newTestOwnClaim(t, disk.Dir(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
 	_, signed := own.Current()
-	heard := claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed}
+	heard := claim.GossipClaim{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed}
 	current := overlay.Node{Name: "n1", UID: "u1", SigningKey: own.SigningKey().String()}
 	for name, known := range map[string][]overlay.Node{
 		"new Node":                       nil,
@@ -88,7 +88,7 @@ func TestUnknownNodeIsHeardUntilItsNodeArrivesOrItFallsSilent(t *testing.T) {
 			{"more gossip", func() { _ = claims.Verify(heard) }, true},
 			{"its Node", func() { claims.SetNodes([]overlay.Node{current}) }, false},
 		} {
-			if step.do(); claims.HearsUnknownNode() != step.want {
+			if step.do(); claims.SeesUnknownNode() != step.want {
 				t.Errorf("%s: got %t after %s, want %t", name, !step.want, step.after, step.want)
 			}
 		}

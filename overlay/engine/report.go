@@ -9,12 +9,12 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Members returns the gossip state of every Node, and of every gossip member that has no Node, sorted by name.
-func Members(nodes []overlay.Node, members []overlay.Member) []agentapi.Member {
+// DescribeMembers returns the gossip state of every Node, and of every gossip member that has no Node, sorted by name.
+func DescribeMembers(nodes []overlay.Node, members []overlay.Member) []agentapi.Member {
 	all := map[string]agentapi.Member{}
 	for _, n := range nodes {
 		m := agentapi.Member{Node: n.Name, State: agentapi.Unknown}
-		if at := n.Underlay(); len(at) > 0 {
+		if at := n.UnderlayIPs(); len(at) > 0 {
 			m.Address = at[0]
 		}
 		all[n.Name] = m
@@ -37,9 +37,9 @@ func Members(nodes []overlay.Node, members []overlay.Member) []agentapi.Member {
 	return out
 }
 
-// Peers returns each peer's status on the WireGuard device (lane) that this node sends on, with the byte counts of both
+// DescribePeers returns each peer's status on the WireGuard device (lane) that this node sends on, with the byte counts of both
 // devices.
-func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]PeerLanes) []agentapi.Peer {
+func DescribePeers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]PeerLanes) []agentapi.Peer {
 	byKey := make(map[claim.Key]overlay.PeerStatus, len(statuses))
 	for _, s := range statuses {
 		byKey[s.Key] = s
@@ -53,7 +53,7 @@ func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]Pe
 			Node: p.Name, Lane: state.Lane, PresharedKey: string(state.Preshared[state.Lane]),
 			PublicKey: at.Key.String(), Endpoint: at.Endpoint, AllowedIPs: at.AllowedIPs, LastHandshake: at.LastHandshake,
 			RxBytes: both[0].ReceivedBytes + both[1].ReceivedBytes, TxBytes: both[0].SentBytes + both[1].SentBytes,
-			Lanes: []agentapi.Traffic{
+			Lanes: []agentapi.ByteCounts{
 				{RxBytes: both[0].ReceivedBytes, TxBytes: both[0].SentBytes}, {RxBytes: both[1].ReceivedBytes, TxBytes: both[1].SentBytes},
 			},
 		})

@@ -18,7 +18,7 @@ import (
 // address or else its Node address.
 func TestMemberListMergesNodesAndGossipMembers(t *testing.T) {
 	at := kithtest.Addrs("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9")
-	got := Members([]overlay.Node{{Name: "n2", InternalIPs: at[1:2]}, {Name: "n1", InternalIPs: at[:1]}, {Name: "n4"}}, []overlay.Member{
+	got := DescribeMembers([]overlay.Node{{Name: "n2", InternalIPs: at[1:2]}, {Name: "n1", InternalIPs: at[:1]}, {Name: "n4"}}, []overlay.Member{
 		{Name: "n1", Alive: true, Address: netip.AddrPortFrom(at[3], 7946)}, {Name: "n2"}, {Name: "n3", Alive: true, Address: netip.AddrPortFrom(at[2], 7946)},
 	})
 	want := []agentapi.Member{
@@ -38,10 +38,10 @@ func TestPeerStatusHasSendingDeviceAndTotalBytes(t *testing.T) {
 	for lane, key := range keys {
 		mesh.Lanes[lane].Peers = []overlay.Peer{{Name: "n2", Key: key}}
 	}
-	got := Peers(mesh, []overlay.PeerStatus{{Key: keys[0], ReceivedBytes: 1, SentBytes: 10}, {Lane: 1, Key: keys[1], ReceivedBytes: 2, SentBytes: 20}},
+	got := DescribePeers(mesh, []overlay.PeerStatus{{Key: keys[0], ReceivedBytes: 1, SentBytes: 10}, {Lane: 1, Key: keys[1], ReceivedBytes: 2, SentBytes: 20}},
 		map[string]PeerLanes{"n2": {Lane: 1}})
 	if len(got) != 1 || got[0].Node != "n2" || got[0].Lane != 1 || got[0].PublicKey != keys[1].String() || got[0].RxBytes != 3 || got[0].TxBytes != 30 ||
-		!slices.Equal(got[0].Lanes, []agentapi.Traffic{{RxBytes: 1, TxBytes: 10}, {RxBytes: 2, TxBytes: 20}}) {
+		!slices.Equal(got[0].Lanes, []agentapi.ByteCounts{{RxBytes: 1, TxBytes: 10}, {RxBytes: 2, TxBytes: 20}}) {
 		t.Errorf("got peers %+v, want n2 on lane 1 with the bytes of both lanes", got)
 	}
 }

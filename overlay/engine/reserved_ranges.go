@@ -22,20 +22,20 @@ type Bounds struct {
 	log                 *slog.Logger
 	node                string
 	configuredPodRanges []netip.Prefix
-	readLocalReserved   func() ([]overlay.Reserved, error)
+	readLocalReserved   func() ([]overlay.ReservedRange, error)
 
 	clusterRead chan struct{} // closed once the cluster's ranges have been read from the API server
 	hasRead     atomic.Bool
 
 	mu            sync.Mutex
-	localReserved []overlay.Reserved // this node's gateways and DNS servers
+	localReserved []overlay.ReservedRange // this node's gateways and DNS servers
 	cluster       overlay.ClusterAddresses
 	loadBalancers []netip.Addr
 }
 
 // NewBounds returns a Bounds for the named node. configured are the pod ranges from the configuration, if any. reserved
 // returns the addresses that the node must reach outside the tunnel.
-func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.Reserved, error)) *Bounds {
+func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.ReservedRange, error)) *Bounds {
 	b := &Bounds{log: log, node: node, configuredPodRanges: configured, readLocalReserved: reserved, clusterRead: make(chan struct{})}
 	b.refreshLocalReserved()
 	return b
@@ -45,29 +45,29 @@ func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserve
 func (b *Bounds) Get() overlay.Bounds {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	out := overlay.Bounds{Self: b.node, Within: b.configuredPodRanges, Services: b.cluster.Services, Reserved: slices.Clone(b.localReserved)}
+	out := overlay.Bounds{Self: b.node, PodRanges: b.configuredPodRanges, ServiceCIDRs: b.cluster.ServiceCIDRs, Reserved: slices.Clone(b.localReserved)}
 	out.LoadBalancers = b.loadBalancers
-	if len(out.Within) == 0 {
-		out.Within = b.cluster.Pods
+	if len(out.PodRanges) == 0 {
+		out.PodRanges = b.cluster.PodRanges
 	}
-	for _, addr := range b.cluster.Servers {
+	for _, addr := range b.cluster.APIServers {
 		out.Reserved = append(out.Reserved, overlay.Reserve(addr, overlay.APIServer))
 	}
 	return out
 }
 
-// Servers returns the API server's IPs from its EndpointSlice.
-func (b *Bounds) Servers() []netip.Addr {
+// APIServers returns the API server's IPs from its EndpointSlice.
+func (b *Bounds) APIServers() []netip.Addr {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.cluster.Servers
+	return b.cluster.APIServers
 }
 
-// ServerPorts returns the ports of the API server.
-func (b *Bounds) ServerPorts() []uint16 {
+// APIServerPorts returns the ports of the API server.
+func (b *Bounds) APIServerPorts() []uint16 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.cluster.ServerPorts
+	return b.cluster.APIServerPorts
 }
 
 // ControlPlaneHost returns the IP or DNS name in kubeadm's controlPlaneEndpoint, or "".
@@ -138,16 +138,16 @@ func (b *Bounds) withKnownRanges(c overlay.ClusterAddresses) overlay.ClusterAddr
 	b.mu.Lock()
 	known := b.cluster
 	b.mu.Unlock()
-	if len(c.Pods) > 0 {
-		known.Pods = c.Pods
+	if len(c.PodRanges) > 0 {
+		known.PodRanges = c.PodRanges
 	}
 	known.ControlPlaneHost = cmp.Or(c.ControlPlaneHost, known.ControlPlaneHost)
-	if len(c.Servers) > 0 {
-		known.Servers, known.ServerPorts = c.Servers, c.ServerPorts
+	if len(c.APIServers) > 0 {
+		known.APIServers, known.APIServerPorts = c.APIServers, c.APIServerPorts
 	}
-	services := slices.Concat(known.Services, c.Services)
+	services := slices.Concat(known.ServiceCIDRs, c.ServiceCIDRs)
 	slices.SortFunc(services, netip.Prefix.Compare)
-	known.Services = slices.Compact(services)
+	known.ServiceCIDRs = slices.Compact(services)
 	return known
 }
 
@@ -170,7 +170,7 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		return nil
 	}
 	responded := sync.OnceFunc(func() { close(b.clusterRead) })
-	afterDenial := task.Backoff{First: 2 * time.Second, Last: clusterRangesInterval}
+	afterDenial := task.Backoff{Initial: 2 * time.Second, Max: clusterRangesInterval}
 	nodesChanged := nodes.Changed()
 	var localRead time.Time
 	for {
@@ -198,13 +198,13 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		}
 		responded()
 		limit := max(minRereadInterval, time.Duration(len(known))*rereadTimePerNode)
-		outside := b.cidrsOutside(cluster.Pods, known)
-		if len(outside) > 0 && len(inUse.Pods) > 0 {
+		outside := b.cidrsOutside(cluster.PodRanges, known)
+		if len(outside) > 0 && len(inUse.PodRanges) > 0 {
 			pause = min(pause, refusalRereadFactor*limit)
 		}
 		paused, cancel := context.WithTimeout(ctx, pause)
 		awaitChange(paused, nodesChanged, limit, func() bool {
-			return len(cluster.Pods) > 0 && !slices.Equal(outside, b.cidrsOutside(cluster.Pods, nodes.List()))
+			return len(cluster.PodRanges) > 0 && !slices.Equal(outside, b.cidrsOutside(cluster.PodRanges, nodes.List()))
 		})
 		cancel()
 		if ctx.Err() != nil {
@@ -234,7 +234,7 @@ func (b *Bounds) cidrsOutside(podRanges []netip.Prefix, nodes []overlay.Node) (o
 		return nil
 	}
 	for _, n := range nodes {
-		for _, cidr := range n.Requested {
+		for _, cidr := range n.RequestedPodCIDRs {
 			if !isWithin(cidr, podRanges) {
 				outside = append(outside, cidr)
 			}
@@ -259,19 +259,19 @@ func dropUnusedPodRange(c overlay.ClusterAddresses, self string, nodes []overlay
 	var hasNodeInside, lacksOwnFamily bool
 	for _, n := range nodes {
 		outsideBefore := outside
-		for _, cidr := range n.Requested {
-			if isWithin(cidr, c.Pods) {
+		for _, cidr := range n.RequestedPodCIDRs {
+			if isWithin(cidr, c.PodRanges) {
 				inside++
 				continue
 			}
 			outside++
-			hasFamily := slices.ContainsFunc(c.Pods, func(p netip.Prefix) bool { return p.Addr().Is4() == cidr.Addr().Is4() })
+			hasFamily := slices.ContainsFunc(c.PodRanges, func(p netip.Prefix) bool { return p.Addr().Is4() == cidr.Addr().Is4() })
 			lacksOwnFamily = lacksOwnFamily || n.Name == self && !hasFamily
 		}
-		hasNodeInside = hasNodeInside || len(n.Requested) > 0 && outside == outsideBefore
+		hasNodeInside = hasNodeInside || len(n.RequestedPodCIDRs) > 0 && outside == outsideBefore
 	}
 	if outside > inside || outside > 0 && !hasNodeInside || lacksOwnFamily {
-		c.Pods = nil
+		c.PodRanges = nil
 	}
 	return c
 }

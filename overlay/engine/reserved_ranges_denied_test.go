@@ -14,11 +14,11 @@ import (
 
 func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 	known := overlay.ClusterAddresses{
-		Pods: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/16"),
-		Servers: kithtest.Addrs("192.0.2.1"), ServerPorts: []uint16{7443},
+		PodRanges: kithtest.Prefixes("10.244.0.0/16"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16"),
+		APIServers: kithtest.Addrs("192.0.2.1"), APIServerPorts: []uint16{7443},
 	}
 	withoutPods := known
-	withoutPods.Pods = nil
+	withoutPods.PodRanges = nil
 	denied := overlay.ClusterAddresses{Incomplete: true}
 	for name, tt := range map[string]struct {
 		podCIDR    string
@@ -29,9 +29,9 @@ func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 		"complete, and empty":         {podCIDR: "10.244.1.0/24"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil })
+			b := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
 			b.SetCluster(known)
-			nodes := &countingWatch{nodes: []overlay.Node{{Name: "n1", Requested: kithtest.Prefixes(tt.podCIDR)}}}
+			nodes := &countingWatch{nodes: []overlay.Node{{Name: "n1", RequestedPodCIDRs: kithtest.Prefixes(tt.podCIDR)}}}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			err := b.Run(ctx, nodes, func(context.Context) (overlay.ClusterAddresses, error) { return tt.read, nil })
@@ -46,7 +46,7 @@ func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 func TestDeniedReadIsRepeatedSoonAndCountsOnlyIfItLasts(t *testing.T) {
 	for _, tt := range []struct{ deniedFor, want time.Duration }{{0, 0}, {time.Second, 2 * time.Second}, {time.Hour, 62 * time.Second}} {
 		synctest.Test(t, func(t *testing.T) {
-			b, start := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil }), time.Now()
+			b, start := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil }), time.Now()
 			go b.Run(t.Context(), &countingWatch{}, func(context.Context) (overlay.ClusterAddresses, error) {
 				return overlay.ClusterAddresses{Incomplete: time.Since(start) < tt.deniedFor}, nil
 			})

@@ -18,7 +18,7 @@ import (
 // TestUnusedKubeadmPodRangeIsIgnored checks that kubeadm's pod range is not enforced if the nodes' CIDRs are not
 // allocated from it.
 func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
-	configured := overlay.ClusterAddresses{Pods: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}
+	configured := overlay.ClusterAddresses{PodRanges: kithtest.Prefixes("10.244.0.0/16"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}
 	for name, tt := range map[string]struct {
 		cidrs        []string
 		wantEnforced bool
@@ -34,10 +34,10 @@ func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var nodes []overlay.Node
 			for i, cidr := range tt.cidrs {
-				nodes = append(nodes, overlay.Node{Name: fmt.Sprint("n", i+1), Requested: kithtest.Prefixes(strings.Fields(cidr)...)})
+				nodes = append(nodes, overlay.Node{Name: fmt.Sprint("n", i+1), RequestedPodCIDRs: kithtest.Prefixes(strings.Fields(cidr)...)})
 			}
 			got := dropUnusedPodRange(configured, "n1", nodes)
-			if enforced := len(got.Pods) > 0; enforced != tt.wantEnforced || len(got.Services) != 1 {
+			if enforced := len(got.PodRanges) > 0; enforced != tt.wantEnforced || len(got.ServiceCIDRs) != 1 {
 				t.Errorf("got unexpected ranges %v", got)
 			}
 		})
@@ -59,12 +59,12 @@ func startRangeLab(t *testing.T) *rangeLab {
 	for i := range 3 {
 		l.setNode(i, fmt.Sprintf("10.244.%d.0/24", i))
 	}
-	l.bounds = NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil })
+	l.bounds = NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
 	go l.bounds.Run(t.Context(), l, func(context.Context) (overlay.ClusterAddresses, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.reads++
-		return overlay.ClusterAddresses{Pods: kithtest.Prefixes(l.podSubnet)}, nil
+		return overlay.ClusterAddresses{PodRanges: kithtest.Prefixes(l.podSubnet)}, nil
 	})
 	time.Sleep(time.Minute)
 	return l
@@ -79,7 +79,7 @@ func (l *rangeLab) List() []overlay.Node {
 func (l *rangeLab) setNode(i int, cidr string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.nodes = append(l.nodes[:i], overlay.Node{Name: fmt.Sprint("n", i+1), Requested: kithtest.Prefixes(cidr)})
+	l.nodes = append(l.nodes[:i], overlay.Node{Name: fmt.Sprint("n", i+1), RequestedPodCIDRs: kithtest.Prefixes(cidr)})
 	l.Touch()
 }
 
@@ -98,7 +98,7 @@ func (l *rangeLab) readCount() int {
 func (l *rangeLab) wantRange(t *testing.T, want string) {
 	t.Helper()
 	synctest.Wait()
-	if got := l.bounds.Get().Within; !slices.Equal(got, kithtest.Prefixes(want)) {
+	if got := l.bounds.Get().PodRanges; !slices.Equal(got, kithtest.Prefixes(want)) {
 		t.Errorf("got the range %v, want %s", got, want)
 	}
 }

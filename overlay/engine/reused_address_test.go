@@ -15,7 +15,7 @@ func TestReusedNodeIPIsAnErrorUntilDeadNodeIsDeleted(t *testing.T) {
 	node := func(name, ip, cidr string, created int64) overlay.Node {
 		ips := kithtest.Addrs(ip)
 		return overlay.Node{
-			Name: name, Created: time.Unix(created, 0), InternalIPs: ips, Reached: ips, PodCIDRs: kithtest.Prefixes(cidr), NodeTraffic: overlay.FromAllNodes,
+			Name: name, Created: time.Unix(created, 0), InternalIPs: ips, EndpointIPs: ips, PodCIDRs: kithtest.Prefixes(cidr), NodeTraffic: overlay.FromAllNodes,
 		}
 	}
 	nodes := []overlay.Node{node("self", "192.0.2.1", "10.0.1.0/24", 1), node("new", "192.0.2.2", "10.0.3.0/24", 3), node("dead", "192.0.2.2", "10.0.2.0/24", 2)}
@@ -26,7 +26,7 @@ func TestReusedNodeIPIsAnErrorUntilDeadNodeIsDeleted(t *testing.T) {
 				duplicate = d
 			}
 		}
-		return slices.Contains(mesh.NodeAddresses, nodes[1].Reached[0]), duplicate
+		return slices.Contains(mesh.NodeAddresses, nodes[1].EndpointIPs[0]), duplicate
 	}
 	if _, got := compute(nodes); got.Severity != agentapi.SeverityError || !strings.Contains(got.Detail, "node dead") || !strings.Contains(got.Remedy, "kubectl delete node") {
 		t.Errorf("got %+v, want an error that names the dead Node and the remedy", got)

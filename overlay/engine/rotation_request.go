@@ -45,7 +45,7 @@ func (l *Lanes) renumberKeys(generation uint32) error {
 	if err := l.saveRotationRequest(requested); err != nil {
 		return err
 	}
-	if err := l.keys.Label(generation); err != nil {
+	if err := l.keys.Renumber(generation); err != nil {
 		return err
 	}
 	l.mu.Lock()

@@ -83,7 +83,7 @@ func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
 	}
 	all[0].restart()
 	assertGenerationStays(t, all, &now, claim.FirstGeneration)
-	if got := all[0].Status().Requested; got != 0 {
+	if got := all[0].Status().RequestedGeneration; got != 0 {
 		t.Errorf("the status shows a request for generation %d, want none", got)
 	}
 	if got := all[0].mustRotate(t); got != claim.FirstGeneration+1 {
@@ -130,14 +130,14 @@ func TestRenumberingDoesNotShowAsRotation(t *testing.T) {
 		if want := peer.claim.Generation - 2; status.Generation != want || n.claim.Keys != keys {
 			t.Fatalf("got generation %d and keys %v, want %d and %v", status.Generation, n.claim.Keys, want, keys)
 		}
-		if !status.Rotated.Equal(rotated) {
-			t.Errorf("got the last rotation at %s, want %s", status.Rotated, rotated)
+		if !status.RotatedAt.Equal(rotated) {
+			t.Errorf("got the last rotation at %s, want %s", status.RotatedAt, rotated)
 		}
-		if latest := rotated.Add(n.rotationInterval); status.Next.After(latest) {
-			t.Errorf("got the next rotation at %s, want it by %s", status.Next, latest)
+		if latest := rotated.Add(n.rotationInterval); status.NextRotation.After(latest) {
+			t.Errorf("got the next rotation at %s, want it by %s", status.NextRotation, latest)
 		}
-		if status.Requested != status.Generation+1 {
-			t.Errorf("got a request for generation %d, want %d", status.Requested, status.Generation+1)
+		if status.RequestedGeneration != status.Generation+1 {
+			t.Errorf("got a request for generation %d, want %d", status.RequestedGeneration, status.Generation+1)
 		}
 	}
 }
@@ -147,8 +147,8 @@ var errCrashed = errors.New("the agent has crashed")
 // crashAfterLabel is a Keyring whose agent does nothing more after it has renumbered the keys.
 type crashAfterLabel struct{ Keyring }
 
-func (k crashAfterLabel) Label(generation uint32) error {
-	return cmp.Or(k.Keyring.Label(generation), errCrashed)
+func (k crashAfterLabel) Renumber(generation uint32) error {
+	return cmp.Or(k.Keyring.Renumber(generation), errCrashed)
 }
 
 // TestRotationFollowsCrashAfterRenumbering deletes the only peer that was ahead before the agent restarts.
@@ -163,12 +163,12 @@ func TestRotationFollowsCrashAfterRenumbering(t *testing.T) {
 	n.restart()
 	alone, skippedTo := []*laneTestNode{n}, peer.claim.Generation-2
 	stepAllNodes(t, alone, now)
-	if got := n.Status(); got.Generation != skippedTo || got.Requested != skippedTo+1 || !got.Rotated.Equal(rotated) {
+	if got := n.Status(); got.Generation != skippedTo || got.RequestedGeneration != skippedTo+1 || !got.RotatedAt.Equal(rotated) {
 		t.Errorf("got generation %d, requested %d, rotated at %s; want %d, %d, %s",
-			got.Generation, got.Requested, got.Rotated, skippedTo, skippedTo+1, rotated)
+			got.Generation, got.RequestedGeneration, got.RotatedAt, skippedTo, skippedTo+1, rotated)
 	}
 	awaitRotationComplete(t, alone, &now, skippedTo+1, PresharedAgreed)
-	if got := n.Status().Rotated; !got.After(rotated) {
+	if got := n.Status().RotatedAt; !got.After(rotated) {
 		t.Errorf("got the last rotation at %s after a new key, want a later time", got)
 	}
 }
@@ -180,7 +180,7 @@ func TestRenumberingAfterLossOfKeyFileLeavesLastRotationUnknown(t *testing.T) {
 	if err := errors.Join(os.Remove(n.stateDir.File(wireguard.KeyFile).String()), n.stepBeside(t, peer, now)); err != nil {
 		t.Fatal(err)
 	}
-	if got := n.Status().Rotated; !got.IsZero() {
+	if got := n.Status().RotatedAt; !got.IsZero() {
 		t.Errorf("got the last rotation at %s, want none", got)
 	}
 }

@@ -34,10 +34,10 @@ type RouteMonitor struct {
 	// outside the tunnel. That is the evidence for a conflict that affects only some packets. It may be nil.
 	Misrouted func() bool
 
-	mu            sync.Mutex
-	problems      []agentapi.Problem
-	ifSelected    []agentapi.Problem // reported only while packets are misrouted
-	lastMisrouted time.Time          // when Misrouted last gave evidence
+	mu                  sync.Mutex
+	problems            []agentapi.Problem
+	conditionalProblems []agentapi.Problem // reported only while packets are misrouted
+	lastMisrouted       time.Time          // when Misrouted last gave evidence
 }
 
 const (
@@ -47,8 +47,8 @@ const (
 	// conflict is gone, because the kernel sends no notification for IPv4 routes that are removed along with their
 	// device.
 	conflictRecheckInterval = 3 * time.Second
-	// misroutedMemory is how long a misrouted packet counts as evidence.
-	misroutedMemory = time.Minute
+	// misroutedRetention is how long a misrouted packet counts as evidence.
+	misroutedRetention = time.Minute
 )
 
 // Diagnostics returns the result of the last check. Call it regularly, because a misrouted packet counts as recent at
@@ -56,16 +56,16 @@ const (
 func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.ifSelected) == 0 || m.Misrouted == nil {
+	if len(m.conditionalProblems) == 0 || m.Misrouted == nil {
 		return slices.Clone(m.problems)
 	}
 	if m.Misrouted() {
 		m.lastMisrouted = time.Now()
 	}
-	if time.Since(m.lastMisrouted) > misroutedMemory {
+	if time.Since(m.lastMisrouted) > misroutedRetention {
 		return slices.Clone(m.problems)
 	}
-	return slices.Concat(m.problems, m.ifSelected)
+	return slices.Concat(m.problems, m.conditionalProblems)
 }
 
 // Run checks for conflicts after each change to the kernel's or the mesh's routes, until ctx is canceled.
@@ -96,14 +96,14 @@ func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
 // appliedRoutes returns the mesh's pod routes, or none if the mesh is not up.
 func (m *RouteMonitor) appliedRoutes() overlay.Mesh {
 	if s := m.State(); s.Up {
-		return overlay.Mesh{Routes: s.Mesh.PodRoutes(), Unreachable: s.Mesh.Unreachable}
+		return overlay.Mesh{Routes: s.Mesh.PodRoutes(), LocalPodCIDRs: s.Mesh.LocalPodCIDRs}
 	}
 	return overlay.Mesh{}
 }
 
 // updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
 func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bool {
-	var found, ifSelected []agentapi.Problem
+	var found, conditional []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)
 	if err != nil {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
@@ -117,7 +117,7 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 		if c.Selector == "" {
 			found = append(found, conflictProblem(c))
 		} else {
-			ifSelected = append(ifSelected, conflictProblem(c))
+			conditional = append(conditional, conflictProblem(c))
 		}
 	}
 	m.mu.Lock()
@@ -127,10 +127,10 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 			m.Log.Warn("routing problem", "code", p.Code, "problem", p.String())
 		}
 	}
-	if len(m.ifSelected) == 0 && len(ifSelected) > 0 && m.Misrouted != nil {
+	if len(m.conditionalProblems) == 0 && len(conditional) > 0 && m.Misrouted != nil {
 		m.Misrouted() // packets that were dropped before the rule appeared are no evidence against it
 	}
-	m.problems, m.ifSelected = found, ifSelected
+	m.problems, m.conditionalProblems = found, conditional
 	return len(found) > 0
 }
 

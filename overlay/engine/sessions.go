@@ -41,7 +41,7 @@ const (
 
 // laneHistory records the session activity on one lane to one node since either node last changed that lane's key.
 type laneHistory struct {
-	keyPair         preshared.Pair
+	keyPair         preshared.KeyPair
 	observedAt      time.Time // when receivedBytes and deviceHandshake were last read from the device
 	receivedBytes   int64
 	sentBytes       int64
@@ -64,45 +64,45 @@ type laneHistory struct {
 	keepPeer     bool      // the lane may be stalled, so its WireGuard peer must not be removed; see stalled_lanes.go
 }
 
-// pairHistory is the history of both lanes to one node.
-type pairHistory struct {
+// peerHistory is the history of both lanes to one node.
+type peerHistory struct {
 	lanes     [claim.Lanes]laneHistory
 	trial     keylessHandshakeTrial
 	firstSeen time.Time
 
 	firstContact firstContact
-	reached      bool // see Lanes.hasReached
+	hadTunnel    bool // see Lanes.hasHadTunnel
 }
 
 // observeSessions updates each peer's session history from seen, and sets the history field of each peerView. It
 // returns all histories by node name.
-func observeSessions(before map[string]*pairHistory, seen Observation, peerViews []peerView) map[string]*pairHistory {
+func observeSessions(before map[string]*peerHistory, observed Observation, peerViews []peerView) map[string]*peerHistory {
 	type counters struct{ received, sent int64 }
-	bytes := make(map[claim.Key]counters, len(seen.peerStatuses))
-	for _, s := range seen.peerStatuses {
+	bytes := make(map[claim.Key]counters, len(observed.peerStatuses))
+	for _, s := range observed.peerStatuses {
 		bytes[s.Key] = counters{s.ReceivedBytes, s.SentBytes}
 	}
-	all := make(map[string]*pairHistory, len(peerViews))
+	all := make(map[string]*peerHistory, len(peerViews))
 	for i := range peerViews {
-		o := &peerViews[i]
-		if o.history = before[o.Name]; o.history == nil {
-			o.history = &pairHistory{}
+		peer := &peerViews[i]
+		if peer.history = before[peer.Name]; peer.history == nil {
+			peer.history = &peerHistory{}
 		}
-		all[o.Name] = o.history
-		for lane, key := range o.presharedPeer.Keys {
-			h := &o.history.lanes[lane]
-			if pair := o.keyPair(lane); h.keyPair != pair || h.observedAt.IsZero() {
-				*h = laneHistory{keyPair: pair, observedAt: seen.now, receivedBytes: bytes[key].received, lastHandshake: seen.now}
+		all[peer.Name] = peer.history
+		for lane, key := range peer.presharedPeer.RemoteKeys {
+			h := &peer.history.lanes[lane]
+			if pair := peer.keyPair(lane); h.keyPair != pair || h.observedAt.IsZero() {
+				*h = laneHistory{keyPair: pair, observedAt: observed.now, receivedBytes: bytes[key].received, lastHandshake: observed.now}
 			}
-			h.observe(seen.now, bytes[key].received, seen.lastHandshakes[key])
+			h.observe(observed.now, bytes[key].received, observed.lastHandshakes[key])
 			h.sentBytes = bytes[key].sent
-			if delivered := o.probe.Lanes[lane].Delivered; o.hasSession[lane] && delivered.After(h.lastActive) {
+			if delivered := peer.probe.Lanes[lane].LastDelivered; peer.hasSession[lane] && delivered.After(h.lastActive) {
 				h.lastActive = delivered
 			}
-			if o.hasSession[lane] {
-				h.lastHandshake, h.noSessionSince = o.lastHandshake[lane], time.Time{}
+			if peer.hasSession[lane] {
+				h.lastHandshake, h.noSessionSince = peer.lastHandshake[lane], time.Time{}
 			} else if h.noSessionSince.IsZero() {
-				h.noSessionSince = seen.now
+				h.noSessionSince = observed.now
 			}
 		}
 	}
@@ -156,26 +156,26 @@ func (v peerView) shouldInitiate(lane int, now time.Time) bool {
 
 // receivedDataInSession reports whether a transport message has arrived on a lane since its last handshake.
 func (v peerView) receivedDataInSession(lane int) bool {
-	return v.hasSession[lane] && (v.history.lanes[lane].lastData.After(v.lastHandshake[lane]) || v.probe.Lanes[lane].Delivered.After(v.lastHandshake[lane]))
+	return v.hasSession[lane] && (v.history.lanes[lane].lastData.After(v.lastHandshake[lane]) || v.probe.Lanes[lane].LastDelivered.After(v.lastHandshake[lane]))
 }
 
 func (v peerView) lacksSession(lane int) bool {
-	return (v.alive || v.remoteSite) && !v.hasSession[lane] && !v.presharedPeer.Keys[lane].IsZero()
+	return (v.alive || v.remoteSite) && !v.hasSession[lane] && !v.presharedPeer.RemoteKeys[lane].IsZero()
 }
 
 // sessionTimersPending reports whether any peer is waiting for a handshake, lane reset, route move or key trial, so
 // that the next step must run soon.
 func sessionTimersPending(peerViews []peerView, now time.Time) bool {
-	for _, o := range peerViews {
-		if o.isNew() {
+	for _, peer := range peerViews {
+		if peer.isNew() {
 			return true
 		}
-		for lane, h := range o.history.lanes {
-			waiting := o.lacksSession(lane) && !o.shouldInitiate(lane, now) || !h.movePendingSince.IsZero()
-			initiated := o.remoteSite && !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) < sessionEvidenceTTL
-			inUse := lane == o.routeLane && o.hasSession[lane] && !o.probe.Responsive.IsZero()
-			expiring := inUse && now.Sub(o.lastHandshake[lane]) >= rotation.RejectAfterTime-idleStepInterval
-			if waiting || initiated || expiring || o.history.trial.running || h.resetAt.Equal(now) {
+		for lane, h := range peer.history.lanes {
+			waiting := peer.lacksSession(lane) && !peer.shouldInitiate(lane, now) || !h.movePendingSince.IsZero()
+			initiated := peer.remoteSite && !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) < sessionEvidenceTTL
+			inUse := lane == peer.routeLane && peer.hasSession[lane] && !peer.probe.ResponsiveSince.IsZero()
+			expiring := inUse && now.Sub(peer.lastHandshake[lane]) >= rotation.RejectAfterTime-idleStepInterval
+			if waiting || initiated || expiring || peer.history.trial.running || h.resetAt.Equal(now) {
 				return true
 			}
 		}
@@ -187,24 +187,24 @@ func sessionTimersPending(peerViews []peerView, now time.Time) bool {
 // whose session is not known to work. It clears those lanes' handshake times, so that the rotation treats the lanes as
 // down. It resets a lane if routes have waited too long for it. in.Peers and peerViews must be in the same order.
 func (l *Lanes) restrictRouteMoves(in rotation.Input, peerViews []peerView) rotation.Input {
-	for i, o := range peerViews {
+	for i, peer := range peerViews {
 		p := &in.Peers[i]
 		// While only one lane has a preshared key, an outage of that lane must not divert traffic to the unprotected
 		// one.
 		for lane := range claim.Lanes {
-			if l.preshared.isOnlyProtectedLane(o, lane) {
+			if l.preshared.isOnlyProtectedLane(peer, lane) {
 				p.Handshake[1-lane] = time.Time{}
-				if p.Lane < 0 || !o.hasSession[1-lane] {
+				if p.Lane < 0 || !peer.hasSession[1-lane] {
 					p.Lane = lane
 				}
 			}
 		}
-		next := in.Lane(*p)
+		next := in.SendingLane(*p)
 		for lane := range claim.Lanes {
-			h := &o.history.lanes[lane]
+			h := &peer.history.lanes[lane]
 			// Routes that work wait for the verdict on a lane that may be stalled.
-			awaitsCheck := h.awaitsCheck && p.Agreed[1-lane] && o.hasSession[1-lane] && !p.Handshake[1-lane].IsZero()
-			if lane != next || p.Lane != 1-lane || o.routeLane < 0 || !awaitsCheck && in.Now.Sub(h.lastActive) < sessionEvidenceTTL {
+			awaitsCheck := h.awaitsCheck && p.PresharedKeyReady[1-lane] && peer.hasSession[1-lane] && !p.Handshake[1-lane].IsZero()
+			if lane != next || p.Lane != 1-lane || peer.routeLane < 0 || !awaitsCheck && in.Now.Sub(h.lastActive) < sessionEvidenceTTL {
 				h.movePendingSince = time.Time{}
 				continue
 			}

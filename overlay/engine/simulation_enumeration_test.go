@@ -116,7 +116,7 @@ func (s *simulation) rotate(n *simNode, rotations int, limit time.Duration) {
 		if n.disk.generation >= target {
 			return s.describeUnconvergedPair()
 		}
-		if n.agent != nil && n.agent.laneSelector.Status().Requested <= n.disk.generation {
+		if n.agent != nil && n.agent.laneSelector.Status().RequestedGeneration <= n.disk.generation {
 			n.keyRotation().start()
 		}
 		return fmt.Sprintf("%s has generation %d, want %d", n.name, n.disk.generation, target)

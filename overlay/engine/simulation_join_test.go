@@ -14,7 +14,7 @@ const readinessLimit = firstKeyWait + firstSessionWait + 2*time.Second
 
 // mayRunPods reports whether the node has pods. With awaitsReadiness, the first pod starts when the agent is ready.
 func (n *simNode) mayRunPods() bool {
-	if a := n.agent; n.awaitsReadiness && !n.hasObstacles && a != nil && a.engine.State().Up && len(a.laneSelector.Status().Awaited) == 0 {
+	if a := n.agent; n.awaitsReadiness && !n.hasObstacles && a != nil && a.engine.State().Up && len(a.laneSelector.Status().AwaitedPeers) == 0 {
 		n.sim.logf("%s is ready", n.name)
 		n.awaitsReadiness = false
 	}
@@ -257,7 +257,7 @@ func TestRebootedNodeWaitsForNoPeer(t *testing.T) {
 		n.disk.secrets = nil
 		boot()
 		n.agent.reconcile()
-		if quiet, awaited := n.agent.engine.State().Mesh.QuietNodes, n.agent.laneSelector.Status().Awaited; len(quiet)+len(awaited) > 0 {
+		if quiet, awaited := n.agent.engine.State().Mesh.QuietNodes, n.agent.laneSelector.Status().AwaitedPeers; len(quiet)+len(awaited) > 0 {
 			s.fail("got the quiet nodes %v and the awaited nodes %v, want none", quiet, awaited)
 		}
 	})

@@ -105,12 +105,12 @@ func (c *largeCluster) describeUnsettledNode() string {
 	generation := c.all[0].disk.generation
 	for _, n := range c.all {
 		status := n.laneSelector.Status()
-		if status.Generation != generation || status.Settled != generation || len(status.Awaited) > 0 || len(status.Peers) != len(n.visible())-1 {
+		if status.Generation != generation || status.SettledGeneration != generation || len(status.AwaitedPeers) > 0 || len(status.Peers) != len(n.visible())-1 {
 			return fmt.Sprintf("%s has generation %d, is settled in %d, and awaits %d of %d peers",
-				n.name, status.Generation, status.Settled, len(status.Awaited), len(status.Peers))
+				n.name, status.Generation, status.SettledGeneration, len(status.AwaitedPeers), len(status.Peers))
 		}
 		for _, lane := range n.lanes {
-			if slices.ContainsFunc(lane.peers, func(p *wgPeer) bool { return p.current == nil || p.Preshared.IsZero() }) {
+			if slices.ContainsFunc(lane.peers, func(p *wgPeer) bool { return p.current == nil || p.PresharedKey.IsZero() }) {
 				return fmt.Sprintf("%s lacks a session with a preshared key on lane %d", n.name, lane.lane)
 			}
 		}

@@ -117,7 +117,7 @@ func TestUnfinishedRotationNamesTheNodeThatItWaitsFor(t *testing.T) {
 				s.verifyRecovery(recoveryLimit)
 				a, b := s.nodes[1], s.nodes[2]
 				verifyHeldBy := func(want ...string) {
-					if got := a.agent.laneSelector.Status().HeldBy; !slices.Equal(got, want) {
+					if got := a.agent.laneSelector.Status().BlockedBy; !slices.Equal(got, want) {
 						s.fail("got a rotation that waits for %v, want %v", got, want)
 					}
 				}

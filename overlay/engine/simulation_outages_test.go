@@ -86,7 +86,7 @@ func TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked(t *testing.T) {
 		numbers := map[uint64]bool{}
 		for range 120 {
 			s.runFor(time.Second)
-			numbers[s.nodes[0].disk.secrets[0].Number] = true
+			numbers[s.nodes[0].disk.secrets[0].Sequence] = true
 		}
 		if len(numbers) > 8 {
 			s.fail("got %d preshared keys for one lane in two minutes, want about one per %s", len(numbers), keyFailureTimeout)
@@ -130,7 +130,7 @@ func TestFirstInstallationConvergesAcrossSites(t *testing.T) {
 		s.runFor(12 * time.Second)
 		for _, n := range s.nodes {
 			for _, peer := range n.lanes[0].peers {
-				if second := n.lanes[1].peer(s.nodes[peer.Key[0]].disk.keys[1]); !peer.Preshared.IsZero() && !second.Preshared.IsZero() {
+				if second := n.lanes[1].peer(s.nodes[peer.Key[0]].disk.keys[1]); !peer.PresharedKey.IsZero() && !second.PresharedKey.IsZero() {
 					s.fail("%s installed keys on both lanes to n%d, which cannot receive its responses", n.name, peer.Key[0])
 				}
 			}

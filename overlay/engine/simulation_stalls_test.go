@@ -88,9 +88,9 @@ func (a *simAgent) sendLaneProbe(probe path.Probe, respondAlongRoute func(*simNo
 			return
 		}
 		n.agent.prober.timer.setEarlier(0)
-		for _, back := range n.agent.prober.table.LaneProbed(a.sim.start.Add(a.sim.now), a.name, probe.Number) {
+		for _, back := range n.agent.prober.table.RecordLaneProbe(a.sim.start.Add(a.sim.now), a.name, probe.Number) {
 			n.outputOnLane(a.simNode, back, func(*simNode, simPacket) {
-				a.prober.table.AnswerOnLane(a.sim.start.Add(a.sim.now), probe.Node, probe.Number, back)
+				a.prober.table.RecordLaneResponse(a.sim.start.Add(a.sim.now), probe.Node, probe.Number, back)
 			})
 		}
 	})

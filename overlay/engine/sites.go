@@ -44,32 +44,32 @@ type siteView struct {
 	lastKnown overlay.NATEndpoints
 }
 
-func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, keys rotation.Input) map[string]sitePathDecision {
+func (s *sitePaths) step(self string, observed Observation, peerViews []peerView, keys rotation.Input) map[string]sitePathDecision {
 	before := s.pairs
-	if !slices.ContainsFunc(peerViews, func(o peerView) bool { return o.remoteSite }) {
+	if !slices.ContainsFunc(peerViews, func(peer peerView) bool { return peer.remoteSite }) {
 		s.pairs = nil
 		s.natEndpoints = nil
 		s.nextStepIn = 0
 		return nil
 	}
-	v := s.buildView(self, seen, peerViews)
+	v := s.buildView(self, observed, peerViews)
 	paths := map[string]sitePathDecision{}
 	s.pairs = map[string]sitePathState{}
 	s.natEndpoints = overlay.NATEndpoints{}
 	s.nextStepIn = sitePollInterval
 	rotating := keys.Due || slices.ContainsFunc(keys.Peers, func(p rotation.Peer) bool { return p.Alive && p.Generation != keys.Generation })
-	for i, o := range peerViews {
-		if !o.remoteSite || len(o.PodCIDRs) == 0 {
+	for i, peer := range peerViews {
+		if !peer.remoteSite || len(peer.PodCIDRs) == 0 {
 			continue
 		}
-		in := s.buildPairInput(v, o, seen)
-		in.rotating = rotating || o.hasStalledLane() || keys.Peers[i].Agreed != [claim.Lanes]bool{true, true}
-		s.pairs[o.Name], paths[o.Name] = selectPath(before[o.Name], in)
-		if s.nextStepIn = min(s.nextStepIn, s.pairs[o.Name].nextStepDelay(in)); o.probe.Responsive.IsZero() {
+		in := s.buildPairInput(v, peer, observed)
+		in.rotating = rotating || peer.hasStalledLane() || keys.Peers[i].PresharedKeyReady != [claim.Lanes]bool{true, true}
+		s.pairs[peer.Name], paths[peer.Name] = selectPath(before[peer.Name], in)
+		if s.nextStepIn = min(s.nextStepIn, s.pairs[peer.Name].nextStepDelay(in)); peer.probe.ResponsiveSince.IsZero() {
 			s.nextStepIn = min(s.nextStepIn, unresponsiveSitePollInterval)
 		}
-		if at := paths[o.Name].endpoints; v.selfIsHub && !in.hubEndpoint.IsValid() && isDirectEndpoint(at[0]) && isDirectEndpoint(at[1]) {
-			s.natEndpoints[o.Name] = at
+		if at := paths[peer.Name].endpoints; v.selfIsHub && !in.hubEndpoint.IsValid() && isDirectEndpoint(at[0]) && isDirectEndpoint(at[1]) {
+			s.natEndpoints[peer.Name] = at
 		}
 	}
 	return paths
@@ -100,18 +100,18 @@ func (s sitePathState) nextStepDelay(in sitePathInput) time.Duration {
 	return sitePollInterval
 }
 
-func (s *sitePaths) buildView(self string, seen Observation, peerViews []peerView) siteView {
-	v := siteView{Sites: seen.sites, unresponsive: map[string]bool{}, responsiveHubs: map[string]bool{}, lanes: map[netip.Prefix][claim.Lanes]laneInput{}}
+func (s *sitePaths) buildView(self string, observed Observation, peerViews []peerView) siteView {
+	v := siteView{Sites: observed.sites, unresponsive: map[string]bool{}, responsiveHubs: map[string]bool{}, lanes: map[netip.Prefix][claim.Lanes]laneInput{}}
 	_, v.selfIsHub = v.Hub(self)
-	for _, o := range peerViews {
-		v.unresponsive[o.Name] = !o.probe.Silent.IsZero()
+	for _, peer := range peerViews {
+		v.unresponsive[peer.Name] = !peer.probe.UnresponsiveSince.IsZero()
 	}
-	if i := slices.IndexFunc(seen.nodes, func(n overlay.Node) bool { return n.Name == self }); v.selfIsHub && s.natEndpoints == nil {
-		v.lastKnown = overlay.ParseNATEndpoints(seen.nodes[i].NATEndpoints)
+	if i := slices.IndexFunc(observed.nodes, func(n overlay.Node) bool { return n.Name == self }); v.selfIsHub && s.natEndpoints == nil {
+		v.lastKnown = overlay.ParseNATEndpoints(observed.nodes[i].NATEndpoints)
 	} else {
 		v.lastKnown = s.natEndpoints
 	}
-	for _, status := range seen.peerStatuses {
+	for _, status := range observed.peerStatuses {
 		for _, cidr := range status.AllowedIPs {
 			both := v.lanes[cidr]
 			both[status.Lane] = laneInput{endpoint: status.Endpoint, receivedBytes: status.ReceivedBytes}
@@ -119,41 +119,41 @@ func (s *sitePaths) buildView(self string, seen Observation, peerViews []peerVie
 		}
 	}
 	v.candidates = overlay.NATEndpoints{}
-	for _, o := range slices.Backward(peerViews) { // newest first, so that the oldest hub's endpoints win
-		if _, isHub := v.Hub(o.Name); !isHub || v.unresponsive[o.Name] || !o.hasSession[0] && !o.hasSession[1] {
+	for _, peer := range slices.Backward(peerViews) { // newest first, so that the oldest hub's endpoints win
+		if _, isHub := v.Hub(peer.Name); !isHub || v.unresponsive[peer.Name] || !peer.hasSession[0] && !peer.hasSession[1] {
 			continue
 		}
-		v.responsiveHubs[o.Name] = true
-		for name, at := range overlay.ParseNATEndpoints(o.NATEndpoints) {
+		v.responsiveHubs[peer.Name] = true
+		for name, at := range overlay.ParseNATEndpoints(peer.NATEndpoints) {
 			v.candidates[name] = at
 		}
 	}
 	return v
 }
 
-func (s *sitePaths) buildPairInput(v siteView, o peerView, seen Observation) sitePathInput {
-	in := sitePathInput{now: seen.now, lanes: v.lanes[o.PodCIDRs[0]], sendingLane: o.routeLane, preferredLane: int(o.localGeneration % claim.Lanes), unresponsive: v.unresponsive[o.Name]}
+func (s *sitePaths) buildPairInput(v siteView, peer peerView, observed Observation) sitePathInput {
+	in := sitePathInput{now: observed.now, lanes: v.lanes[peer.PodCIDRs[0]], sendingLane: peer.routeLane, preferredLane: int(peer.localGeneration % claim.Lanes), unresponsive: v.unresponsive[peer.Name]}
 	for lane := range in.lanes {
-		in.lanes[lane].hasSession = o.hasSession[lane]
+		in.lanes[lane].hasSession = peer.hasSession[lane]
 	}
-	if hub, ok := v.Hub(o.Name); ok {
+	if hub, ok := v.Hub(peer.Name); ok {
 		in.hubEndpoint = hub.Endpoint
 		return in
 	}
 	if v.selfIsHub {
-		for lane, at := range v.lastKnown[o.Name] {
-			if !in.lanes[lane].endpoint.IsValid() && !overlay.InPodCIDR(at.Addr(), seen.nodes) {
+		for lane, at := range v.lastKnown[peer.Name] {
+			if !in.lanes[lane].endpoint.IsValid() && !overlay.InPodCIDR(at.Addr(), observed.nodes) {
 				in.lastKnown[lane] = at
 			}
 		}
 		return in
 	}
 	for _, hub := range v.Hubs {
-		in.relays = append(in.relays, relay{netip.AddrPortFrom(v.RelayAddress(hub, o.Name), s.port), v.responsiveHubs[hub.Name]})
+		in.relays = append(in.relays, relay{netip.AddrPortFrom(v.RelayAddress(hub, peer.Name), s.port), v.responsiveHubs[hub.Name]})
 	}
-	if at := v.candidates[o.Name]; inPunchWindow(seen.now) && (overlay.InPodCIDR(at[0].Addr(), seen.nodes) || overlay.InPodCIDR(at[1].Addr(), seen.nodes)) {
+	if at := v.candidates[peer.Name]; inPunchWindow(observed.now) && (overlay.InPodCIDR(at[0].Addr(), observed.nodes) || overlay.InPodCIDR(at[1].Addr(), observed.nodes)) {
 		return in
 	}
-	in.natCandidates = v.candidates[o.Name]
+	in.natCandidates = v.candidates[peer.Name]
 	return in
 }

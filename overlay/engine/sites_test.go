@@ -18,7 +18,7 @@ func (n *laneTestNode) routeLaneKeysMatch(o *laneTestNode) bool {
 	lane := n.deviceState.Routes[0].Lane
 	mine, ok := n.findPeer(o, lane)
 	theirs, known := o.findPeer(n, lane)
-	return ok && known && mine.Preshared == theirs.Preshared
+	return ok && known && mine.PresharedKey == theirs.PresharedKey
 }
 
 func newTwoSiteNodes(t *testing.T) []*laneTestNode {
@@ -41,7 +41,7 @@ func TestLostPresharedKeysRecoverAcrossSites(t *testing.T) {
 		stepAllNodes(t, all, now)
 	}
 	lost := all[1]
-	lost.preshared = newPresharedKeys(lost.log, preshared.Self{Name: "n2", UID: lost.node.UID, Sign: lost.sign, Willing: true}, disk.Folder(t.TempDir()), lost)
+	lost.preshared = newPresharedKeys(lost.log, preshared.Self{Name: "n2", UID: lost.node.UID, Sign: lost.sign, Enabled: true}, disk.Dir(t.TempDir()), lost)
 	for _, n := range all {
 		n.deadInGossip, n.intercept = true, func([]byte) {}
 	}

@@ -45,28 +45,28 @@ func (v peerView) hasStalledLane() bool {
 // mayNeedIdleLane reports whether the lane in use loses probes and awaits its verdict, while the peer has not rekeyed
 // the idle lane. A rotation would then delay the failover until that lane has a new preshared key.
 func (v peerView) mayNeedIdleLane() bool {
-	return v.probe.Responsive.IsZero() && v.probe.Lanes[v.preferredLane()].Suspect && v.claim.Generation == v.localGeneration
+	return v.probe.ResponsiveSince.IsZero() && v.probe.Lanes[v.preferredLane()].Suspect && v.claim.Generation == v.localGeneration
 }
 
 // observeStalls marks the WireGuard peers that must not be removed, and logs the lanes that have stalled or recovered.
 // A lane that completes no handshakes does not have the kernel's fault, so the usual repairs apply to that lane.
-func (l *Lanes) observeStalls(o peerView, now time.Time) {
-	o.history.firstSeen = cmp.Or(o.history.firstSeen, now)
-	starting := l.sites.probes != nil && now.Sub(o.history.firstSeen) < firstLaneCheckWait
-	for lane, health := range o.probe.Lanes {
-		h := &o.history.lanes[lane]
+func (l *Lanes) observeStalls(peer peerView, now time.Time) {
+	peer.history.firstSeen = cmp.Or(peer.history.firstSeen, now)
+	starting := l.sites.probes != nil && now.Sub(peer.history.firstSeen) < firstLaneCheckWait
+	for lane, health := range peer.probe.Lanes {
+		h := &peer.history.lanes[lane]
 		// A stalled peer is also kept just after its session has expired. A node that receives no data completes a
 		// handshake only as the initiator, so its session can lapse briefly.
-		justExpired := !o.lastHandshake[lane].IsZero() && now.Sub(h.noSessionSince) < keyFailureTimeout
-		h.keepPeer = (o.hasSession[lane] && o.mayBeStalled(lane) || justExpired && health.Stalled()) && !l.peerMayHaveLostKey(o, lane)
-		h.awaitsCheck = (health.Suspect || starting && health.Delivered.IsZero()) && !o.hasStalledLane()
+		justExpired := !peer.lastHandshake[lane].IsZero() && now.Sub(h.noSessionSince) < keyFailureTimeout
+		h.keepPeer = (peer.hasSession[lane] && peer.mayBeStalled(lane) || justExpired && health.Stalled()) && !l.peerMayHaveLostKey(peer, lane)
+		h.awaitsCheck = (health.Suspect || starting && health.LastDelivered.IsZero()) && !peer.hasStalledLane()
 		switch {
 		case health.Stalled() && h.stalledSince.IsZero():
 			h.stalledSince = now
-			l.log.Warn("a lane has stalled", "node", o.Name, "lane", lane, "sending", health.SendStalled, "receiving", health.ReceiveStalled)
+			l.log.Warn("a lane has stalled", "node", peer.Name, "lane", lane, "sending", health.SendStalled, "receiving", health.ReceiveStalled)
 		case !health.Stalled() && !h.stalledSince.IsZero():
 			h.stalledSince = time.Time{}
-			l.log.Info("a stalled lane has recovered", "node", o.Name, "lane", lane)
+			l.log.Info("a stalled lane has recovered", "node", peer.Name, "lane", lane)
 		}
 	}
 }
@@ -75,26 +75,26 @@ func (l *Lanes) observeStalls(o peerView, now time.Time) {
 // needs the repairs of key_recovery.go. That requires a peer in another site that responds to no probes, and whose
 // handshakes on the lane do not complete. In addition, either the other lane is down too, or the peer's probes still
 // arrive. A peer that had the key would send its probes only on this lane.
-func (l *Lanes) peerMayHaveLostKey(o peerView, lane int) bool {
-	pending, other := o.history.lanes[lane].initiationPendingSince, &o.history.lanes[1-lane]
+func (l *Lanes) peerMayHaveLostKey(peer peerView, lane int) bool {
+	pending, other := peer.history.lanes[lane].initiationPendingSince, &peer.history.lanes[1-lane]
 	// A session outlasts the peer's loss of its key. A lane is therefore also down if its handshakes keep failing.
-	otherIsDown := !o.hasSession[1-lane] ||
+	otherIsDown := !peer.hasSession[1-lane] ||
 		!other.initiationPendingSince.IsZero() && other.observedAt.Sub(other.initiationPendingSince) >= sessionEvidenceTTL
-	return o.remoteSite && o.probe.Responsive.IsZero() && !pending.IsZero() &&
-		(otherIsDown && l.preshared.isLaneProtected(o, 1-lane) ||
-			l.preshared.isOnlyProtectedLane(o, lane) && o.probe.Probed.After(pending))
+	return peer.remoteSite && peer.probe.ResponsiveSince.IsZero() && !pending.IsZero() &&
+		(otherIsDown && l.preshared.isLaneProtected(peer, 1-lane) ||
+			l.preshared.isOnlyProtectedLane(peer, lane) && peer.probe.LastProbeReceived.After(pending))
 }
 
 // markStalledLanesDown clears the handshake time of each stalled lane, so that the rotation moves the routes to the
 // other lane. If both lanes are stalled, a lane on which this node can still send stays up. in.Peers and peerViews must
 // be in the same order.
 func markStalledLanesDown(in rotation.Input, peerViews []peerView) rotation.Input {
-	for i, o := range peerViews {
-		for lane, health := range o.probe.Lanes {
-			if health.SendStalled || health.ReceiveStalled && !o.probe.Lanes[1-lane].Stalled() && o.hasSession[1-lane] {
+	for i, peer := range peerViews {
+		for lane, health := range peer.probe.Lanes {
+			if health.SendStalled || health.ReceiveStalled && !peer.probe.Lanes[1-lane].Stalled() && peer.hasSession[1-lane] {
 				in.Peers[i].Handshake[lane] = time.Time{}
 			}
-			in.Peers[i].Keep[lane] = health.Stalled() && o.history.lanes[lane].keepPeer
+			in.Peers[i].KeepPeer[lane] = health.Stalled() && peer.history.lanes[lane].keepPeer
 		}
 	}
 	return in
@@ -105,7 +105,7 @@ func markStalledLanesDown(in rotation.Input, peerViews []peerView) rotation.Inpu
 func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
 	for lane, health := range v.probe.Lanes {
 		switch {
-		case !v.probe.Silent.IsZero() && now.Sub(v.probe.Lanes[1-lane].Delivered) >= sessionEvidenceTTL:
+		case !v.probe.UnresponsiveSince.IsZero() && now.Sub(v.probe.Lanes[1-lane].LastDelivered) >= sessionEvidenceTTL:
 		case v.remoteSite && now.Sub(v.history.lanes[lane].stalledSince) < punchWindow:
 			// Do not report the stall yet, because a failed attempt at NAT hole punching also interrupts the idle lane.
 		case health.SendStalled && health.ReceiveStalled:
@@ -114,8 +114,8 @@ func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
 			out[lane] = "delivers no data to that node"
 		case health.ReceiveStalled:
 			out[lane] = "delivers no data from that node"
-		case v.lacksSession(lane) && !v.probe.Responsive.IsZero() &&
-			min(now.Sub(v.history.lanes[lane].noSessionSince), now.Sub(v.probe.Responsive)) >= noSessionReportDelay:
+		case v.lacksSession(lane) && !v.probe.ResponsiveSince.IsZero() &&
+			min(now.Sub(v.history.lanes[lane].noSessionSince), now.Sub(v.probe.ResponsiveSince)) >= noSessionReportDelay:
 			out[lane] = "completes no handshake"
 		}
 	}

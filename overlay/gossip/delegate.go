@@ -11,14 +11,14 @@ import (
 // node metadata, and receives direct messages. It does not use memberlist's user broadcasts, because large clusters
 // leave no room in the packets to send them. Everything that a member must tell all others is in its record instead.
 type delegate struct {
-	outbox *directMessageQueues
+	messages *directMessageQueues
 
 	mu   sync.Mutex
 	meta []byte
 }
 
-func newDelegate(record []byte, countDrop func(Cause)) (*delegate, error) {
-	a := &delegate{outbox: newOutbox(countDrop)}
+func newDelegate(record []byte, countDrop func(DropCause)) (*delegate, error) {
+	a := &delegate{messages: newDirectMessageQueues(countDrop)}
 	return a, a.setRecord(record)
 }
 
@@ -40,7 +40,7 @@ func (d *delegate) NodeMeta(int) []byte {
 }
 
 // NotifyMsg implements memberlist.Delegate.
-func (d *delegate) NotifyMsg(message []byte) { d.outbox.receive(message) }
+func (d *delegate) NotifyMsg(message []byte) { d.messages.receive(message) }
 
 func (*delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (*delegate) LocalState(bool) []byte          { return nil }

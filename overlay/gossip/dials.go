@@ -46,7 +46,7 @@ func (d *dialTracker) countConnected(addrs []netip.AddrPort) (count int) {
 func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {
 	g.dials.mu.Lock()
 	defer g.dials.mu.Unlock()
-	maps.DeleteFunc(g.dials.failed, func(addr netip.Addr, _ overlay.DialFailure) bool { return !g.roster.isKnownIP(addr) })
+	maps.DeleteFunc(g.dials.failed, func(addr netip.Addr, _ overlay.DialFailure) bool { return !g.memberTable.isKnownIP(addr) })
 	return maps.Clone(g.dials.failed)
 }
 

@@ -32,7 +32,7 @@ func TestStreamTimeoutIsNotCountedAsUndecryptable(t *testing.T) {
 	}
 	defer conn.Close()
 	io.Copy(io.Discard, conn)
-	if n := a.Undecryptable(); n != 0 {
+	if n := a.UndecryptableCount(); n != 0 {
 		t.Errorf("%d streams counted as undecryptable", n)
 	}
 }

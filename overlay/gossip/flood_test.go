@@ -80,8 +80,8 @@ func encodeAliveMessage(name string, address netip.Addr, port uint16, record []b
 
 // droppedCount returns how many packets and streams from one IP were dropped for any of the given causes. The zero IP
 // selects the drops from unknown senders and the drops that have no sender.
-func (m *testMember) droppedCount(from netip.Addr, causes ...Cause) (n uint64) {
-	for _, u := range m.Dropped() {
+func (m *testMember) droppedCount(from netip.Addr, causes ...DropCause) (n uint64) {
+	for _, u := range m.DropCounts() {
 		for _, cause := range causes {
 			if u.From == from && u.Cause == cause {
 				n += u.Count
@@ -107,7 +107,7 @@ func TestPacketFloodIsCountedAndDoesNotAffectOtherMembers(t *testing.T) {
 	sent := uint64(30_000)
 	sendFlood(t, attacker, a.Gossip.Addr(), func() []byte { return packet }, int(sent))
 	counted := func() uint64 {
-		return a.rejectedCount("c", claim.BadSignature) + a.rejectedCount("c", claim.TooMany) +
+		return a.rejectedCount("c", claim.BadSignature) + a.rejectedCount("c", claim.RateLimited) +
 			a.droppedCount(attacker.Addr(), PacketRate) + a.droppedCount(netip.Addr{}, SocketFull, QueueFull)
 	}
 	kithtest.Eventually(t, "all that was sent is counted", func() bool {
@@ -119,7 +119,7 @@ func TestPacketFloodIsCountedAndDoesNotAffectOtherMembers(t *testing.T) {
 	})
 	// Drops from a full socket or queue have no sender, so they may include the other member's packets.
 	if got := counted(); got > sent+a.droppedCount(netip.Addr{}, SocketFull, QueueFull) {
-		t.Errorf("%d sent, %d counted: %v, %v", sent, got, a.store.Rejected(), a.Dropped())
+		t.Errorf("%d sent, %d counted: %v, %v", sent, got, a.store.Rejected(), a.DropCounts())
 	}
 	if read := a.rejectedCount("c", claim.BadSignature); read > sent/10 {
 		t.Errorf("%d of %d were verified", read, sent)
@@ -128,10 +128,10 @@ func TestPacketFloodIsCountedAndDoesNotAffectOtherMembers(t *testing.T) {
 		t.Errorf("only %d of %d were dropped unread", unread, sent)
 	}
 	if from := netip.MustParseAddr(c.addr(2)); a.droppedCount(from, PacketRate) > 0 {
-		t.Errorf("another member was rate-limited: %v", a.Dropped())
+		t.Errorf("another member was rate-limited: %v", a.DropCounts())
 	}
 	c.awaitAllMemberLists("ab")
-	t.Logf("%d sent; refused %v; dropped %v", sent, a.store.Rejected(), a.Dropped())
+	t.Logf("%d sent; refused %v; dropped %v", sent, a.store.Rejected(), a.DropCounts())
 }
 
 // TestMalformedMessagesNeverReachMemberlist checks that the transport drops messages that would crash memberlist or
@@ -159,9 +159,9 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 	}
 	kithtest.Eventually(t, "packets are counted", func() bool {
 		// A packet with an empty plaintext is too short to be valid, so it counts as undecryptable.
-		return a.Undecryptable() >= 30 && a.droppedCount(netip.Addr{}, PacketSize) >= 20 && a.droppedCount(netip.Addr{}, Unreadable) >= 70
+		return a.UndecryptableCount() >= 30 && a.droppedCount(netip.Addr{}, PacketSize) >= 20 && a.droppedCount(netip.Addr{}, Unreadable) >= 70
 	})
-	undecryptable, refused := a.Undecryptable(), a.droppedCount(netip.Addr{}, Unreadable)
+	undecryptable, refused := a.UndecryptableCount(), a.droppedCount(netip.Addr{}, Unreadable)
 	many := []byte("\x86\x83\xa5Nodes\xce\x00\x10\x00\x00\xacUserStateLen\x00\xa4Join\xc2")
 	many[0] = pushPullMsg
 	for _, data := range [][]byte{
@@ -173,7 +173,7 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
 	kithtest.Eventually(t, "streams are counted", func() bool {
-		return a.Undecryptable() >= undecryptable+4 && a.droppedCount(netip.Addr{}, Unreadable) >= refused+3
+		return a.UndecryptableCount() >= undecryptable+4 && a.droppedCount(netip.Addr{}, Unreadable) >= refused+3
 	})
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.storedClaimEpoch("b") == 7 })
@@ -205,7 +205,7 @@ func TestOversizedRecordsAreDropped(t *testing.T) {
 	if got := <-a.Received(); string(got) != "message" {
 		t.Errorf("received %q", got)
 	}
-	a.outbox.receive([]byte(long))
+	a.messages.receive([]byte(long))
 	forged++
 	kithtest.Eventually(t, "all are counted", func() bool { return a.droppedCount(netip.Addr{}, MessageSize) == forged })
 	if len(a.Received()) > 0 {
@@ -263,7 +263,10 @@ func TestSendReachesDeadMember(t *testing.T) {
 	a, b := both[0], both[1]
 	for i, known := range []func(){
 		func() { a.SetSeeds(map[string][]netip.AddrPort{"b": {b.Addr()}}) },
-		func() { a.SetSeeds(nil); a.roster.updateMember(b.memberlist.LocalNode(), memberEntry{alive: false}) },
+		func() {
+			a.SetSeeds(nil)
+			a.memberTable.updateMember(b.memberlist.LocalNode(), memberEntry{alive: false})
+		},
 	} {
 		known()
 		a.send(outgoingMessage{to: "b", message: "message"})
@@ -366,8 +369,8 @@ func TestSocketDropsAreCounted(t *testing.T) {
 		sent += count
 	}
 	send(20_000)
-	counts := func() map[Cause]int {
-		all := map[Cause]int{}
+	counts := func() map[DropCause]int {
+		all := map[DropCause]int{}
 		for _, u := range g.dropCounts() {
 			all[u.Cause] += int(u.Count)
 		}

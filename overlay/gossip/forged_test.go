@@ -26,7 +26,7 @@ func TestHostWithWrongKeyCannotJoin(t *testing.T) {
 	outsider := c.config("b", 2)
 	outsider.Keys = [][]byte{testKey('x')}
 	x := c.startWith(outsider)
-	kithtest.Eventually(t, "the outsider is counted or joins", func() bool { return a.Undecryptable() > 0 || len(a.Members()) > 1 })
+	kithtest.Eventually(t, "the outsider is counted or joins", func() bool { return a.UndecryptableCount() > 0 || len(a.Members()) > 1 })
 	if inside, outside := formatMembers(a.Members()), formatMembers(x.Members()); inside != "a" || outside != "b" {
 		t.Errorf("the member sees %q and the outsider %q, want each to see only itself", inside, outside)
 	}
@@ -101,10 +101,10 @@ func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 		}
 	}
 	a := c.members["a"]
-	before := a.Undecryptable()
+	before := a.UndecryptableCount()
 	late := c.config("d", 4)
 	c.startWith(late)
-	kithtest.Eventually(t, "a member with the old key is counted or joins", func() bool { return a.Undecryptable() > before || len(a.Members()) != len(names) })
+	kithtest.Eventually(t, "a member with the old key is counted or joins", func() bool { return a.UndecryptableCount() > before || len(a.Members()) != len(names) })
 	c.awaitMemberList(a, "abc")
 }
 
@@ -150,15 +150,15 @@ func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 			stolen := own.claim(9, c.addr(3))
 			stolen.Keys[0] = v.claim(1, c.addr(2)).Keys[0]
 			return own.signClaim(stolen)
-		}, claim.NotItsKey},
+		}, claim.NoKeyPossession},
 		{"an old epoch", "l", func(c *testCluster, _, own testSigner) []byte { return own.signedRecord(1, c.addr(3)) }, claim.OldEpoch},
 		{"a corrupted signature", "l", func(c *testCluster, _, own testSigner) []byte {
 			r := own.signedRecord(9, c.addr(3))
 			r[len(r)-1] ^= 1
 			return r
 		}, claim.BadSignature},
-		{"malformed record", "l", func(*testCluster, testSigner, testSigner) []byte { return []byte("not a record") }, claim.OtherVersion},
-		{"empty record", "l", func(*testCluster, testSigner, testSigner) []byte { return nil }, claim.OtherVersion},
+		{"malformed record", "l", func(*testCluster, testSigner, testSigner) []byte { return []byte("not a record") }, claim.UnknownVersion},
+		{"empty record", "l", func(*testCluster, testSigner, testSigner) []byte { return nil }, claim.UnknownVersion},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -169,7 +169,7 @@ func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 			published.Claim = encodeBase64(own.signedRecord(2, c.addr(3)))
 			for _, config := range []*Config{&a, &v} {
 				b := newTestVerifier()
-				b.store.SetNodes(overlay.Claimants([]overlay.Node{newTestSigner("a").node(), victim.node(), published}))
+				b.store.SetNodes(overlay.ClaimNodes([]overlay.Node{newTestSigner("a").node(), victim.node(), published}))
 				config.Verifier = b
 			}
 			v.Record = victim.signedRecord(5, c.addr(2))
@@ -193,8 +193,8 @@ func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 // TestNotifyAliveRejectsInvalidMembers checks that NotifyAlive returns an error for an invalid record, name or protocol
 // version, but passes messages about the local node so that memberlist can refute them.
 func TestNotifyAliveRejectsInvalidMembers(t *testing.T) {
-	lost := map[Cause]int{}
-	r := newRoster("a", newTestVerifier("a", "v"), func(c Cause) { lost[c]++ })
+	lost := map[DropCause]int{}
+	r := newMemberTable("a", newTestVerifier("a", "v"), func(c DropCause) { lost[c]++ })
 	n := &memberlist.Node{Name: "v", Addr: net.IPv4(127, 0, 0, 1), Port: testPort, Meta: []byte("not a record"), PMin: 1, PMax: 5, PCur: 2}
 	if err := r.NotifyAlive(n); err == nil {
 		t.Error("NotifyAlive accepted a malformed record")
@@ -271,7 +271,7 @@ func TestInvalidRecordFloodDoesNotChangeStoredClaims(t *testing.T) {
 	tampered := newTestSigner("b").signedRecord(1<<60, b.addr)
 	tampered[len(tampered)-1] ^= 1
 	for i := range 100_000 {
-		h := claim.Heard{Name: "b", Address: b.Addr(), Record: tampered}
+		h := claim.GossipClaim{Name: "b", Address: b.Addr(), Record: tampered}
 		if i%2 == 0 {
 			h.Name = fmt.Sprint("stranger", i)
 		}
@@ -290,7 +290,7 @@ func TestInvalidRecordFloodDoesNotChangeStoredClaims(t *testing.T) {
 	if names := len(a.store.Claims()); names != 1 {
 		t.Errorf("got %d claims, want 1", names)
 	}
-	kithtest.Eventually(t, "undecryptable packets are counted", func() bool { return a.Undecryptable() > 0 })
+	kithtest.Eventually(t, "undecryptable packets are counted", func() bool { return a.UndecryptableCount() > 0 })
 }
 
 // TestMemberJoinsOnceItsNodeIsKnown checks that a member is rejected until its Node object arrives, and then admitted.
@@ -304,7 +304,7 @@ func TestMemberJoinsOnceItsNodeIsKnown(t *testing.T) {
 	kithtest.Eventually(t, "z is refused", func() bool { return a.rejectedCount("", claim.UnknownNode) > 0 })
 	c.awaitMemberList(a, "a")
 	a.mu.Lock()
-	a.store.SetNodes(overlay.Claimants([]overlay.Node{newTestSigner("a").node(), newTestSigner("z").node()}))
+	a.store.SetNodes(overlay.ClaimNodes([]overlay.Node{newTestSigner("a").node(), newTestSigner("z").node()}))
 	a.mu.Unlock()
 	if a.storedClaimEpoch("z") != 1 {
 		t.Error("the early record was not kept until its Node arrived")

@@ -39,9 +39,9 @@ import (
 // held, and must not call back into Gossip.
 type Verifier interface {
 	// Verify returns an error if the record must be rejected.
-	Verify(claim.Heard) error
-	// Conflict reports that a live member was announced at a second address.
-	Conflict(name string)
+	Verify(claim.GossipClaim) error
+	// ReportAddressConflict reports that a live member was announced at a second address.
+	ReportAddressConflict(name string)
 }
 
 // Config configures [Start]. Keys are the 32-byte encryption keys: the first key encrypts, and all keys are tried for
@@ -64,7 +64,7 @@ type Intervals struct {
 	Probe    time.Duration // time between probes after an unanswered one; 2.5 times as long otherwise
 	Gossip   time.Duration
 	Rejoin   time.Duration
-	Exchange time.Duration // time between full state exchanges (push/pull); memberlist lengthens it in large clusters
+	PushPull time.Duration // time between full state exchanges (push/pull); memberlist lengthens it in large clusters
 }
 
 func (i Intervals) withDefaults() Intervals {
@@ -77,8 +77,8 @@ func (i Intervals) withDefaults() Intervals {
 	if i.Rejoin == 0 {
 		i.Rejoin = 5 * time.Second
 	}
-	if i.Exchange == 0 {
-		i.Exchange = 30 * time.Second
+	if i.PushPull == 0 {
+		i.PushPull = 30 * time.Second
 	}
 	return i
 }
@@ -96,16 +96,16 @@ const (
 
 // Gossip is this node's membership in the cluster.
 type Gossip struct {
-	config     Config
-	memberlist *memberlist.Memberlist
-	keys       *memberlist.Keyring
-	roster     *roster
-	limiter    *limiter
-	delegate   *delegate
-	outbox     *directMessageQueues
-	logWriter  *logWriter
-	dials      *dialTracker
-	log        *slog.Logger
+	config      Config
+	memberlist  *memberlist.Memberlist
+	keys        *memberlist.Keyring
+	memberTable *memberTable
+	limiter     *limiter
+	delegate    *delegate
+	messages    *directMessageQueues
+	logWriter   *logWriter
+	dials       *dialTracker
+	log         *slog.Logger
 }
 
 // Start binds the gossip port and starts responding to other members. Call Run to join them.
@@ -116,13 +116,13 @@ func Start(config Config) (*Gossip, error) {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
 	g := &Gossip{config: config, keys: keys, log: config.Log, dials: &dialTracker{failed: map[netip.Addr]overlay.DialFailure{}}}
-	g.roster = newRoster(config.Name, config.Verifier, func(c Cause) { g.limiter.countDrop(c) })
-	g.limiter = newLimiter(g.roster.isKnownIP, config.Log)
+	g.memberTable = newMemberTable(config.Name, config.Verifier, func(c DropCause) { g.limiter.countDrop(c) })
+	g.limiter = newLimiter(g.memberTable.isKnownIP, config.Log)
 	g.logWriter = &logWriter{log: config.Log, now: time.Now, countDrop: g.limiter.countDrop}
 	if g.delegate, err = newDelegate(config.Record, g.limiter.countDrop); err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
-	g.outbox = g.delegate.outbox
+	g.messages = g.delegate.messages
 	if err := g.startMemberlist(); err != nil {
 		return nil, fmt.Errorf("start gossip on %s: %w", config.Bind, err)
 	}
@@ -156,7 +156,7 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.BindPort = int(g.config.Bind.Port())
 	c.AdvertisePort = int(g.config.Bind.Port())
 	c.Keyring = g.keys
-	// roster.NotifyAlive rejects members that use another version
+	// memberTable.NotifyAlive rejects members that use another version
 	c.ProtocolVersion = memberlist.ProtocolVersion2Compatible
 	c.TCPTimeout = streamTimeout
 	c.ProbeInterval = g.config.Intervals.Probe
@@ -164,49 +164,49 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.Ping = probePacer{period: g.config.Intervals.Probe * 5 / 2}
 	c.GossipInterval = g.config.Intervals.Gossip
 	c.GossipNodes = gossipFanout
-	c.PushPullInterval = g.config.Intervals.Exchange
+	c.PushPullInterval = g.config.Intervals.PushPull
 	// Messages consist mostly of keys and signatures, which do not compress.
 	c.EnableCompression = false
 	// Let a node rejoin with a new address as soon as it is known to be dead.
 	c.DeadNodeReclaimTime = deadNodeReclaimTime
 	c.Delegate = g.delegate
-	c.Events = g.roster
-	c.Alive = g.roster
-	c.Conflict = g.roster
+	c.Events = g.memberTable
+	c.Alive = g.memberTable
+	c.Conflict = g.memberTable
 	c.Logger = log.New(g.logWriter, "", 0)
 	return c
 }
 
 // Members returns all known members, including this node and dead ones, sorted by name.
-func (g *Gossip) Members() []overlay.Member { return g.roster.members() }
+func (g *Gossip) Members() []overlay.Member { return g.memberTable.members() }
 
 // Changed returns a channel that fires when the member list changes. It supports only one receiver.
-func (g *Gossip) Changed() <-chan struct{} { return g.roster.changed }
+func (g *Gossip) Changed() <-chan struct{} { return g.memberTable.changed }
 
-// BadMessage counts a direct (member-to-member) message that is malformed or fails authentication.
-func (g *Gossip) BadMessage() { g.limiter.countDrop(BadMessage) }
+// CountBadMessage counts a direct (member-to-member) message that is malformed or fails authentication.
+func (g *Gossip) CountBadMessage() { g.limiter.countDrop(BadMessage) }
 
-// InboxFull counts a direct (member-to-member) message that the consumer of Received dropped for lack of capacity.
-func (g *Gossip) InboxFull() { g.limiter.countDrop(InboxFull) }
+// CountInboxFull counts a direct (member-to-member) message that the consumer of Received dropped for lack of capacity.
+func (g *Gossip) CountInboxFull() { g.limiter.countDrop(InboxFull) }
 
-// Undecryptable returns the number of packets and streams that none of the cluster's keys could decrypt.
-func (g *Gossip) Undecryptable() uint64 { return g.logWriter.undecryptableCount() }
+// UndecryptableCount returns the number of packets and streams that none of the cluster's keys could decrypt.
+func (g *Gossip) UndecryptableCount() uint64 { return g.logWriter.undecryptableCount() }
 
-// Dropped returns the counts of traffic dropped before verification, by source IP and cause.
-func (g *Gossip) Dropped() []Dropped { return g.limiter.dropCounts() }
+// DropCounts returns the counts of traffic dropped before verification, by source IP and cause.
+func (g *Gossip) DropCounts() []DropCount { return g.limiter.dropCounts() }
 
-// DroppedWithin is like Dropped, but returns only the counts of members' IPs that have grown within the last period.
-func (g *Gossip) DroppedWithin(period time.Duration) []Dropped {
+// RecentDropCounts is like Dropped, but returns only the counts of members' IPs that have grown within the last period.
+func (g *Gossip) RecentDropCounts(period time.Duration) []DropCount {
 	return g.limiter.recentDropCounts(period)
 }
 
 // Forget removes a dead member whose Node was deleted. It does nothing if the member is alive.
-func (g *Gossip) Forget(name string) { g.roster.forget(name) }
+func (g *Gossip) Forget(name string) { g.memberTable.forget(name) }
 
 // SetSeeds replaces the addresses to try for joining other members, keyed by member name.
 func (g *Gossip) SetSeeds(seeds map[string][]netip.AddrPort) {
-	g.outbox.resize(len(seeds))
-	g.roster.setSeeds(seeds)
+	g.messages.resize(len(seeds))
+	g.memberTable.setSeeds(seeds)
 }
 
 // Addr returns this member's advertised address.

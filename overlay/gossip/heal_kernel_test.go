@@ -52,7 +52,7 @@ func (c *testCluster) awaitPartitioned(side func(int) int) {
 	for end := time.Now().Add(2 * testTimeout); ; time.Sleep(50 * time.Millisecond) {
 		stillAlive := 0
 		for n := range len(c.members) {
-			stillAlive += c.members[fmt.Sprintf("m%03d", n)].roster.aliveCount() - sizes[side(n)]
+			stillAlive += c.members[fmt.Sprintf("m%03d", n)].memberTable.aliveCount() - sizes[side(n)]
 		}
 		if stillAlive == 0 {
 			return

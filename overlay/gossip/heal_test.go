@@ -57,7 +57,7 @@ func (c *testCluster) awaitConvergence() time.Duration {
 	for end := start.Add(2 * testTimeout); ; time.Sleep(20 * time.Millisecond) {
 		missing := 0
 		for _, m := range c.members {
-			missing += len(c.members) - m.roster.aliveCount()
+			missing += len(c.members) - m.memberTable.aliveCount()
 		}
 		if missing == 0 {
 			return time.Since(start)

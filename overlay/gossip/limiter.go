@@ -11,29 +11,29 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Cause identifies why incoming traffic was dropped before memberlist or the Verifier processed it.
-type Cause string
+// DropCause identifies why incoming traffic was dropped before memberlist or the Verifier processed it.
+type DropCause string
 
 // The causes of drops. The first four, which concern packet and stream limits, are counted per source IP. The others
 // are counted only in total.
 const (
-	PacketRate  Cause = "packet-rate"  // the source exceeded its packet rate
-	PacketSize  Cause = "packet-size"  // a packet is empty or larger than any that members send
-	StreamRate  Cause = "stream-rate"  // the source exceeded its rate or number of open streams
-	StreamSize  Cause = "stream-size"  // the source's streams exceeded their byte limit
-	SocketFull  Cause = "socket-full"  // the socket's receive buffer was full
-	QueueFull   Cause = "queue-full"   // memberlist's handler queue was full
-	InboxFull   Cause = "inbox-full"   // direct (member-to-member) messages arrived faster than they were consumed
-	MessageSize Cause = "message-size" // a name, record or direct message is too long
-	BadMessage  Cause = "bad-message"  // a direct message is malformed or fails authentication
-	Unreadable  Cause = "unreadable"   // the traffic decrypts with the cluster's key, but is not a valid message
+	PacketRate  DropCause = "packet-rate"  // the source exceeded its packet rate
+	PacketSize  DropCause = "packet-size"  // a packet is empty or larger than any that members send
+	StreamRate  DropCause = "stream-rate"  // the source exceeded its rate or number of open streams
+	StreamSize  DropCause = "stream-size"  // the source's streams exceeded their byte limit
+	SocketFull  DropCause = "socket-full"  // the socket's receive buffer was full
+	QueueFull   DropCause = "queue-full"   // memberlist's handler queue was full
+	InboxFull   DropCause = "inbox-full"   // direct (member-to-member) messages arrived faster than they were consumed
+	MessageSize DropCause = "message-size" // a name, record or direct message is too long
+	BadMessage  DropCause = "bad-message"  // a direct message is malformed or fails authentication
+	Unreadable  DropCause = "unreadable"   // the traffic decrypts with the cluster's key, but is not a valid message
 )
 
-// Dropped is the number of drops for one source IP and cause. From is zero for unknown hosts, and for causes that are
+// DropCount is the number of drops for one source IP and cause. From is zero for unknown hosts, and for causes that are
 // not counted per IP.
-type Dropped struct {
+type DropCount struct {
 	From  netip.Addr
-	Cause Cause
+	Cause DropCause
 	Count uint64
 }
 
@@ -58,36 +58,36 @@ type limiter struct {
 	mu                sync.Mutex
 	sources           map[netip.Addr]*sourceState // by member IP
 	unknownHosts      *sourceState
-	unattributedDrops map[Cause]uint64
+	unattributedDrops map[DropCause]uint64
 	bufferedBytes     int    // bytes buffered by all open streams
 	lastSocketDrops   uint32 // the last value of the kernel's drop counter for the socket
 }
 
 // sourceState holds the budgets and drop counts for one member IP, or for all unknown IPs.
 type sourceState struct {
-	packetBudget, streamBudget  claim.Budget
+	packetBudget, streamBudget  claim.TokenBucket
 	openStreams, maxOpenStreams int
 	bufferedBytes, bufferLimit  int // bytes buffered by this source's open streams, and their limit
-	dropped                     map[Cause]uint64
-	lastDropped                 map[Cause]time.Time
+	dropped                     map[DropCause]uint64
+	lastDropped                 map[DropCause]time.Time
 	lastLogged                  time.Time
 }
 
-func newLimiter(knows func(netip.Addr) bool, log *slog.Logger) *limiter {
+func newLimiter(isKnownIP func(netip.Addr) bool, log *slog.Logger) *limiter {
 	return &limiter{
-		isKnownIP: knows, now: time.Now, log: log,
-		sources: map[netip.Addr]*sourceState{}, unattributedDrops: map[Cause]uint64{},
+		isKnownIP: isKnownIP, now: time.Now, log: log,
+		sources: map[netip.Addr]*sourceState{}, unattributedDrops: map[DropCause]uint64{},
 		unknownHosts: &sourceState{
-			packetBudget: claim.Budget{Burst: 4096, PerSecond: 2048}, streamBudget: claim.Budget{Burst: 256, PerSecond: 64},
-			maxOpenStreams: 32, bufferLimit: maxStreamBytes / 2, dropped: map[Cause]uint64{}, lastDropped: map[Cause]time.Time{},
+			packetBudget: claim.TokenBucket{Burst: 4096, PerSecond: 2048}, streamBudget: claim.TokenBucket{Burst: 256, PerSecond: 64},
+			maxOpenStreams: 32, bufferLimit: maxStreamBytes / 2, dropped: map[DropCause]uint64{}, lastDropped: map[DropCause]time.Time{},
 		},
 	}
 }
 
 func newSourceState() *sourceState {
 	return &sourceState{
-		packetBudget: claim.Budget{Burst: 512, PerSecond: 256}, streamBudget: claim.Budget{Burst: 64, PerSecond: 16},
-		maxOpenStreams: 16, bufferLimit: maxStreamBytes, dropped: map[Cause]uint64{}, lastDropped: map[Cause]time.Time{},
+		packetBudget: claim.TokenBucket{Burst: 512, PerSecond: 256}, streamBudget: claim.TokenBucket{Burst: 64, PerSecond: 16},
+		maxOpenStreams: 16, bufferLimit: maxStreamBytes, dropped: map[DropCause]uint64{}, lastDropped: map[DropCause]time.Time{},
 	}
 }
 
@@ -145,7 +145,7 @@ func (l *limiter) pruneSources() {
 	clear(l.sources)
 }
 
-func (l *limiter) countSourceDrop(s *sourceState, from netip.Addr, cause Cause) {
+func (l *limiter) countSourceDrop(s *sourceState, from netip.Addr, cause DropCause) {
 	now := l.now()
 	s.dropped[cause]++
 	s.lastDropped[cause] = now
@@ -157,7 +157,7 @@ func (l *limiter) countSourceDrop(s *sourceState, from netip.Addr, cause Cause) 
 
 // countDrop counts a drop that happened after the traffic passed the rate limits. Such drops are not attributed to a
 // source IP.
-func (l *limiter) countDrop(cause Cause) {
+func (l *limiter) countDrop(cause DropCause) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unattributedDrops[cause]++
@@ -171,14 +171,14 @@ func (l *limiter) recordSocketDrops(total uint32) {
 	l.lastSocketDrops = total
 }
 
-func (l *limiter) dropCounts() []Dropped {
+func (l *limiter) dropCounts() []DropCount {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var out []Dropped
-	add := func(from netip.Addr, counts map[Cause]uint64) {
+	var out []DropCount
+	add := func(from netip.Addr, counts map[DropCause]uint64) {
 		for cause, n := range counts {
 			if n > 0 {
-				out = append(out, Dropped{From: from, Cause: cause, Count: n})
+				out = append(out, DropCount{From: from, Cause: cause, Count: n})
 			}
 		}
 	}
@@ -187,17 +187,17 @@ func (l *limiter) dropCounts() []Dropped {
 	for from, s := range l.sources {
 		add(from, s.dropped)
 	}
-	slices.SortFunc(out, func(a, b Dropped) int {
+	slices.SortFunc(out, func(a, b DropCount) int {
 		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Cause, b.Cause))
 	})
 	return out
 }
 
-func (l *limiter) recentDropCounts(period time.Duration) []Dropped {
+func (l *limiter) recentDropCounts(period time.Duration) []DropCount {
 	all := l.dropCounts()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.DeleteFunc(all, func(d Dropped) bool {
+	return slices.DeleteFunc(all, func(d DropCount) bool {
 		s := l.sources[d.From]
 		return s == nil || l.now().Sub(s.lastDropped[d.Cause]) >= period
 	})

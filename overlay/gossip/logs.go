@@ -15,7 +15,7 @@ import (
 type logWriter struct {
 	log       *slog.Logger
 	now       func() time.Time
-	countDrop func(Cause)
+	countDrop func(DropCause)
 
 	mu                   sync.Mutex
 	undecryptable        uint64

@@ -30,8 +30,8 @@ func TestParseLogLineLowersLevels(t *testing.T) {
 func TestRemoteHostsCannotFloodLog(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	var out bytes.Buffer
-	lost := map[Cause]int{}
-	w := &logWriter{countDrop: func(c Cause) { lost[c]++ }, log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Time { return now }}
+	lost := map[DropCause]int{}
+	w := &logWriter{countDrop: func(c DropCause) { lost[c]++ }, log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Time { return now }}
 	for i := range 10_000 {
 		fmt.Fprintf(w, "[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=192.0.2.%d\n", i%250)
 		fmt.Fprintf(w, "[ERR] memberlist: failed to receive: %v from=192.0.2.1\n", errUndecryptable)

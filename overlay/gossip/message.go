@@ -110,8 +110,8 @@ func isSafeStream(text []byte) bool {
 // parseHeaderMap parses the header of a push/pull or user message: a MessagePack map that has exactly the given keys,
 // each once.
 func parseHeaderMap(b []byte, names ...string) (head map[string]int, ok bool) {
-	const mapOfNone, text, textMask = 0x80, 0xa0, 0xe0
-	if len(b) == 0 || int(b[0]) != mapOfNone+len(names) {
+	const emptyMap, text, textMask = 0x80, 0xa0, 0xe0
+	if len(b) == 0 || int(b[0]) != emptyMap+len(names) {
 		return nil, false
 	}
 	b = b[1:]

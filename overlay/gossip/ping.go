@@ -11,7 +11,7 @@ import (
 
 // Ping reports whether a member answers one direct ping within half of Intervals.Probe.
 func (g *Gossip) Ping(name string) bool {
-	addr, known := g.roster.lastAddress(name)
+	addr, known := g.memberTable.lastAddress(name)
 	if !known {
 		return false
 	}
@@ -29,5 +29,5 @@ func (probePacer) AckPayload() []byte { return nil }
 // NotifyPingComplete runs in the goroutine that sends the probes, which holds no lock (probeNode in memberlist's
 // state.go).
 func (p probePacer) NotifyPingComplete(*memberlist.Node, time.Duration, []byte) {
-	<-task.Beat(p.period)
+	<-task.AfterAligned(p.period)
 }

@@ -25,7 +25,7 @@ func TestRejoinTriesOneAddressPerLostNode(t *testing.T) {
 	at := func(host int) netip.AddrPort {
 		return netip.AddrPortFrom(netip.MustParseAddr(fmt.Sprintf("192.0.2.%d", host)), testPort)
 	}
-	r := &roster{
+	r := &memberTable{
 		entries: map[string]memberEntry{"alive": {at(1), true}, "dead": {at(2), false}},
 		seeds:   map[string][]netip.AddrPort{"liar": {at(1)}, "lost": {at(3)}, "alive": nil},
 	}
@@ -88,7 +88,7 @@ func TestMembersSpreadTheirRejoinRounds(t *testing.T) {
 			start, waited := time.Now(), make([]time.Duration, tt.members)
 			var members sync.WaitGroup
 			for i := range waited {
-				r := newRoster("self", nil, nil)
+				r := newMemberTable("self", nil, nil)
 				for other := range tt.members {
 					r.entries[fmt.Sprint(other)] = memberEntry{alive: true}
 				}

@@ -6,7 +6,7 @@ import (
 )
 
 func TestOnlyChangedSeedsStartARejoinRound(t *testing.T) {
-	r := newRoster("self", nil, nil)
+	r := newMemberTable("self", nil, nil)
 	for i, step := range []struct {
 		seed      string
 		wantRound int

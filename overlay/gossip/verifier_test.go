@@ -68,17 +68,17 @@ func newTestVerifier(names ...string) *testVerifier {
 	for _, name := range names {
 		nodes = append(nodes, newTestSigner(name).node())
 	}
-	b.store.SetNodes(overlay.Claimants(nodes))
+	b.store.SetNodes(overlay.ClaimNodes(nodes))
 	return b
 }
 
-func (v *testVerifier) Verify(h claim.Heard) error {
+func (v *testVerifier) Verify(h claim.GossipClaim) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.store.Verify(h, time.Now())
 }
 
-func (v *testVerifier) Conflict(name string) {
+func (v *testVerifier) ReportAddressConflict(name string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.store.Reject(claim.Rejection{Node: name, Cause: claim.AddressConflict})

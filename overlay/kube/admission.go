@@ -86,7 +86,7 @@ func (c *AdmissionCheck) runPeriodically(ctx context.Context, check func(context
 	for {
 		wait := admissionCheckInterval
 		if err := check(ctx); err != nil {
-			wait = task.LastPause
+			wait = task.DefaultMaxDelay
 			c.nodes.log.Debug("failed to check the admission policies", "error", err)
 		} else if len(c.Problems()) > 0 {
 			wait = max(minRecheckInterval, time.Duration(len(c.nodes.List()))*recheckIntervalPerNode)

@@ -42,17 +42,17 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 		return c, fmt.Errorf("list ServiceCIDRs: %w", err)
 	}
 	for i := range ranges.Items {
-		c.Services = append(c.Services, parsePrefixes(ranges.Items[i].Spec.CIDRs...)...)
+		c.ServiceCIDRs = append(c.ServiceCIDRs, parsePrefixes(ranges.Items[i].Spec.CIDRs...)...)
 	}
 	config, err := client.CoreV1().ConfigMaps(kubeadmNamespace).Get(ctx, kubeadmConfigMap, metav1.GetOptions{})
 	if err := ignoreMissingOrForbidden(err); err != nil {
 		return c, fmt.Errorf("read ConfigMap %s/%s: %w", kubeadmNamespace, kubeadmConfigMap, err)
 	}
 	kubeadm := kubeadmAddresses(config)
-	c.Pods, c.ControlPlaneHost = kubeadm.Pods, kubeadm.ControlPlaneHost
-	c.Services = append(c.Services, kubeadm.Services...)
-	slices.SortFunc(c.Services, netip.Prefix.Compare)
-	c.Services = slices.Compact(c.Services)
+	c.PodRanges, c.ControlPlaneHost = kubeadm.PodRanges, kubeadm.ControlPlaneHost
+	c.ServiceCIDRs = append(c.ServiceCIDRs, kubeadm.ServiceCIDRs...)
+	slices.SortFunc(c.ServiceCIDRs, netip.Prefix.Compare)
+	c.ServiceCIDRs = slices.Compact(c.ServiceCIDRs)
 	slice, err := apiendpoints.Get(ctx, client)
 	if err := ignoreMissingOrForbidden(err); err != nil {
 		return c, err
@@ -60,14 +60,14 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 	for _, e := range slice.Endpoints {
 		for _, address := range e.Addresses {
 			if addr, err := netip.ParseAddr(address); err == nil {
-				c.Servers = append(c.Servers, addr.Unmap())
+				c.APIServers = append(c.APIServers, addr.Unmap())
 			}
 		}
 	}
-	slices.SortFunc(c.Servers, netip.Addr.Compare)
+	slices.SortFunc(c.APIServers, netip.Addr.Compare)
 	for _, p := range slice.Ports {
 		if p.Port != nil && *p.Port > 0 {
-			c.ServerPorts = append(c.ServerPorts, uint16(*p.Port))
+			c.APIServerPorts = append(c.APIServerPorts, uint16(*p.Port))
 		}
 	}
 	return c, nil
@@ -90,8 +90,8 @@ func kubeadmAddresses(config *corev1.ConfigMap) overlay.ClusterAddresses {
 		host = strings.Trim(c.ControlPlaneEndpoint, "[]")
 	}
 	return overlay.ClusterAddresses{
-		Pods:             parsePrefixes(strings.Split(c.Networking.PodSubnet, ",")...),
-		Services:         parsePrefixes(strings.Split(c.Networking.ServiceSubnet, ",")...),
+		PodRanges:        parsePrefixes(strings.Split(c.Networking.PodSubnet, ",")...),
+		ServiceCIDRs:     parsePrefixes(strings.Split(c.Networking.ServiceSubnet, ",")...),
 		ControlPlaneHost: host,
 	}
 }

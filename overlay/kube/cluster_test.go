@@ -47,18 +47,18 @@ func TestClusterRangesAreMergedFromServiceCIDRsAndKubeadm(t *testing.T) {
 		t.Fatal(err)
 	}
 	prefix := netip.MustParsePrefix
-	if want := []netip.Prefix{prefix("10.244.0.0/16"), prefix("fd00:10:244::/56")}; !slices.Equal(got.Pods, want) {
-		t.Errorf("pods %v, want %v", got.Pods, want)
+	if want := []netip.Prefix{prefix("10.244.0.0/16"), prefix("fd00:10:244::/56")}; !slices.Equal(got.PodRanges, want) {
+		t.Errorf("pods %v, want %v", got.PodRanges, want)
 	}
-	if want := []netip.Prefix{prefix("10.96.0.0/16"), prefix("10.97.0.0/16"), prefix("fd00:10:96::/112")}; !slices.Equal(got.Services, want) {
-		t.Errorf("Services %v, want %v", got.Services, want)
+	if want := []netip.Prefix{prefix("10.96.0.0/16"), prefix("10.97.0.0/16"), prefix("fd00:10:96::/112")}; !slices.Equal(got.ServiceCIDRs, want) {
+		t.Errorf("Services %v, want %v", got.ServiceCIDRs, want)
 	}
-	if want := []netip.Addr{netip.MustParseAddr("192.0.2.6"), netip.MustParseAddr("192.0.2.7")}; !slices.Equal(got.Servers, want) {
-		t.Errorf("servers %v, want %v", got.Servers, want)
+	if want := []netip.Addr{netip.MustParseAddr("192.0.2.6"), netip.MustParseAddr("192.0.2.7")}; !slices.Equal(got.APIServers, want) {
+		t.Errorf("servers %v, want %v", got.APIServers, want)
 	}
 	config.Data["ClusterConfiguration"] = "networking: [\n"
-	if c := kubeadmAddresses(config); len(c.Pods)+len(c.Services) > 0 {
-		t.Errorf("got ranges %v and %v from malformed YAML, want none", c.Pods, c.Services)
+	if c := kubeadmAddresses(config); len(c.PodRanges)+len(c.ServiceCIDRs) > 0 {
+		t.Errorf("got ranges %v and %v from malformed YAML, want none", c.PodRanges, c.ServiceCIDRs)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestReadClusterSkipsMissingObjects(t *testing.T) {
 	resource := schema.GroupResource{Resource: "x"}
 	for _, apiErr = range []error{nil, apierrors.NewNotFound(resource, "x"), apierrors.NewForbidden(resource, "x", errors.New("no"))} {
 		got, err := ReadCluster(t.Context(), client)
-		if err != nil || len(got.Pods)+len(got.Services)+len(got.Servers) > 0 {
+		if err != nil || len(got.PodRanges)+len(got.ServiceCIDRs)+len(got.APIServers) > 0 {
 			t.Errorf("API error %v: got %v, %v, want no ranges and no error", apiErr, got, err)
 		}
 		if want := apierrors.IsForbidden(apiErr); got.Incomplete != want {
@@ -94,8 +94,8 @@ subsets:
 		t.Fatal(err)
 	}
 	got, err := ReadCluster(t.Context(), fake.NewClientset(&endpoints))
-	if err != nil || !slices.Equal(got.Servers, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) || !slices.Equal(got.ServerPorts, []uint16{7443}) {
-		t.Errorf("got the servers %v, the ports %v and the error %v, want 192.0.2.1 and 7443", got.Servers, got.ServerPorts, err)
+	if err != nil || !slices.Equal(got.APIServers, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) || !slices.Equal(got.APIServerPorts, []uint16{7443}) {
+		t.Errorf("got the servers %v, the ports %v and the error %v, want 192.0.2.1 and 7443", got.APIServers, got.APIServerPorts, err)
 	}
 }
 

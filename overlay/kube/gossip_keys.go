@@ -76,8 +76,8 @@ func (g *GossipKeys) Problem() string {
 	return g.problem
 }
 
-// Accepted returns the signing key that an administrator has approved for a node, or the zero value.
-func (g *GossipKeys) Accepted(node string) claim.Acceptance {
+// AcceptedKey returns the signing key that an administrator has approved for a node, or the zero value.
+func (g *GossipKeys) AcceptedKey(node string) claim.Acceptance {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.accepted[node]
@@ -105,7 +105,7 @@ func (g *GossipKeys) Run(ctx context.Context) error {
 	}()
 	defer func() { <-done }()
 	if cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
-		g.keepSecret(ctx, func() bool { return len(informer.List()) > 0 }, deleted.Subscribe())
+		g.ensureSecret(ctx, func() bool { return len(informer.List()) > 0 }, deleted.Subscribe())
 	}
 	return nil
 }

@@ -24,15 +24,15 @@ const (
 	rotateToAnnotation = "kith.network/rotate-to"
 )
 
-// Missing says that the Secret does not exist and why the agent cannot create it, or returns "" if the Secret exists.
-func (g *GossipKeys) Missing() string {
+// MissingSecretReason says that the Secret does not exist and why the agent cannot create it, or returns "" if the Secret exists.
+func (g *GossipKeys) MissingSecretReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.missing
 }
 
-// keepSecret creates the Secret whenever it does not exist, until ctx is canceled. deleted fires after each deletion.
-func (g *GossipKeys) keepSecret(ctx context.Context, exists func() bool, deleted <-chan struct{}) {
+// ensureSecret creates the Secret whenever it does not exist, until ctx is canceled. deleted fires after each deletion.
+func (g *GossipKeys) ensureSecret(ctx context.Context, exists func() bool, deleted <-chan struct{}) {
 	for {
 		var err error
 		for delay := g.creationDelay(); g.reportIfMissing(exists, err); delay = restoreDelay + mathrand.N(restoreDelay) {
@@ -66,7 +66,7 @@ func (g *GossipKeys) creationDelay() time.Duration {
 	return 0
 }
 
-// reportIfMissing reports whether the Secret is missing, and if so sets the result of Missing.
+// reportIfMissing reports whether the Secret is missing, and if so sets the result of MissingSecretReason.
 func (g *GossipKeys) reportIfMissing(exists func() bool, createErr error) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -45,8 +45,8 @@ func TestDeletedGossipSecretIsRestored(t *testing.T) {
 		if err != nil || string(got.Data["key"]) != string(want.Data["key"]) || got.Annotations[rotateToAnnotation] != "fingerprint" {
 			t.Errorf("got %v, %v; want %v", got, err, want)
 		}
-		if encodedKeys(restarted) != encodedKeys(running) || running.Missing() != "" {
-			t.Errorf("got keys %q and %q, and report %q; want equal keys and no report", encodedKeys(restarted), encodedKeys(running), running.Missing())
+		if encodedKeys(restarted) != encodedKeys(running) || running.MissingSecretReason() != "" {
+			t.Errorf("got keys %q and %q, and report %q; want equal keys and no report", encodedKeys(restarted), encodedKeys(running), running.MissingSecretReason())
 		}
 	})
 }
@@ -62,13 +62,13 @@ func TestGossipSecretIsReportedUntilItCanBeCreated(t *testing.T) {
 		deleteGossipSecret(t, client)
 		joining := startGossipKeys(t, client)
 		time.Sleep(3 * restoreDelay)
-		if !strings.Contains(running.Missing(), "exceeded quota") || encodedKeys(running) != keyLine("a") {
-			t.Errorf("got report %q and keys %q, want the cause and the earlier key", running.Missing(), encodedKeys(running))
+		if !strings.Contains(running.MissingSecretReason(), "exceeded quota") || encodedKeys(running) != keyLine("a") {
+			t.Errorf("got report %q and keys %q, want the cause and the earlier key", running.MissingSecretReason(), encodedKeys(running))
 		}
 		allowed.Store(true)
 		time.Sleep(3 * restoreDelay)
-		if encodedKeys(joining) != encodedKeys(running) || running.Missing()+joining.Missing() != "" {
-			t.Errorf("got keys %q and %q, and report %q; want equal keys and no report", encodedKeys(joining), encodedKeys(running), running.Missing())
+		if encodedKeys(joining) != encodedKeys(running) || running.MissingSecretReason()+joining.MissingSecretReason() != "" {
+			t.Errorf("got keys %q and %q, and report %q; want equal keys and no report", encodedKeys(joining), encodedKeys(running), running.MissingSecretReason())
 		}
 	})
 }

@@ -17,13 +17,13 @@ import (
 // nodes.
 const NotReadyTaint = "kith.network/agent-not-ready"
 
-// KeepUsable marks the local Node's network as ready whenever reasons returns no reason to wait. It sets the
+// KeepNetworkReady marks the local Node's network as ready whenever reasons returns no reason to wait. It sets the
 // NetworkUnavailable condition to False and removes NotReadyTaint. It marks the Node again if the Node is recreated, or
 // if another controller reverts the change, as cloud route controllers do. The caller signals on changed when the
 // result of reasons may have changed.
-func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
+func (n *Nodes) KeepNetworkReady(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
 	selfChanged := n.selfChanged.Subscribe()
-	backoff, lastErr := task.Backoff{First: 2 * minRetryDelay, Last: maxRetryDelay}, ""
+	backoff, lastErr := task.Backoff{Initial: 2 * minRetryDelay, Max: maxRetryDelay}, ""
 	for {
 		if n.isMarkedReady() || len(reasons()) > 0 {
 			select {

@@ -64,7 +64,7 @@ func TestNodeNetworkIsMarkedAvailableOnlyWhenAgentIsReady(t *testing.T) {
 	done := make(chan error)
 	polled := make(chan struct{}, 100)
 	go func() {
-		done <- n.KeepUsable(runCtx, func() []string {
+		done <- n.KeepNetworkReady(runCtx, func() []string {
 			polled <- struct{}{}
 			if enforces.Load() {
 				return nil

@@ -3,13 +3,13 @@
 // It watches all Nodes and converts them to overlay.Node values. It also reads the cluster's address ranges
 // (ReadCluster), the Secret with the gossip keys (GossipKeys), and the admission policies that restrict agents to their
 // own Node (AdmissionCheck). On the local Node it publishes the signing key, claim, addresses and policy digest, and
-// marks the node ready for pods (KeepUsable).
+// marks the node ready for pods (KeepNetworkReady).
 //
 // Invariants:
 //   - The cache holds only the Node fields that Kith needs.
 //   - Changed fires only for changes that affect the mesh: not for heartbeats, and not for labels that UseLabels
 //     excludes.
-//   - Publish and PublishEnforced write only annotations of the local Node. KeepUsable sets one condition and removes
+//   - Publish and PublishPolicyDigest write only annotations of the local Node. KeepNetworkReady sets one condition and removes
 //     one taint. None of them writes if the Node is already up to date.
 //   - The Secret is written once, by the first agent that finds it missing. The admission check changes nothing.
 //
@@ -48,12 +48,12 @@ type Nodes struct {
 	count         atomic.Int64 // the number of Nodes
 	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
 	selfChanged task.Signal
-	// policyDigestChanged fires when the result of Enforced may have changed.
+	// policyDigestChanged fires when the result of PolicyDigests may have changed.
 	policyDigestChanged task.Signal
 	// runtimeChanged fires when the result of Runtime has changed.
 	runtimeChanged task.Signal
-	// refusals maps each call of annotateWithRetry that is in progress to the API server's last refusal.
-	refusals sync.Map
+	// rejections maps each call of annotateWithRetry that is in progress to the API server's last refusal.
+	rejections sync.Map
 }
 
 // New returns a Node watcher that does nothing until Run is called. self is the local node's name.
@@ -129,9 +129,9 @@ func (n *Nodes) List() []overlay.Node {
 	return nodes
 }
 
-// Enforced returns, by node name, the digest of the cluster policies that each node reports as applied. Digests do not
-// affect the mesh, so a change triggers EnforcedChanged and not Changed.
-func (n *Nodes) Enforced() map[string]string {
+// PolicyDigests returns, by node name, the digest of the cluster policies that each node reports as applied. Digests do not
+// affect the mesh, so a change triggers PolicyDigestsChanged and not Changed.
+func (n *Nodes) PolicyDigests() map[string]string {
 	out := map[string]string{}
 	for _, object := range n.informer.List() {
 		if digest := policyDigest(object); digest != "" {
@@ -141,12 +141,12 @@ func (n *Nodes) Enforced() map[string]string {
 	return out
 }
 
-// EnforcedChanged returns a new subscription to changes in the result of Enforced.
-func (n *Nodes) EnforcedChanged() <-chan struct{} { return n.policyDigestChanged.Subscribe() }
+// PolicyDigestsChanged returns a new subscription to changes in the result of PolicyDigests.
+func (n *Nodes) PolicyDigestsChanged() <-chan struct{} { return n.policyDigestChanged.Subscribe() }
 
 func policyDigest(object any) string {
 	if node, ok := object.(*corev1.Node); ok {
-		return node.Annotations[EnforcedAnnotation]
+		return node.Annotations[PolicyDigestAnnotation]
 	}
 	return ""
 }

@@ -55,12 +55,12 @@ func TestStrippedNodeConvertsToOverlayNode(t *testing.T) {
 	}
 	want := overlay.Node{
 		Name: "a", UID: "1", Created: time.Unix(100, 0), SigningKey: "key", Claim: "claim", BootID: "boot",
-		Requested:   []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00::/64")},
-		InternalIPs: []netip.Addr{netip.MustParseAddr("172.18.0.1"), netip.MustParseAddr("fd00:18::1")},
-		ExternalIPs: []netip.Addr{netip.MustParseAddr("9.9.9.9")}, Labels: map[string]string{"other": "x"},
+		RequestedPodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00::/64")},
+		InternalIPs:       []netip.Addr{netip.MustParseAddr("172.18.0.1"), netip.MustParseAddr("fd00:18::1")},
+		ExternalIPs:       []netip.Addr{netip.MustParseAddr("9.9.9.9")}, Labels: map[string]string{"other": "x"},
 	}
 	equate := cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})
-	if diff := cmp.Diff(want, Node(stripped.(*corev1.Node)), equate); diff != "" {
+	if diff := cmp.Diff(want, ToMeshNode(stripped.(*corev1.Node)), equate); diff != "" {
 		t.Error(diff)
 	}
 	size, err := stripped.(*corev1.Node).Marshal()
@@ -73,8 +73,8 @@ func TestNodeConversionUsesLegacyPodCIDRAndSkipsInvalidIP(t *testing.T) {
 	n := sampleNode()
 	n.Spec.PodCIDRs = nil
 	n.Status.Addresses[1].Address = "nonsense"
-	got := Node(n)
-	if len(got.Requested) != 1 || len(got.InternalIPs) != 1 {
+	got := ToMeshNode(n)
+	if len(got.RequestedPodCIDRs) != 1 || len(got.InternalIPs) != 1 {
 		t.Errorf("got node %+v, want one pod CIDR and one InternalIP", got)
 	}
 }
@@ -169,7 +169,7 @@ func TestUnchangedAnnotationsArePublishedOnlyOnce(t *testing.T) {
 	n := startNodes(t, client)
 	n.awaitChange(t)
 	p := overlay.Publication{SigningKey: claim.SigningKey{1}, Claim: []byte("sealed"), Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.2"), netip.MustParseAddr("fc00::2")}}
-	p.Lost = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	p.LostIPs = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 	if err := n.Publish(ctx, p); err != nil {
 		t.Fatal(err)
 	}
@@ -198,19 +198,19 @@ func TestPolicyDigestUpdateDoesNotNotifyMeshSubscribers(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.awaitChange(t)
-	if got := n.Enforced(); len(got) != 0 {
+	if got := n.PolicyDigests(); len(got) != 0 {
 		t.Errorf("got digests %v before any was published", got)
 	}
-	if err := n.PublishEnforced(ctx, "digest"); err != nil {
+	if err := n.PublishPolicyDigest(ctx, "digest"); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{`a {"metadata":{"annotations":{"kith.network/cluster-policies":"digest"}}}`}
 	if diff := cmp.Diff(want, recordedPatches(client)); diff != "" {
 		t.Error(diff)
 	}
-	for end := time.Now().Add(testTimeout); n.Enforced()["a"] != "digest"; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); n.PolicyDigests()["a"] != "digest"; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for the digest; got %v", n.Enforced())
+			t.Fatalf("timed out waiting for the digest; got %v", n.PolicyDigests())
 		}
 	}
 	select {
@@ -250,26 +250,26 @@ func TestRefusedAnnotationsAreReportedUntilTheyAreWritten(t *testing.T) {
 	})
 	n := startNodes(t, client)
 	written := make(chan error, 1)
-	go func() { written <- n.PublishEnforced(t.Context(), "digest") }()
-	kithtest.Eventually(t, "the refusal is reported", func() bool { return strings.Contains(n.Refusal(), "a label was added") })
+	go func() { written <- n.PublishPolicyDigest(t.Context(), "digest") }()
+	kithtest.Eventually(t, "the refusal is reported", func() bool { return strings.Contains(n.AnnotationRejection(), "a label was added") })
 	allowed.Store(true)
-	if err := <-written; err != nil || n.Refusal() != "" {
-		t.Errorf("got the error %v and the refusal %q, want neither", err, n.Refusal())
+	if err := <-written; err != nil || n.AnnotationRejection() != "" {
+		t.Errorf("got the error %v and the refusal %q, want neither", err, n.AnnotationRejection())
 	}
 }
 
-// TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats checks that EnforcedChanged fires for a new policy digest, but
+// TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats checks that PolicyDigestsChanged fires for a new policy digest, but
 // not for other Node updates.
 func TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats(t *testing.T) {
 	n := &Nodes{self: "b"}
-	changed := n.EnforcedChanged()
+	changed := n.PolicyDigestsChanged()
 	before, after := sampleNode(), sampleNode()
 	after.ResourceVersion = "2"
 	n.handleChange(before, after)
 	if len(changed) > 0 {
 		t.Error("EnforcedChanged fired for a heartbeat")
 	}
-	after.Annotations[EnforcedAnnotation] = "digest"
+	after.Annotations[PolicyDigestAnnotation] = "digest"
 	n.handleChange(before, after)
 	if len(changed) != 1 {
 		t.Error("EnforcedChanged did not fire for a new digest")

@@ -23,8 +23,8 @@ const (
 	maxRetryDelay = 10 * time.Second
 )
 
-// EnforcedAnnotation is the Node annotation with a digest of the cluster policies applied in that node's kernel.
-const EnforcedAnnotation = "kith.network/cluster-policies"
+// PolicyDigestAnnotation is the Node annotation with a digest of the cluster policies applied in that node's kernel.
+const PolicyDigestAnnotation = "kith.network/cluster-policies"
 
 // Publish writes p to the local Node's annotations. It retries until it succeeds or ctx is canceled.
 func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
@@ -33,7 +33,7 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 		claim.Annotation:            base64.StdEncoding.EncodeToString(p.Claim),
 		overlay.AddressesAnnotation: overlay.FormatAddresses(p.Addresses),
 
-		overlay.LostAddressesAnnotation: overlay.FormatAddresses(p.Lost),
+		overlay.LostAddressesAnnotation: overlay.FormatAddresses(p.LostIPs),
 		overlay.NodeTrafficAnnotation:   p.NodeTraffic,
 		overlay.HubAnnotation:           p.Hub,
 		overlay.NATEndpointsAnnotation:  p.NATEndpoints,
@@ -44,9 +44,9 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 	return n.annotateWithRetry(ctx, want)
 }
 
-// PublishEnforced writes the digest of the enforced policies to the local Node. It retries like Publish.
-func (n *Nodes) PublishEnforced(ctx context.Context, digest string) error {
-	return n.annotateWithRetry(ctx, map[string]string{EnforcedAnnotation: digest})
+// PublishPolicyDigest writes the digest of the enforced policies to the local Node. It retries like Publish.
+func (n *Nodes) PublishPolicyDigest(ctx context.Context, digest string) error {
+	return n.annotateWithRetry(ctx, map[string]string{PolicyDigestAnnotation: digest})
 }
 
 // PublishEgressAddresses writes the EgressGateway addresses that this node has to the local Node. It retries like
@@ -65,18 +65,18 @@ func (n *Nodes) PublishSecondaryAddresses(ctx context.Context, addresses []netip
 	return n.annotateWithRetry(ctx, map[string]string{overlay.SecondaryAddressesAnnotation: overlay.FormatAddresses(addresses)})
 }
 
-// Refusal returns the API server's reason for refusing annotations that are still being retried, or "". An unreachable
+// AnnotationRejection returns the API server's reason for refusing annotations that are still being retried, or "". An unreachable
 // API server and a missing Node do not count.
-func (n *Nodes) Refusal() (reason string) {
-	for _, text := range n.refusals.Range {
+func (n *Nodes) AnnotationRejection() (reason string) {
+	for _, text := range n.rejections.Range {
 		reason = max(reason, text.(string)) // a stable choice among several
 	}
 	return reason
 }
 
 func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) error {
-	backoff := task.Backoff{First: minRetryDelay, Last: maxRetryDelay}
-	defer n.refusals.Delete(&backoff)
+	backoff := task.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}
+	defer n.rejections.Delete(&backoff)
 	for {
 		if n.hasAnnotations(want) {
 			return nil
@@ -87,7 +87,7 @@ func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) e
 		}
 		// Admission policies and webhooks choose among these status codes. A failed webhook is an internal error.
 		if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsInternalError(err) {
-			n.refusals.Store(&backoff, err.Error())
+			n.rejections.Store(&backoff, err.Error())
 		}
 		delay := backoff.Next()
 		n.log.Warn("failed to annotate the Node; retrying", "node", n.self, "retry", delay, "error", err)

@@ -47,7 +47,7 @@ func (n *Nodes) ConfirmKey(ctx context.Context) error {
 }
 
 // MarkKeyNotAccepted sets the local Node's condition NetworkUnavailable, so that the scheduler avoids the node.
-// KeepUsable clears the condition.
+// KeepNetworkReady clears the condition.
 func (n *Nodes) MarkKeyNotAccepted(ctx context.Context, message string) error {
 	if slices.ContainsFunc(n.cachedSelf().Status.Conditions, func(c corev1.NodeCondition) bool { return c.Reason == keyNotAcceptedReason }) {
 		return nil

@@ -9,19 +9,19 @@ import (
 func (s *simNetwork) confirmedMTU() (int, time.Duration) {
 	s.Helper()
 	p := s.pathTo("n")
-	return p.Proved, s.now.Sub(p.ProvedAt)
+	return p.ConfirmedMTU, s.now.Sub(p.ConfirmedAt)
 }
 
 // TestPathMTUStaysConfirmedUnderPacketLoss checks that probes keep confirming the full MTU often enough on a path with
 // 5% loss.
 func TestPathMTUStaysConfirmedUnderPacketLoss(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: 1440})
 	w.lossRate = 0.05
 	w.runFor(time.Minute)
 	stale := 0
 	for range 600 {
 		w.runFor(time.Second)
-		if size, age := w.confirmedMTU(); size != 1440 || age > 3*w.table.config.Check {
+		if size, age := w.confirmedMTU(); size != 1440 || age > 3*w.table.config.MTUCheckInterval {
 			stale++
 		}
 	}
@@ -31,22 +31,22 @@ func TestPathMTUStaysConfirmedUnderPacketLoss(t *testing.T) {
 }
 
 // TestFragmentableProbesDoNotConfirmPathMTU checks the probes that are larger than the kernel's cached path MTU
-// (Target.Hint), which the local kernel may fragment. They count toward Path.MTU, but not toward the confirmed MTU.
+// (Target.CachedMTU), which the local kernel may fragment. They count toward Path.MTU, but not toward the confirmed MTU.
 func TestFragmentableProbesDoNotConfirmPathMTU(t *testing.T) {
-	for _, hint := range []int{0, 576, 1300, 1439} {
-		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: hint})
+	for _, cachedMTU := range []int{0, 576, 1300, 1439} {
+		w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: cachedMTU})
 		for range 120 {
 			w.runFor(time.Second)
-			if size, _ := w.confirmedMTU(); size > hint {
-				t.Fatalf("hint %d: got confirmed MTU %d, want at most the hint", hint, size)
+			if size, _ := w.confirmedMTU(); size > cachedMTU {
+				t.Fatalf("hint %d: got confirmed MTU %d, want at most the hint", cachedMTU, size)
 			}
 		}
 		if got := w.pathTo("n").MTU; got != 1440 {
-			t.Errorf("hint %d: got MTU %d, want 1440", hint, got)
+			t.Errorf("hint %d: got MTU %d, want 1440", cachedMTU, got)
 		}
-		w.targets[0].Hint = 1440
+		w.targets[0].CachedMTU = 1440
 		w.updateTargets()
-		w.runFor(2 * w.table.config.Check)
+		w.runFor(2 * w.table.config.MTUCheckInterval)
 		if size, _ := w.confirmedMTU(); size != 1440 {
 			t.Errorf("after the hint rose: got confirmed MTU %d, want 1440", size)
 		}
@@ -54,10 +54,10 @@ func TestFragmentableProbesDoNotConfirmPathMTU(t *testing.T) {
 }
 
 // TestConfirmedMTUFollowsShrinkingPath checks that after the path MTU drops, the old MTU soon stops being confirmed and
-// the new MTU is confirmed, even if the kernel's cached path MTU (Target.Hint) stays high.
+// the new MTU is confirmed, even if the kernel's cached path MTU (Target.CachedMTU) stays high.
 func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 	for n := range 50 {
-		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+		w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: 1440})
 		w.runFor(time.Minute + time.Duration(n)*200*time.Millisecond)
 		pathMTU := minMTU + 16*(n+1)
 		w.pathMTUs["n"] = pathMTU
@@ -66,7 +66,7 @@ func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 			t.Errorf("real MTU %d: got confirmed MTU %d", pathMTU, size)
 		}
 		w.runFor(30 * time.Second)
-		if size, age := w.confirmedMTU(); size != expectedMTU(1440, pathMTU) || age > 2*w.table.config.Check {
+		if size, age := w.confirmedMTU(); size != expectedMTU(1440, pathMTU) || age > 2*w.table.config.MTUCheckInterval {
 			t.Errorf("real MTU %d: got confirmed MTU %d from %s ago", pathMTU, size, age)
 		}
 	}
@@ -75,7 +75,7 @@ func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 // TestPathMTUIsNotReconfirmedWithoutResponses checks that the time of the last MTU confirmation does not advance while
 // the peer is unresponsive.
 func TestPathMTUIsNotReconfirmedWithoutResponses(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: 1440})
 	w.runFor(time.Minute)
 	w.pathMTUs["n"] = 0
 	w.runFor(time.Minute)
@@ -85,12 +85,12 @@ func TestPathMTUIsNotReconfirmedWithoutResponses(t *testing.T) {
 }
 
 // TestICMPErrorTriggersImmediateMTUProbe checks that a reduced path MTU is found within a few lost probes once an ICMP
-// error contradicts the confirmed MTU (Target.Doubted).
+// error contradicts the confirmed MTU (Target.MTUContradicted).
 func TestICMPErrorTriggersImmediateMTUProbe(t *testing.T) {
 	for n := range 20 {
-		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+		w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: 1440})
 		w.runFor(time.Minute + time.Duration(n)*500*time.Millisecond)
-		w.targets[0].Doubted = true
+		w.targets[0].MTUContradicted = true
 		w.pathMTUs["n"] = 1300
 		for range 3 {
 			w.updateTargets()
@@ -103,17 +103,17 @@ func TestICMPErrorTriggersImmediateMTUProbe(t *testing.T) {
 }
 
 func TestForgedICMPErrorsDoNotLowerMTU(t *testing.T) {
-	quiet, w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440}), newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+	quiet, w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: 1440}), newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: 1440})
 	for _, one := range []*simNetwork{quiet, w} {
 		one.runFor(time.Minute)
 		one.probesSent = 0
 	}
 	quiet.runFor(10 * time.Minute)
 	for range 300 {
-		w.targets[0].Doubted = true
+		w.targets[0].MTUContradicted = true
 		w.updateTargets()
 		w.runFor(2 * time.Second)
-		if p := w.pathTo("n"); p.MTU != 1440 || p.Proved != 1440 {
+		if p := w.pathTo("n"); p.MTU != 1440 || p.ConfirmedMTU != 1440 {
 			t.Fatalf("got path %+v, want a confirmed MTU of 1440", p)
 		}
 	}

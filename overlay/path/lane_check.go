@@ -29,8 +29,8 @@ type LaneHealth struct {
 	SendStalled, ReceiveStalled bool
 	// Suspect means that a check is under way, and has not yet shown that the lane works.
 	Suspect bool
-	// Delivered is when the node last confirmed a probe that was sent on this lane.
-	Delivered time.Time
+	// LastDelivered is when the node last confirmed a probe that was sent on this lane.
+	LastDelivered time.Time
 }
 
 // Stalled reports whether the lane is stalled in either direction.
@@ -46,24 +46,24 @@ func (p Probe) Lane() (int, bool) { return int(p.Number % Lanes), p.Number&laneP
 
 // laneDirection tracks one direction of one lane.
 type laneDirection struct {
-	stalled   bool
-	contrary  int  // consecutive rounds whose result contradicts stalled
-	delivered bool // in the current round
+	stalled             bool
+	contradictingRounds int  // consecutive rounds whose result contradicts stalled
+	delivered           bool // in the current round
 }
 
 // endRound counts the current round. The verdict changes after lostProbeThreshold rounds in a row contradict it.
 func (d *laneDirection) endRound() {
 	if d.delivered != d.stalled {
-		d.contrary = 0
-	} else if d.contrary++; d.contrary == lostProbeThreshold {
-		d.stalled, d.contrary = !d.stalled, 0
+		d.contradictingRounds = 0
+	} else if d.contradictingRounds++; d.contradictingRounds == lostProbeThreshold {
+		d.stalled, d.contradictingRounds = !d.stalled, 0
 	}
 }
 
 // onLateDelivery withdraws the evidence for a stall, because a probe that counted as lost has arrived.
 func (d *laneDirection) onLateDelivery() {
 	if !d.stalled {
-		d.contrary = 0
+		d.contradictingRounds = 0
 	}
 }
 
@@ -91,8 +91,8 @@ func (c *laneCheck) health() (out [Lanes]LaneHealth) {
 	for lane := range out {
 		send, receive := c.send[lane], c.receive[lane]
 		out[lane] = LaneHealth{
-			SendStalled: send.stalled, ReceiveStalled: receive.stalled, Delivered: c.lastDelivered[lane],
-			Suspect: c.requested || send.contrary > 0 || receive.contrary > 0,
+			SendStalled: send.stalled, ReceiveStalled: receive.stalled, LastDelivered: c.lastDelivered[lane],
+			Suspect: c.requested || send.contradictingRounds > 0 || receive.contradictingRounds > 0,
 		}
 	}
 	return out
@@ -107,7 +107,7 @@ func (c *laneCheck) endRound() (changed bool) {
 			if d.delivered || answered && c.probed[lane] == LaneUp {
 				d.endRound()
 			} else {
-				d.contrary = 0
+				d.contradictingRounds = 0
 			}
 			d.delivered, changed = false, changed || d.stalled != before
 		}
@@ -120,9 +120,9 @@ func (c *laneCheck) endRound() (changed bool) {
 	return changed
 }
 
-// lossIsRecent reports whether probes are being lost, and the latest round began within Config.Patience of the first.
+// lossIsRecent reports whether probes are being lost, and the latest round began within Config.RecreateAfter of the first.
 func (ps *pathState) lossIsRecent() bool {
-	return ps.consecutiveLosses > 0 && ps.lanes.roundStart.Sub(ps.firstLossSentAt) < ps.config.Patience
+	return ps.consecutiveLosses > 0 && ps.lanes.roundStart.Sub(ps.firstLossSentAt) < ps.config.RecreateAfter
 }
 
 // mayExplainLoss reports whether a lane has not worked in both directions since a recent loss began, while only the
@@ -148,7 +148,7 @@ func (ps *pathState) nextLaneRound() (time.Time, bool) {
 	}
 	needed := losing
 	for lane, health := range h {
-		unchecked := ps.target.Sessions[lane] == LaneUp && health.Delivered.IsZero()
+		unchecked := ps.target.Sessions[lane] == LaneUp && health.LastDelivered.IsZero()
 		needed = needed || unchecked || health.Stalled()
 	}
 	return c.roundStart.Add(wait), needed
@@ -184,8 +184,8 @@ func (c *laneCheck) probeNumber(lane int) uint64 {
 	return laneProbeFlag | (c.round*Lanes + uint64(lane))
 }
 
-// AnswerOnLane records a node's response to a probe of a lane check. arrival is the lane that carried the response.
-func (t *Table) AnswerOnLane(now time.Time, node string, number uint64, arrival int) {
+// RecordLaneResponse records a node's response to a probe of a lane check. arrival is the lane that carried the response.
+func (t *Table) RecordLaneResponse(now time.Time, node string, number uint64, arrival int) {
 	lane, checksLane := Probe{Number: number}.Lane()
 	ps := t.paths[node]
 	if ps == nil || !checksLane {
@@ -208,12 +208,12 @@ func (t *Table) AnswerOnLane(now time.Time, node string, number uint64, arrival 
 	}
 }
 
-// LaneProbed records that a probe of a node's lane check has arrived, and returns the lanes on which to respond. It
+// RecordLaneProbe records that a probe of a node's lane check has arrived, and returns the lanes on which to respond. It
 // starts a check in return, because the node may leave a stalled lane before this node has lost a probe on it.
 //
 // The result includes the lane that carried the probe. That lane has a session, even if a slow agent has not read it
 // yet. Without a response on it, the node would consider the lane stalled.
-func (t *Table) LaneProbed(now time.Time, node string, number uint64) (lanes []int) {
+func (t *Table) RecordLaneProbe(now time.Time, node string, number uint64) (lanes []int) {
 	arrival, _ := Probe{Number: number}.Lane()
 	ps := t.paths[node]
 	if ps == nil {

@@ -23,7 +23,7 @@ type mtuSearch struct {
 	nextIncreaseSearch time.Time // when to search for a higher MTU
 	failedAttempts     int       // consecutive attempts in which the probed size got no response
 
-	lastHint         int       // the last MTU hint (the kernel's cached path MTU) that was handled
+	lastCachedMTU    int       // the last MTU hint (the kernel's cached path MTU) that was handled
 	recheckAllowedAt time.Time // earliest time at which a hint or an ICMP error may trigger another search
 	lastPeerSize     int       // the size of the peer's last MTU probe that was handled
 
@@ -41,20 +41,20 @@ type mtuSearch struct {
 // because in a small mesh it coincides with each target update and with the peer's check.
 func (s *mtuSearch) isBusy() bool { return s.searching || s.failedAttempts > 1 }
 
-// handleHint immediately probes both the known MTU and hint, the kernel's cached path MTU, if hint is lower. The hint
+// handleCachedMTU immediately probes both the known MTU and hint, the kernel's cached path MTU, if hint is lower. The hint
 // comes from unauthenticated ICMP errors, so it is never adopted without a probe.
-func (s *mtuSearch) handleHint(now time.Time, hint int) {
-	if hint == 0 || hint >= s.mtu {
-		s.lastHint = hint
+func (s *mtuSearch) handleCachedMTU(now time.Time, cachedMTU int) {
+	if cachedMTU == 0 || cachedMTU >= s.mtu {
+		s.lastCachedMTU = cachedMTU
 		return
 	}
-	if hint == s.lastHint || s.isBusy() || now.Before(s.recheckAllowedAt) {
+	if cachedMTU == s.lastCachedMTU || s.isBusy() || now.Before(s.recheckAllowedAt) {
 		return
 	}
-	s.lastHint = hint
-	s.startRecheck(now, hint)
-	if hint > minMTU {
-		s.pendingSizes = []int{hint, s.mtu}
+	s.lastCachedMTU = cachedMTU
+	s.startRecheck(now, cachedMTU)
+	if cachedMTU > minMTU {
+		s.pendingSizes = []int{cachedMTU, s.mtu}
 	}
 }
 
@@ -189,7 +189,7 @@ func (s *mtuSearch) advanceSearch(now time.Time) {
 		s.smallestFailing = s.pendingSizes[0]
 		if s.isRecheck && s.largestWorking > minMTU && s.largestWorking >= s.earlyAcceptSize {
 			// Use the working size right away, while the search continues for a larger one.
-			s.mtu, s.nextIncreaseSearch = min(s.mtu, s.largestWorking), now.Add(s.config.Raise)
+			s.mtu, s.nextIncreaseSearch = min(s.mtu, s.largestWorking), now.Add(s.config.MTURaiseInterval)
 		}
 	}
 	s.failedAttempts, s.pendingSizes = 0, s.candidateSizes()
@@ -208,12 +208,12 @@ func (s *mtuSearch) finishSearch(now time.Time) {
 		s.nextCheck = s.savedNextCheck
 		return
 	}
-	s.nextIncreaseSearch = now.Add(s.config.Raise)
+	s.nextIncreaseSearch = now.Add(s.config.MTURaiseInterval)
 }
 
 // scheduleCheck resets failedAttempts and schedules the next periodic check.
 func (s *mtuSearch) scheduleCheck(now time.Time) {
-	s.failedAttempts, s.nextCheck = 0, s.timing.lastTickWithin(now, s.config.Check, s.timing.batch)
+	s.failedAttempts, s.nextCheck = 0, s.timing.lastTickWithin(now, s.config.MTUCheckInterval, s.timing.batch)
 }
 
 // candidateSizes returns evenly spaced probe sizes between largestWorking and smallestFailing, always including the

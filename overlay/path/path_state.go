@@ -69,7 +69,7 @@ func newPathState(config *Config, start time.Time) *pathState {
 func (ps *pathState) updateTarget(now time.Time, target Target) {
 	ps.lastUpdate, ps.idleUntil = now, time.Time{}
 	ps.idleUpdates++
-	if target.Received != ps.target.Received {
+	if target.ReceivedBytes != ps.target.ReceivedBytes {
 		ps.lastTraffic, ps.idleUpdates = now, 0
 	}
 	if !ps.target.Alive {
@@ -92,10 +92,10 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 		ps.lanes.requested = true
 	}
 	ps.target = target
-	ps.search.setLimit(now, target.Limit)
+	ps.search.setLimit(now, target.MaxMTU)
 	wasSearching := ps.search.searching
-	ps.search.handleHint(now, target.Hint)
-	if target.Doubted {
+	ps.search.handleCachedMTU(now, target.CachedMTU)
+	if target.MTUContradicted {
 		ps.search.recheckMTU(now)
 	}
 	if ps.search.searching && !wasSearching {
@@ -126,14 +126,14 @@ func (ps *pathState) dueSizes(now time.Time) []int {
 }
 
 // probesMTU reports whether the MTU is being checked. An unresponsive path would lose probes of every size.
-func (ps *pathState) probesMTU() bool { return ps.target.Limit > 0 && ps.unresponsiveSince.IsZero() }
+func (ps *pathState) probesMTU() bool { return ps.target.MaxMTU > 0 && ps.unresponsiveSince.IsZero() }
 
 // shouldWithhold reports whether a probe should count as lost without being sent. Probes to an unresponsive peer
 // without a session are withheld to save memory: WireGuard queues them, and wireguard-go uses 64 KiB for each. They are
 // not needed to trigger a handshake, because the keepalive does that. Probes are still sent early in the outage,
 // because a handshake may have completed since target.NoSession was read.
 func (ps *pathState) shouldWithhold(s sentProbe) bool {
-	return ps.target.NoSession && !ps.unresponsiveSince.IsZero() && s.sentAt.Sub(ps.unresponsiveSince) >= 2*ps.config.Patience
+	return ps.target.NoSession && !ps.unresponsiveSince.IsZero() && s.sentAt.Sub(ps.unresponsiveSince) >= 2*ps.config.RecreateAfter
 }
 
 func (ps *pathState) expireProbes(now time.Time) {
@@ -201,12 +201,12 @@ func (ps *pathState) onResponse(now time.Time, number uint64) {
 // sendsUnfragmented reports whether this node sends a probe of the given size without fragmenting it. The kernel may
 // fragment a probe that exceeds its cached path MTU (target.Hint), and a fragmented probe does not confirm the path
 // MTU.
-func (ps *pathState) sendsUnfragmented(size int) bool { return size > 0 && size <= ps.target.Hint }
+func (ps *pathState) sendsUnfragmented(size int) bool { return size > 0 && size <= ps.target.CachedMTU }
 
 // recordConfirmation records an answered, unfragmented probe as the confirmed MTU. A smaller probe replaces the current
 // confirmation only after that confirmation has become stale.
 func (ps *pathState) recordConfirmation(s sentProbe) {
-	if s.unfragmented && (s.size >= ps.confirmedProbe.size || s.sentAt.Sub(ps.confirmedProbe.sentAt) > 2*ps.config.Check) {
+	if s.unfragmented && (s.size >= ps.confirmedProbe.size || s.sentAt.Sub(ps.confirmedProbe.sentAt) > 2*ps.config.MTUCheckInterval) {
 		ps.confirmedProbe = s
 	}
 }
@@ -253,7 +253,7 @@ func (ps *pathState) isUnreachable() bool {
 	if !ps.target.Alive || ps.unresponsiveSince.IsZero() {
 		return false
 	}
-	timeout, unresponsiveFor := ps.config.Patience, min(ps.lastUpdate.Sub(ps.unresponsiveSince), ps.lastUpdate.Sub(ps.aliveSince))
+	timeout, unresponsiveFor := ps.config.RecreateAfter, min(ps.lastUpdate.Sub(ps.unresponsiveSince), ps.lastUpdate.Sub(ps.aliveSince))
 	return unresponsiveFor >= timeout && ps.idleTime() >= 2*timeout || unresponsiveFor >= 6*timeout
 }
 
@@ -263,7 +263,7 @@ func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
 	if !ps.target.Alive || !ps.lastRecreated.Before(ps.unresponsiveSince) {
 		return false
 	}
-	timeout := ps.config.Patience
+	timeout := ps.config.RecreateAfter
 	if ps.unresponsiveSince.IsZero() || now.Sub(ps.unresponsiveSince) < timeout {
 		return false
 	}
@@ -280,18 +280,18 @@ func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
 }
 
 func (ps *pathState) snapshot(name string) Path {
-	p := Path{Node: name, MTU: ps.search.mtu, RoundTrip: ps.roundTrip, Silent: ps.unresponsiveSince, Remade: ps.lastRecreated}
-	p.Responsive = ps.responsiveSince
+	p := Path{Node: name, MTU: ps.search.mtu, RoundTrip: ps.roundTrip, UnresponsiveSince: ps.unresponsiveSince, RecreatedAt: ps.lastRecreated}
+	p.ResponsiveSince = ps.responsiveSince
 	p.Lanes = ps.lanes.health()
 	for lane := range p.Lanes {
 		p.Lanes[lane].Suspect = p.Lanes[lane].Suspect || ps.mayExplainLoss(lane)
 	}
-	p.Probed = ps.lastProbeReceived
+	p.LastProbeReceived = ps.lastProbeReceived
 	p.Unreachable = ps.isUnreachable()
-	p.Withheld = ps.shouldWithhold(sentProbe{sentAt: ps.nextSmallProbe})
+	p.ProbesSuspended = ps.shouldWithhold(sentProbe{sentAt: ps.nextSmallProbe})
 	// A confirmation above the current MTU is obsolete.
 	if ps.confirmedProbe.size <= p.MTU {
-		p.Proved, p.ProvedAt = ps.confirmedProbe.size, ps.confirmedProbe.sentAt
+		p.ConfirmedMTU, p.ConfirmedAt = ps.confirmedProbe.size, ps.confirmedProbe.sentAt
 	}
 	for _, o := range ps.recentOutcomes {
 		if o == probeLost {

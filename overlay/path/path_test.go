@@ -33,23 +33,23 @@ const simRoundTrip = 30 * time.Millisecond
 
 func newSimNetwork(t *testing.T, targets ...Target) *simNetwork {
 	w := &simNetwork{
-		T: t, table: New(Defaults()), now: time.Unix(1e9, 0), targets: targets,
+		T: t, table: New(DefaultConfig()), now: time.Unix(1e9, 0), targets: targets,
 		pathMTUs: map[string]int{}, random: rand.New(rand.NewPCG(1, 2)),
 	}
 	for _, target := range targets {
-		w.pathMTUs[target.Name] = target.Limit
+		w.pathMTUs[target.Name] = target.MaxMTU
 	}
 	w.updateTargets()
 	return w
 }
 
-func (s *simNetwork) updateTargets() { s.table.Follow(s.now, s.targets) }
+func (s *simNetwork) updateTargets() { s.table.SetTargets(s.now, s.targets) }
 
 // runFor advances the virtual clock by d, sending probes and delivering their responses.
 func (s *simNetwork) runFor(d time.Duration) {
 	end := s.now.Add(d)
 	for {
-		probes, next := s.table.Due(s.now)
+		probes, next := s.table.DueProbes(s.now)
 		if !next.After(s.now) {
 			s.Fatalf("at %s, Due returned the next time %s, want a later one", s.now, next)
 		}
@@ -68,7 +68,7 @@ func (s *simNetwork) runFor(d time.Duration) {
 		}
 		s.now = next
 		for len(s.pendingReplies) > 0 && !s.pendingReplies[0].at.After(s.now) {
-			s.table.Answer(s.now, s.pendingReplies[0].node, s.pendingReplies[0].number)
+			s.table.RecordResponse(s.now, s.pendingReplies[0].node, s.pendingReplies[0].number)
 			s.pendingReplies = s.pendingReplies[1:]
 		}
 	}
@@ -97,7 +97,7 @@ func TestSearchFindsPathMTU(t *testing.T) {
 	for _, limit := range []int{576, 1200, 1216, 1420, 1440, 8920, 8940, 65475} {
 		for n := range 200 {
 			pathMTU := minMTU + n*(limit+100-minMTU)/199
-			w := newSimNetwork(t, Target{Name: "n", Limit: limit})
+			w := newSimNetwork(t, Target{Name: "n", MaxMTU: limit})
 			w.pathMTUs["n"] = pathMTU
 			w.runFor(30 * time.Second)
 			if got, want := w.pathTo("n").MTU, expectedMTU(limit, pathMTU); got != want {
@@ -112,7 +112,7 @@ func TestSearchFindsPathMTU(t *testing.T) {
 func TestMTUBlackHoleIsDetectedInTime(t *testing.T) {
 	var worst time.Duration
 	for n := range 100 {
-		w := newSimNetwork(t, Target{Name: "n", Limit: 8940})
+		w := newSimNetwork(t, Target{Name: "n", MaxMTU: 8940})
 		w.runFor(time.Minute + time.Duration(n)*100*time.Millisecond)
 		pathMTU := minMTU + w.random.IntN(8940-minMTU)
 		w.pathMTUs["n"] = pathMTU
@@ -132,11 +132,11 @@ func TestMTUBlackHoleIsDetectedInTime(t *testing.T) {
 }
 
 func TestIncreasedPathMTUIsDetected(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	w.pathMTUs["n"] = 1300
 	w.runFor(time.Minute)
 	w.pathMTUs["n"] = 1400
-	w.runFor(w.table.config.Raise)
+	w.runFor(w.table.config.MTURaiseInterval)
 	if got := w.pathTo("n").MTU; got != 1392 {
 		t.Errorf("found %d, want 1392", got)
 	}
@@ -145,10 +145,10 @@ func TestIncreasedPathMTUIsDetected(t *testing.T) {
 // TestRaisedLimitStartsSearch raises the MTU of the local link and of the network, on a path that carried less than the
 // local link.
 func TestRaisedLimitStartsSearch(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1340})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1340})
 	w.pathMTUs["n"] = 1300
 	w.runFor(time.Minute)
-	w.pathMTUs["n"], w.targets[0].Limit = 1440, 1440
+	w.pathMTUs["n"], w.targets[0].MaxMTU = 1440, 1440
 	w.updateTargets()
 	w.runFor(time.Second)
 	if got := w.pathTo("n").MTU; got != 1440 {
@@ -158,15 +158,15 @@ func TestRaisedLimitStartsSearch(t *testing.T) {
 
 // runWithPeerProbes advances the simulation by a minute, in which the peer "n" checks the given MTU as an agent would.
 func (s *simNetwork) runWithPeerProbes(size int) {
-	for end := s.now.Add(time.Minute); s.now.Before(end); s.runFor(s.table.config.Check) {
-		s.table.Probed(s.now, "n", 44)
-		s.table.Probed(s.now, "n", size)
+	for end := s.now.Add(time.Minute); s.now.Before(end); s.runFor(s.table.config.MTUCheckInterval) {
+		s.table.RecordProbe(s.now, "n", 44)
+		s.table.RecordProbe(s.now, "n", size)
 	}
 }
 
-// TestLargerProbeFromPeerStartsSearch lowers and raises the MTU of the peer's link twice within Config.Raise.
+// TestLargerProbeFromPeerStartsSearch lowers and raises the MTU of the peer's link twice within Config.MTURaiseInterval.
 func TestLargerProbeFromPeerStartsSearch(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	for step, mtu := range []int{1340, 1440, 1340, 1440} {
 		w.pathMTUs["n"] = mtu
 		w.runWithPeerProbes(mtu)
@@ -178,7 +178,7 @@ func TestLargerProbeFromPeerStartsSearch(t *testing.T) {
 
 func TestAsymmetricPathIsNotSearchedRepeatedly(t *testing.T) {
 	probesSent := func(peerSize int) int {
-		w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+		w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 		w.pathMTUs["n"] = 1296
 		w.runWithPeerProbes(peerSize)
 		w.probesSent = 0
@@ -191,10 +191,10 @@ func TestAsymmetricPathIsNotSearchedRepeatedly(t *testing.T) {
 }
 
 func TestPathMTUNeverExceedsLocalLimit(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 8940})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 8940})
 	w.runFor(time.Minute)
 	for _, limit := range []int{1440, 8940, 1420} {
-		w.targets[0].Limit = limit
+		w.targets[0].MaxMTU = limit
 		w.updateTargets()
 		if got := w.pathTo("n").MTU; got > limit {
 			t.Errorf("limit %d: got MTU %d", limit, got)
@@ -207,29 +207,29 @@ func TestPathMTUNeverExceedsLocalLimit(t *testing.T) {
 }
 
 func TestUnresponsivePathKeepsItsMTU(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	w.pathMTUs["n"] = 1300
 	w.runFor(time.Minute)
 	w.pathMTUs["n"] = 0
 	w.runFor(time.Hour)
-	if p := w.pathTo("n"); p.MTU != 1296 || p.Silent.IsZero() || p.Loss != 1 {
+	if p := w.pathTo("n"); p.MTU != 1296 || p.UnresponsiveSince.IsZero() || p.Loss != 1 {
 		t.Errorf("after an hour without responses: %+v", p)
 	}
 	w.pathMTUs["n"] = 1440
 	w.runFor(30 * time.Second)
-	if p := w.pathTo("n"); p.MTU != 1440 || !p.Silent.IsZero() {
+	if p := w.pathTo("n"); p.MTU != 1440 || !p.UnresponsiveSince.IsZero() {
 		t.Errorf("after the outage: %+v", p)
 	}
-	never := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	never := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	never.pathMTUs["n"] = 0
 	never.runFor(time.Hour)
-	if p := never.pathTo("n"); p.MTU != 0 || p.Silent.IsZero() || p.RoundTrip != 0 {
+	if p := never.pathTo("n"); p.MTU != 0 || p.UnresponsiveSince.IsZero() || p.RoundTrip != 0 {
 		t.Errorf("without any response: %+v", p)
 	}
 }
 
 func TestPathReportsRoundTripAndLoss(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	w.runFor(time.Minute)
 	if p := w.pathTo("n"); p.RoundTrip != simRoundTrip || p.Loss != 0 {
 		t.Errorf("a lossless path: %+v", p)
@@ -244,7 +244,7 @@ func TestPathReportsRoundTripAndLoss(t *testing.T) {
 // TestRandomLossRarelyLowersMTU checks over six hours that loss independent of packet size is rarely mistaken for an
 // MTU black hole.
 func TestRandomLossRarelyLowersMTU(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	w.lossRate = 0.1
 	w.runFor(time.Minute)
 	var lower, rounds int
@@ -269,12 +269,12 @@ func TestPeerIsRecreatedOncePerOutage(t *testing.T) {
 	}{
 		"unresponsive":       {func(*Target, int) {}, 0, 1},
 		"dead in gossip":     {func(t *Target, _ int) { t.Alive = false }, 0, 0},
-		"bytes still arrive": {func(t *Target, n int) { t.Received = int64(n) }, 0, 0},
+		"bytes still arrive": {func(t *Target, n int) { t.ReceivedBytes = int64(n) }, 0, 0},
 		"responsive":         {func(*Target, int) {}, 1440, 0},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Alive: true})
+			w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, Alive: true})
 			w.runFor(half)
 			remade := 0
 			for range 2 {
@@ -283,7 +283,7 @@ func TestPeerIsRecreatedOncePerOutage(t *testing.T) {
 					test.change(&w.targets[0], n)
 					w.updateTargets()
 					w.runFor(time.Second)
-					remade += len(w.table.Remake(w.now))
+					remade += len(w.table.PeersToRecreate(w.now))
 				}
 				if remade != test.want {
 					t.Fatalf("recreated the peer %d times, want %d", remade, test.want)
@@ -297,17 +297,17 @@ func TestPeerIsRecreatedOncePerOutage(t *testing.T) {
 }
 
 func TestUnresponsivePeerIsRecreatedWithin20Seconds(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Alive: true})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, Alive: true})
 	w.runFor(time.Minute)
 	w.pathMTUs["n"] = 0
 	start := w.now
-	for len(w.table.Remake(w.now)) == 0 {
+	for len(w.table.PeersToRecreate(w.now)) == 0 {
 		w.updateTargets()
 		if w.runFor(time.Second); w.now.Sub(start) > 20*time.Second {
 			t.Fatal("the peer was not recreated after 20 seconds without responses")
 		}
 	}
-	if p := w.pathTo("n"); p.Remade != w.now {
+	if p := w.pathTo("n"); p.RecreatedAt != w.now {
 		t.Errorf("recreated the peer at %s, but got path %+v", w.now, p)
 	}
 }
@@ -318,7 +318,7 @@ func TestProbeRateIsBounded(t *testing.T) {
 	const nodes = 300
 	var targets []Target
 	for n := range nodes {
-		targets = append(targets, Target{Name: fmt.Sprintf("n%d", n), Limit: 1440})
+		targets = append(targets, Target{Name: fmt.Sprintf("n%d", n), MaxMTU: 1440})
 	}
 	w := newSimNetwork(t, targets...)
 	w.runFor(time.Minute)
@@ -342,7 +342,7 @@ func TestProbeRateIsBounded(t *testing.T) {
 func TestProbeResultsDoNotDependOnTargetOrder(t *testing.T) {
 	var targets []Target
 	for n := range 20 {
-		targets = append(targets, Target{Name: fmt.Sprintf("n%d", n), Limit: 1440})
+		targets = append(targets, Target{Name: fmt.Sprintf("n%d", n), MaxMTU: 1440})
 	}
 	shuffled := slices.Clone(targets)
 	rand.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
@@ -355,12 +355,12 @@ func TestProbeResultsDoNotDependOnTargetOrder(t *testing.T) {
 }
 
 func TestUnsolicitedResponsesAreIgnored(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440}, Target{Name: "m", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440}, Target{Name: "m", MaxMTU: 1440})
 	w.runFor(time.Minute)
 	before := w.table.Paths()
-	w.table.Answer(w.now, "n", 1<<40)
-	w.table.Answer(w.now, "n", 1)
-	w.table.Answer(w.now, "x", 1)
+	w.table.RecordResponse(w.now, "n", 1<<40)
+	w.table.RecordResponse(w.now, "n", 1)
+	w.table.RecordResponse(w.now, "x", 1)
 	if diff := cmp.Diff(before, w.table.Paths()); diff != "" {
 		t.Errorf("(-before +after):\n%s", diff)
 	}
@@ -372,18 +372,18 @@ func TestUnsolicitedResponsesAreIgnored(t *testing.T) {
 }
 
 func TestPeerWithoutSessionIsNotProbed(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "b", Limit: 1440, NoSession: true})
+	w := newSimNetwork(t, Target{Name: "b", MaxMTU: 1440, NoSession: true})
 	w.pathMTUs["b"] = 0
 	w.runFor(time.Minute)
 	before := w.probesSent
-	if w.runFor(time.Hour); w.probesSent != before || w.pathTo("b").Silent.IsZero() || !w.pathTo("b").Withheld {
+	if w.runFor(time.Hour); w.probesSent != before || w.pathTo("b").UnresponsiveSince.IsZero() || !w.pathTo("b").ProbesSuspended {
 		t.Errorf("%d more probes were sent, and the path is %+v", w.probesSent-before, w.pathTo("b"))
 	}
 	w.pathMTUs["b"], w.targets[0].NoSession = 1440, false
-	if w.updateTargets(); w.pathTo("b").Withheld {
+	if w.updateTargets(); w.pathTo("b").ProbesSuspended {
 		t.Error("packets are withheld after a handshake")
 	}
-	if w.runFor(20 * time.Second); !w.pathTo("b").Silent.IsZero() || w.pathTo("b").MTU != 1440 {
+	if w.runFor(20 * time.Second); !w.pathTo("b").UnresponsiveSince.IsZero() || w.pathTo("b").MTU != 1440 {
 		t.Errorf("after a handshake the path is %+v", w.pathTo("b"))
 	}
 }

@@ -29,9 +29,9 @@ type simPair struct {
 
 // newSimPair returns a pair that has been idle on a fast path for a minute.
 func newSimPair(seed uint64) *simPair {
-	p := &simPair{tables: [2]*Table{New(Defaults()), New(Defaults())}, random: rand.New(rand.NewPCG(seed, 0)), arrivals: map[int][]func(){}}
+	p := &simPair{tables: [2]*Table{New(DefaultConfig()), New(DefaultConfig())}, random: rand.New(rand.NewPCG(seed, 0)), arrivals: map[int][]func(){}}
 	p.sessions = [2][Lanes]LaneSession{{LaneUp, LaneUp}, {LaneUp, LaneUp}}
-	p.runFor(time.Minute + time.Duration(p.random.Int64N(int64(Defaults().Check))))
+	p.runFor(time.Minute + time.Duration(p.random.Int64N(int64(DefaultConfig().MTUCheckInterval))))
 	return p
 }
 
@@ -57,14 +57,14 @@ func (p *simPair) sendProbe(from int, probe Probe) {
 	lane, checksLane := probe.Lane()
 	if !checksLane {
 		p.send(1-from, 0, func() {
-			peer.Probed(p.now(), pairName(from), probe.Size)
-			p.send(from, 0, func() { own.Answer(p.now(), probe.Node, probe.Number) })
+			peer.RecordProbe(p.now(), pairName(from), probe.Size)
+			p.send(from, 0, func() { own.RecordResponse(p.now(), probe.Node, probe.Number) })
 		})
 		return
 	}
 	p.send(1-from, lane, func() {
-		for _, back := range peer.LaneProbed(p.now(), pairName(from), probe.Number) {
-			p.send(from, back, func() { own.AnswerOnLane(p.now(), probe.Node, probe.Number, back) })
+		for _, back := range peer.RecordLaneProbe(p.now(), pairName(from), probe.Number) {
+			p.send(from, back, func() { own.RecordLaneResponse(p.now(), probe.Node, probe.Number, back) })
 		}
 	})
 }
@@ -77,12 +77,12 @@ func (p *simPair) runFor(d time.Duration) int {
 			arrive()
 		}
 		for node, table := range p.tables {
-			if p.tick%int(Defaults().Interval/pairTick) == 0 {
-				table.Follow(p.now(), []Target{{
-					Name: pairName(1 - node), Limit: pairMTU, Alive: true, Received: p.received[node], Sessions: p.sessions[node],
+			if p.tick%int(DefaultConfig().Interval/pairTick) == 0 {
+				table.SetTargets(p.now(), []Target{{
+					Name: pairName(1 - node), MaxMTU: pairMTU, Alive: true, ReceivedBytes: p.received[node], Sessions: p.sessions[node],
 				}})
 			}
-			probes, _ := table.Due(p.now())
+			probes, _ := table.DueProbes(p.now())
 			for _, probe := range probes {
 				p.sendProbe(node, probe)
 			}
@@ -110,8 +110,8 @@ func TestSlowPathGetsLessThanTwiceTheIdleProbes(t *testing.T) {
 				if p.tables[0].LanesChanged() {
 					t.Errorf("seed %d: a lane counted as stalled", seed)
 				}
-				if got := p.path(); got.MTU != pairMTU || !got.Silent.IsZero() {
-					t.Errorf("seed %d: got MTU %d and silence since %s, want %d and none", seed, got.MTU, got.Silent, pairMTU)
+				if got := p.path(); got.MTU != pairMTU || !got.UnresponsiveSince.IsZero() {
+					t.Errorf("seed %d: got MTU %d and silence since %s, want %d and none", seed, got.MTU, got.UnresponsiveSince, pairMTU)
 				}
 			}
 			t.Logf("the busiest minute has %.2f times the idle traffic", worst)
@@ -164,19 +164,19 @@ func TestStalledLaneIsDetectedDespiteDelays(t *testing.T) {
 }
 
 func TestPeerIsRecreatedOnlyIfItStaysSilentAfterItsNodeReturns(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	w.pathMTUs["n"] = 0
 	recreatedWithin := func(d time.Duration) (count int) {
 		for range d / time.Second {
 			w.updateTargets()
 			w.runFor(time.Second)
-			count += len(w.table.Remake(w.now))
+			count += len(w.table.PeersToRecreate(w.now))
 		}
 		return count
 	}
 	recreatedWithin(time.Minute)
 	w.targets[0].Alive = true
-	if recreatedWithin(Defaults().Patience-time.Second) > 0 {
+	if recreatedWithin(DefaultConfig().RecreateAfter-time.Second) > 0 {
 		t.Fatal("the peer was recreated before its node had time to respond")
 	}
 	if got := recreatedWithin(2 * time.Second); got != 1 {
@@ -188,7 +188,7 @@ func TestIdlePathsShareWakeups(t *testing.T) {
 	for paths, want := range map[int]int{2: 12, 48: 72} {
 		var targets []Target
 		for n := range paths {
-			targets = append(targets, Target{Name: fmt.Sprint(n, "-node"), Limit: 1440})
+			targets = append(targets, Target{Name: fmt.Sprint(n, "-node"), MaxMTU: 1440})
 		}
 		w := newSimNetwork(t, targets...)
 		w.runFor(time.Minute)

@@ -8,9 +8,9 @@ import (
 // TestCPUStarvedAgentDoesNotRecreatePeer checks that a WireGuard peer is not recreated when the local agent gets too
 // little CPU time to read probe responses and WireGuard's counters.
 func TestCPUStarvedAgentDoesNotRecreatePeer(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Alive: true})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, Alive: true})
 	w.runFor(time.Minute)
-	w.targets[0].Received++
+	w.targets[0].ReceivedBytes++
 	w.updateTargets()
 	w.pathMTUs["n"] = 0
 	for _, stage := range []string{"no reading", "one delayed reading"} {
@@ -18,20 +18,20 @@ func TestCPUStarvedAgentDoesNotRecreatePeer(t *testing.T) {
 		if stage != "no reading" {
 			w.updateTargets()
 		}
-		if got := w.table.Remake(w.now); len(got) > 0 {
+		if got := w.table.PeersToRecreate(w.now); len(got) > 0 {
 			t.Fatalf("%s of the counters: the peer is recreated", stage)
 		}
 	}
 }
 
 func TestNodeIsReportedUnreachableOnlyIfAliveInGossip(t *testing.T) {
-	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
+	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	expect := func(seconds int, unreachable, responsive bool, when string) {
 		for range seconds {
 			w.runFor(time.Second)
 			w.updateTargets()
 		}
-		if p := w.pathTo("n"); p.Unreachable != unreachable || p.Responsive.IsZero() == responsive || (len(w.table.Responsive()) == 1) != responsive {
+		if p := w.pathTo("n"); p.Unreachable != unreachable || p.ResponsiveSince.IsZero() == responsive || (len(w.table.Responsive()) == 1) != responsive {
 			t.Errorf("%s: %+v", when, p)
 		}
 	}

@@ -30,8 +30,8 @@ func TestOldKeyIsDiscardedIfPeerDeclinesToReplaceIt(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime)))
 	unwilling := b.newSelf("b")
-	unwilling.Willing = false
-	b.Agreements = New(unwilling, nil)
+	unwilling.Enabled = false
+	b.Negotiator = New(unwilling, nil)
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime.Add(time.Minute))))
 	if !a.Key(a.peerInfoFor(b), 0).IsZero() || !a.Declined(a.peerInfoFor(b), 0) {
 		t.Error("got a secret that the peer lacks and will not replace, want none")
@@ -46,7 +46,7 @@ func TestDeferredRequestHasMonotonicTime(t *testing.T) {
 	if _, err := a.accept(b.mustRequest(t, a, 0, sent), peer, now); !errors.Is(err, ErrBusy) {
 		t.Fatalf("got %v, want %v", err, ErrBusy)
 	}
-	if got := a.Wanted(peer, 0); got.String() != sent.String() { // only String shows the monotonic reading
+	if got := a.PeerRequestedAt(peer, 0); got.String() != sent.String() { // only String shows the monotonic reading
 		t.Errorf("got %s, want %s", got, sent)
 	}
 }

@@ -52,7 +52,7 @@ func payloadSize(kind byte) int {
 
 // encodeAndSign returns the message's canonical encoding: version, kind, WireGuard device index, sequence number, both
 // node names (length-prefixed), both public keys, payload and signature. It also stores the body and signature in m.
-func (m *message) encodeAndSign(self Self, to Other) []byte {
+func (m *message) encodeAndSign(self Self, to Peer) []byte {
 	m.body = append([]byte{protocolVersion, m.kind, m.lane}, binary.BigEndian.AppendUint64(nil, m.sequence)...)
 	for _, name := range []string{m.from, m.to} {
 		m.body = append(append(m.body, byte(len(name))), name...)
@@ -105,11 +105,11 @@ func parse(b []byte) (*message, error) {
 
 // verify checks that the message is addressed to the node with this name and UID, and that the node described by from
 // sent and signed it.
-func (m *message) verify(name, uid string, from Other) error {
+func (m *message) verify(name, uid string, from Peer) error {
 	if m.to != name || m.from != from.Name || m.from == name {
-		return ErrStranger
+		return ErrUnknownPeer
 	}
-	if !from.Signing.Verify(m.signingInput(from.UID, uid), m.sig) {
+	if !from.SigningKey.Verify(m.signingInput(from.UID, uid), m.sig) {
 		return ErrSignature
 	}
 	return nil

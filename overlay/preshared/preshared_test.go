@@ -19,7 +19,7 @@ var testTime = time.Unix(1_000_000, 0)
 
 // testNode is a node with its keys and negotiation state.
 type testNode struct {
-	*Agreements
+	*Negotiator
 	signingKey ed25519.PrivateKey
 	keys       [claim.Lanes]claim.Key
 	inUse      [claim.Lanes]bool
@@ -28,35 +28,35 @@ type testNode struct {
 func newTestNode(name string) *testNode {
 	p := &testNode{signingKey: ed25519.NewKeyFromSeed(bytes.Repeat([]byte(name), ed25519.SeedSize)[:ed25519.SeedSize])}
 	p.keys = [claim.Lanes]claim.Key{{name[0], 1}, {name[0], 2}}
-	p.Agreements = New(p.newSelf(name), nil)
+	p.Negotiator = New(p.newSelf(name), nil)
 	return p
 }
 
 func (n *testNode) newSelf(name string) Self {
 	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(n.signingKey, message)) }
-	return Self{Name: name, UID: "uid-" + name, Sign: sign, Willing: true}
+	return Self{Name: name, UID: "uid-" + name, Sign: sign, Enabled: true}
 }
 
 // peerInfoFor returns the description of node o that n uses for negotiating with it.
-func (n *testNode) peerInfoFor(o *testNode) Other {
-	return Other{
-		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)),
-		Own: n.keys, Keys: o.keys, InUse: n.inUse,
+func (n *testNode) peerInfoFor(peer *testNode) Peer {
+	return Peer{
+		Name: peer.Negotiator.self.Name, UID: peer.Negotiator.self.UID, SigningKey: claim.SigningKey(peer.signingKey.Public().(ed25519.PublicKey)),
+		LocalKeys: n.keys, RemoteKeys: peer.keys, InUse: n.inUse,
 	}
 }
 
-func (n *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time) []byte {
+func (n *testNode) mustRequest(t *testing.T, peer *testNode, lane int, at time.Time) []byte {
 	t.Helper()
-	m, err := n.Ask(n.peerInfoFor(o), lane, at)
+	m, err := n.Request(n.peerInfoFor(peer), lane, at)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-func (n *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
+func (n *testNode) mustReceive(t *testing.T, peer *testNode, m []byte) []byte {
 	t.Helper()
-	reply, err := n.Answer(m, n.peerInfoFor(o), testTime)
+	reply, err := n.Handle(m, n.peerInfoFor(peer), testTime)
 	if err != nil && reply == nil {
 		t.Fatal(err)
 	}
@@ -66,16 +66,16 @@ func (n *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
 func checkSharedKey(t *testing.T, a, b *testNode, lane int) {
 	t.Helper()
 	mine, theirs := a.Key(a.peerInfoFor(b), lane), b.Key(b.peerInfoFor(a), lane)
-	if mine.IsZero() || mine != theirs || !a.Settled(a.peerInfoFor(b), lane) || !b.Settled(b.peerInfoFor(a), lane) {
+	if mine.IsZero() || mine != theirs || !a.IsComplete(a.peerInfoFor(b), lane) || !b.IsComplete(b.peerInfoFor(a), lane) {
 		t.Errorf("lane %d: the nodes' keys differ or are missing", lane)
 	}
 }
 
 func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
-	seen := map[overlay.Preshared]bool{}
+	seen := map[overlay.PresharedKey]bool{}
 	for lane := range claim.Lanes {
-		if a.Settled(a.peerInfoFor(b), lane) {
+		if a.IsComplete(a.peerInfoFor(b), lane) {
 			t.Errorf("lane %d is settled before any negotiation", lane)
 		}
 		b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime)) // the response is lost
@@ -96,10 +96,10 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 		t.Error("the key was not restored from Secrets")
 	}
 	b.keys[1] = claim.Key{'n'}
-	if a.Settled(a.peerInfoFor(b), 1) || !a.Settled(a.peerInfoFor(b), 0) {
+	if a.IsComplete(a.peerInfoFor(b), 1) || !a.IsComplete(a.peerInfoFor(b), 0) {
 		t.Error("changing a WireGuard key must invalidate only that lane's preshared key")
 	}
-	a.Retain([]Other{a.peerInfoFor(b)})
+	a.Retain([]Peer{a.peerInfoFor(b)})
 	if got := len(a.Secrets()); got != 1 {
 		t.Errorf("%d secrets kept, want 1", got)
 	}
@@ -131,27 +131,27 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	good := a.mustRequest(t, b, 0, testTime)
 	other := b.peerInfoFor(a)
-	with := func(change func(o *Other)) Other {
-		o := other
-		change(&o)
-		return o
+	with := func(change func(peer *Peer)) Peer {
+		peer := other
+		change(&peer)
+		return peer
 	}
 	for name, test := range map[string]struct {
 		message []byte
 		by      *testNode
-		from    Other
+		from    Peer
 		want    error
 	}{
-		"sent back to the sender":      {good, a, a.peerInfoFor(b), ErrStranger},
-		"for another node":             {good, c, c.peerInfoFor(a), ErrStranger},
-		"from another node":            {good, b, b.peerInfoFor(c), ErrStranger},
-		"wrong sender WireGuard key":   {good, b, with(func(o *Other) { o.Keys[0] = claim.Key{'x'} }), ErrKeys},
-		"wrong receiver WireGuard key": {good, b, with(func(o *Other) { o.Own[0] = claim.Key{'x'} }), ErrKeys},
-		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.peerInfoFor(b).Signing }), ErrSignature},
-		"another UID":                  {good, b, with(func(o *Other) { o.UID = "reborn" }), ErrSignature},
+		"sent back to the sender":      {good, a, a.peerInfoFor(b), ErrUnknownPeer},
+		"for another node":             {good, c, c.peerInfoFor(a), ErrUnknownPeer},
+		"from another node":            {good, b, b.peerInfoFor(c), ErrUnknownPeer},
+		"wrong sender WireGuard key":   {good, b, with(func(peer *Peer) { peer.RemoteKeys[0] = claim.Key{'x'} }), ErrKeyMismatch},
+		"wrong receiver WireGuard key": {good, b, with(func(peer *Peer) { peer.LocalKeys[0] = claim.Key{'x'} }), ErrKeyMismatch},
+		"another signing key":          {good, b, with(func(peer *Peer) { peer.SigningKey = c.peerInfoFor(b).SigningKey }), ErrSignature},
+		"another UID":                  {good, b, with(func(peer *Peer) { peer.UID = "reborn" }), ErrSignature},
 		"a tampered signature":         {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
 		"a tampered sequence number":   {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
-		"a lane in use":                {good, b, with(func(o *Other) { o.InUse[0] = true }), ErrBusy},
+		"a lane in use":                {good, b, with(func(peer *Peer) { peer.InUse[0] = true }), ErrBusy},
 		"truncated":                    {good[:len(good)-1], b, other, ErrMalformed},
 		"trailing byte":                {append(bytes.Clone(good), 0), b, other, ErrMalformed},
 		"empty":                        {nil, b, other, ErrMalformed},
@@ -172,23 +172,23 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 		t.Errorf("a repeated request after a restart: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
-	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
+	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnsolicited) {
 		t.Errorf("a repeated response: got %v, want ErrUnasked", err)
 	}
 	a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
-	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
+	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnsolicited) {
 		t.Errorf("a response to another request: got %v, want ErrUnasked", err)
 	}
 	checkSharedKey(t, a, b, 0)
 }
 
 // TestRequestForDeviceInUseIsRejectedButItsTimeRecorded checks that a key request for a WireGuard device that is in use
-// is rejected, but that Wanted then returns the request's time. Older, repeated and forged requests must not change
+// is rejected, but that PeerRequestedAt then returns the request's time. Older, repeated and forged requests must not change
 // that time.
 func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	b.inUse[0] = true
-	checkRejected := func(message []byte, from Other, at time.Time, want error) {
+	checkRejected := func(message []byte, from Peer, at time.Time, want error) {
 		t.Helper()
 		if reply, err := b.accept(message, from, at); !errors.Is(err, want) || reply != nil {
 			t.Errorf("error %v, want %v", err, want)
@@ -196,14 +196,14 @@ func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	}
 	checkWanted := func(want time.Time) {
 		t.Helper()
-		if got := b.Wanted(b.peerInfoFor(a), 0); !got.Equal(want) {
+		if got := b.PeerRequestedAt(b.peerInfoFor(a), 0); !got.Equal(want) {
 			t.Errorf("Wanted returned %s, want %s", got, want)
 		}
 	}
 	old := a.mustRequest(t, b, 0, testTime)
 	ahead := a.mustRequest(t, b, 0, testTime.Add(time.Hour)) // the sender's clock is an hour ahead
 	forged := b.peerInfoFor(a)
-	forged.Signing = b.peerInfoFor(c).Signing
+	forged.SigningKey = b.peerInfoFor(c).SigningKey
 	checkRejected(ahead, forged, testTime, ErrSignature)
 	checkWanted(time.Time{})
 	later := testTime.Add(10 * time.Minute)
@@ -227,25 +227,25 @@ func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 
 func TestDeclinedRequestEndsNegotiationWithoutKey(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
-	b.Agreements.self.Willing = false
-	if !b.Settled(b.peerInfoFor(a), 0) {
+	b.Negotiator.self.Enabled = false
+	if !b.IsComplete(b.peerInfoFor(a), 0) {
 		t.Error("a node with preshared keys disabled is not settled")
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime)))
-	if o := a.peerInfoFor(b); !a.Declined(o, 0) || !a.Settled(o, 0) || !a.Key(o, 0).IsZero() || a.Settled(o, 1) {
+	if peer := a.peerInfoFor(b); !a.Declined(peer, 0) || !a.IsComplete(peer, 0) || !a.Key(peer, 0).IsZero() || a.IsComplete(peer, 1) {
 		t.Error("the decline did not settle exactly that lane without a key")
 	}
-	b.Agreements.self.Willing = true
+	b.Negotiator.self.Enabled = true
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime.Add(responseTimeout))))
 	checkSharedKey(t, a, b, 0)
 	a.Drop(a.peerInfoFor(b), 0)
-	if a.Settled(a.peerInfoFor(b), 0) || len(a.Secrets()) != 1 {
+	if a.IsComplete(a.peerInfoFor(b), 0) || len(a.Secrets()) != 1 {
 		t.Error("Drop must unsettle the lane and keep its sequence number")
 	}
 }
 
 func TestSecretIsRedactedInLogs(t *testing.T) {
-	s := Secret{Key: overlay.Preshared{0xab, 0xcd, 0xef, 0x12, 0x34}}
+	s := Secret{Key: overlay.PresharedKey{0xab, 0xcd, 0xef, 0x12, 0x34}}
 	var log bytes.Buffer
 	slog.New(slog.NewJSONHandler(&log, nil)).Info("secret", "secret", s, "key", s.Key)
 	slog.New(slog.NewTextHandler(&log, nil)).Info("secret", "secret", s, "key", s.Key)
@@ -261,13 +261,13 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 	}
 }
 
-// FuzzHear checks that Agreements.accept, which processes received messages, rejects any message without a valid
+// FuzzHear checks that Negotiator.accept, which processes received messages, rejects any message without a valid
 // signature, and that the encoding is canonical.
 //
 //kith:network
 func FuzzHear(f *testing.F) {
 	a, b := newTestNode("a"), newTestNode("b")
-	m, err := a.Ask(a.peerInfoFor(b), 1, testTime)
+	m, err := a.Request(a.peerInfoFor(b), 1, testTime)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -284,9 +284,9 @@ func FuzzHear(f *testing.F) {
 				t.Error("the message has a second encoding")
 			}
 		}
-		o := c.peerInfoFor(a)
-		o.Signing = claim.SigningKey{}
-		if _, err := c.accept(data, o, testTime); err == nil {
+		peer := c.peerInfoFor(a)
+		peer.SigningKey = claim.SigningKey{}
+		if _, err := c.accept(data, peer, testTime); err == nil {
 			t.Error("Hear accepted a message without a valid signature")
 		}
 	})

@@ -23,7 +23,7 @@ const (
 // pendingRequest is a request that this node has sent and that awaits a response.
 type pendingRequest struct {
 	message          *message
-	sealed           []byte
+	signed           []byte
 	decapsulationKey *mlkem.DecapsulationKey768
 
 	firstSent, lastSent time.Time
@@ -35,43 +35,43 @@ type pendingRequest struct {
 	peerSequence uint64    // the sequence number that the peer asked for at refusedAt
 }
 
-func (q *pendingRequest) retryAt() time.Time {
-	if q.lastSent.Equal(q.firstSent) || !q.refusedAt.IsZero() {
-		return q.lastSent.Add(q.timeout)
+func (pending *pendingRequest) retryAt() time.Time {
+	if pending.lastSent.Equal(pending.firstSent) || !pending.refusedAt.IsZero() {
+		return pending.lastSent.Add(pending.timeout)
 	}
-	return q.lastSent.Add(2 * q.timeout)
+	return pending.lastSent.Add(2 * pending.timeout)
 }
 
 // isOpen reports whether the request has neither expired nor been refused.
-func (q *pendingRequest) isOpen(now time.Time) bool {
-	return q.refusedAt.IsZero() && now.Sub(q.firstSent) < timeoutsPerRequest*q.timeout
+func (pending *pendingRequest) isOpen(now time.Time) bool {
+	return pending.refusedAt.IsZero() && now.Sub(pending.firstSent) < timeoutsPerRequest*pending.timeout
 }
 
 // nextSequence returns the lowest sequence number for the request that replaces q. After a refusal, that number follows
 // the peer's clock.
-func (q *pendingRequest) nextSequence(now time.Time) uint64 {
-	if q.refusedAt.IsZero() {
-		return q.message.sequence + 1
+func (pending *pendingRequest) nextSequence(now time.Time) uint64 {
+	if pending.refusedAt.IsZero() {
+		return pending.message.sequence + 1
 	}
-	return q.peerSequence + uint64(max(0, now.Sub(q.refusedAt)))
+	return pending.peerSequence + uint64(max(0, now.Sub(pending.refusedAt)))
 }
 
 // observeLateResponse doubles the timeout if m answers a request that q has replaced. Silence does not do that, because
 // a long timeout would delay the recovery from an outage.
-func (q *pendingRequest) observeLateResponse(m *message) {
-	if q.lateFrom <= m.sequence && m.sequence < q.message.sequence {
-		q.timeout = min(2*q.timeout, maxResponseTimeout)
-		q.lateFrom = m.sequence + 1
+func (pending *pendingRequest) observeLateResponse(m *message) {
+	if pending.lateFrom <= m.sequence && m.sequence < pending.message.sequence {
+		pending.timeout = min(2*pending.timeout, maxResponseTimeout)
+		pending.lateFrom = m.sequence + 1
 	}
 }
 
-// Answer processes a message from peer o, and returns the reply to send, or nil if there is none. A valid request that
+// Handle processes a message from peer o, and returns the reply to send, or nil if there is none. A valid request that
 // is rejected gets both an error and a reply: the earlier response if the request is a copy, and otherwise a refusal.
 //
 // A refusal carries a sequence number that this node accepts as new, so that the peer's clock need not be correct. It
 // is encoded as a decline whose sequence number differs from the request's, which older agents ignore.
-func (a *Agreements) Answer(b []byte, o Other, now time.Time) ([]byte, error) {
-	reply, rejection := a.accept(b, o, now)
+func (a *Negotiator) Handle(b []byte, peer Peer, now time.Time) ([]byte, error) {
+	reply, rejection := a.accept(b, peer, now)
 	if !errors.Is(rejection, ErrReplay) && !errors.Is(rejection, ErrBusy) {
 		return reply, rejection
 	}
@@ -79,11 +79,11 @@ func (a *Agreements) Answer(b []byte, o Other, now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	pair, requestHash := o.keyPair(int(m.lane)), m.hash()
+	pair, requestHash := peer.keyPair(int(m.lane)), m.hash()
 	if sent := a.responses[pair]; sent.requestHash == requestHash {
-		return sent.sealed, rejection
+		return sent.signed, rejection
 	}
 	a.refused[pair] = max(a.refused[pair], m.sequence)
-	next := max(uint64(now.UnixNano()), a.secrets[pair].Number, a.refused[pair]) + 1
-	return a.newMessage(kindDecline, o, int(m.lane), next, requestHash[:]).encodeAndSign(a.self, o), rejection
+	next := max(uint64(now.UnixNano()), a.secrets[pair].Sequence, a.refused[pair]) + 1
+	return a.newMessage(kindDecline, peer, int(m.lane), next, requestHash[:]).encodeAndSign(a.self, peer), rejection
 }

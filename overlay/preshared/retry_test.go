@@ -18,18 +18,18 @@ type slowLink struct {
 // negotiate returns the duration in seconds, the number of requests, and the number of keys that the responder derived.
 func (l slowLink) negotiate(t *testing.T, a, b *testNode) (seconds, requests, keys int) {
 	t.Helper()
-	toA, toB, derived := map[int][]byte{}, map[int][]byte{}, map[overlay.Preshared]bool{}
-	respond := b.Answer
+	toA, toB, derived := map[int][]byte{}, map[int][]byte{}, map[overlay.PresharedKey]bool{}
+	respond := b.Handle
 	if l.oldResponder {
 		respond = b.accept
 	}
 	for ; seconds < 600; seconds++ {
 		now := testTime.Add(time.Duration(seconds) * time.Second)
-		_, _ = a.Answer(toA[seconds], a.peerInfoFor(b), now)
-		if a.Settled(a.peerInfoFor(b), 0) {
+		_, _ = a.Handle(toA[seconds], a.peerInfoFor(b), now)
+		if a.IsComplete(a.peerInfoFor(b), 0) {
 			break
 		}
-		if l.oldRequester && !a.Asked(a.peerInfoFor(b), 0, now) {
+		if l.oldRequester && !a.HasPendingRequest(a.peerInfoFor(b), 0, now) {
 			clear(a.pendingRequests)
 		}
 		if m := a.mustRequest(t, b, 0, now); m != nil {
@@ -95,7 +95,7 @@ func TestRefusalIsFinalAndIsNoDecline(t *testing.T) {
 			t.Errorf("in use %t: got kind %d and sequence number %d, want a decline with a new number", inUse, m.kind, m.sequence)
 		}
 		a.mustReceive(t, b, reply)
-		if a.Settled(a.peerInfoFor(b), 0) {
+		if a.IsComplete(a.peerInfoFor(b), 0) {
 			t.Errorf("in use %t: got a settled lane, want the negotiation to continue", inUse)
 		}
 	}
@@ -114,8 +114,8 @@ func TestKeysMatchIfRestartedPeerAnswersRefusedRequest(t *testing.T) {
 	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime.Add(time.Second))
 	b.mustReceive(t, a, a.mustReceive(t, b, fromB))
 	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
-	a.Agreements = New(a.newSelf("a"), a.Secrets())
-	if _, err := b.Answer(a.mustReceive(t, b, fromB), b.peerInfoFor(a), testTime); err != nil {
+	a.Negotiator = New(a.newSelf("a"), a.Secrets())
+	if _, err := b.Handle(a.mustReceive(t, b, fromB), b.peerInfoFor(a), testTime); err != nil {
 		t.Fatal(err)
 	}
 	checkSharedKey(t, a, b, 0)

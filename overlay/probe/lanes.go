@@ -15,8 +15,8 @@ const (
 	maxQueuedMessages = 64
 )
 
-// UseLanes enables lane checks and SendOnLane on the named WireGuard devices. Call it once, before Run.
-func (p *Prober) UseLanes(devices [path.Lanes]string) (err error) {
+// EnableLanes enables lane checks and SendOnLane on the named WireGuard devices. Call it once, before Run.
+func (p *Prober) EnableLanes(devices [path.Lanes]string) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lanes, err = openLaneSocket(devices)
@@ -53,7 +53,7 @@ func (p *Prober) sendLaneProbe(probe path.Probe, lane int) {
 }
 
 func (p *Prober) respondOnLanes(node string, number uint64) {
-	for _, lane := range p.table.LaneProbed(time.Now(), node, number) {
+	for _, lane := range p.table.RecordLaneProbe(time.Now(), node, number) {
 		p.sendPacketOnLane(node, lane, packet{kindResponseOnLane0 + packetKind(lane), number}.encode(0))
 	}
 }

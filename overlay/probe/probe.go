@@ -31,7 +31,7 @@ import (
 // Prober probes the paths to other nodes, and responds to their probes.
 type Prober struct {
 	// IsSynced, if not nil, reports whether this node's rules follow the cluster, which its responses then confirm.
-	// OnSynced, if not nil, is called when a node enters the result of Synced. Both must be set before Follow is called,
+	// OnSynced, if not nil, is called when a node enters the result of Synced. Both must be set before SetTargets is called,
 	// and must not call the Prober.
 	IsSynced func() bool
 	OnSynced func()
@@ -52,7 +52,7 @@ type Prober struct {
 	syncedUntil    map[string]time.Time // by node name
 	syncedLifetime time.Duration        // how long a response counts: until the next one is due, after one lost probe
 
-	lanes             *laneSocket // nil without UseLanes
+	lanes             *laneSocket // nil without EnableLanes
 	lastMessageNumber uint64
 	messageHeads      map[string]messageHead // by node name
 }
@@ -67,20 +67,20 @@ func New(port uint16, config path.Config) *Prober {
 	}
 }
 
-// Follow sets this node's mesh IPs and the nodes to probe. The IPs need not be assigned to an interface yet.
-func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
+// SetTargets sets this node's mesh IPs and the nodes to probe. The IPs need not be assigned to an interface yet.
+func (p *Prober) SetTargets(own []netip.Addr, targets []path.Destination) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	clear(p.ipByNode)
 	clear(p.nodeByIP)
-	follow := make([]path.Target, 0, len(targets))
+	tableTargets := make([]path.Target, 0, len(targets))
 	for _, t := range targets {
 		p.ipByNode[t.Name], p.nodeByIP[t.Address] = t.Address, t.Name
-		follow = append(follow, t.Target)
+		tableTargets = append(tableTargets, t.Target)
 	}
 	maps.DeleteFunc(p.messageHeads, func(node string, _ messageHead) bool { return !p.ipByNode[node].IsValid() })
 	maps.DeleteFunc(p.syncedUntil, func(node string, _ time.Time) bool { return !p.ipByNode[node].IsValid() })
-	p.table.Follow(time.Now(), follow)
+	p.table.SetTargets(time.Now(), tableTargets)
 	task.Wake(p.wake)
 	return p.rebindSockets(own)
 }
@@ -140,10 +140,10 @@ func (p *Prober) sendDueProbes() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Rate-limit the work, because every response wakes the loop in Run, and each pass visits every peer.
-	if rested := p.table.RestsUntil(); time.Now().Before(rested) {
-		return rested
+	if nextScan := p.table.NextScan(); time.Now().Before(nextScan) {
+		return nextScan
 	}
-	probes, next := p.table.Due(time.Now())
+	probes, next := p.table.DueProbes(time.Now())
 	for _, probe := range probes {
 		if lane, ok := probe.Lane(); ok {
 			p.sendLaneProbe(probe, lane)
@@ -163,7 +163,7 @@ func (p *Prober) sendDueProbes() time.Time {
 
 // notifyIfChanged triggers Changed if a path MTU or the verdict on a lane has changed, or a peer should be recreated.
 func (p *Prober) notifyIfChanged() {
-	stuck := p.table.Remake(time.Now())
+	stuck := p.table.PeersToRecreate(time.Now())
 	p.stalledPeers = append(p.stalledPeers, stuck...)
 	known, changed := 0, p.table.LanesChanged()
 	for node, mtu := range p.table.MTUs() {
@@ -190,17 +190,17 @@ func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort, payloa
 	case got.kind == kindMessageTail:
 		p.completeMessage(name, got.number, half)
 	case got.kind == kindResponse:
-		p.table.Answer(time.Now(), name, got.number)
+		p.table.RecordResponse(time.Now(), name, got.number)
 		if len(payload) == 0 {
 			p.recordSynced(name)
 		}
 	case got.kind == kindResponseOnLane0 || got.kind == kindResponseOnLane1:
-		p.table.AnswerOnLane(time.Now(), name, got.number, int(got.kind-kindResponseOnLane0))
+		p.table.RecordLaneResponse(time.Now(), name, got.number, int(got.kind-kindResponseOnLane0))
 	case checksLane && p.lanes != nil:
 		p.respondOnLanes(name, got.number)
 	case got.kind == kindRequest:
 		s.send(packet{kindResponse, got.number}, s.headerBytes+p.responseLength(), from)
-		if !p.table.Probed(time.Now(), name, s.headerBytes+headerLength+len(payload)) {
+		if !p.table.RecordProbe(time.Now(), name, s.headerBytes+headerLength+len(payload)) {
 			return
 		}
 	}
@@ -232,8 +232,8 @@ func (p *Prober) Responsive() []string {
 	return p.table.Responsive()
 }
 
-// Remake returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
-func (p *Prober) Remake() []string {
+// PeersToRecreate returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
+func (p *Prober) PeersToRecreate() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Drop the nodes whose tunnel has recovered since they were queued.

@@ -22,10 +22,10 @@ func mustParseAddr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
 func startProber(t *testing.T, own netip.Addr, targets ...path.Destination) *Prober {
 	t.Helper()
-	config := path.Defaults()
+	config := path.DefaultConfig()
 	config.Interval = 200 * time.Millisecond
 	p := New(testPort, config)
-	if err := p.Follow([]netip.Addr{own}, targets); err != nil {
+	if err := p.SetTargets([]netip.Addr{own}, targets); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -41,7 +41,7 @@ func startProber(t *testing.T, own netip.Addr, targets ...path.Destination) *Pro
 }
 
 func newDestination(name, addr string) path.Destination {
-	return path.Destination{Target: path.Target{Name: name, Limit: 9000}, Address: mustParseAddr(addr)}
+	return path.Destination{Target: path.Target{Name: name, MaxMTU: 9000}, Address: mustParseAddr(addr)}
 }
 
 func TestProberRespondsOnlyToItsTargets(t *testing.T) {
@@ -52,7 +52,7 @@ func TestProberRespondsOnlyToItsTargets(t *testing.T) {
 	startProber(t, mustParseAddr("127.30.0.3"))
 	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 		paths := a.Paths()
-		if b, c := paths[0], paths[1]; b.MTU == 9000 && b.RoundTrip > 0 && !c.Silent.IsZero() && c.MTU == 0 {
+		if b, c := paths[0], paths[1]; b.MTU == 9000 && b.RoundTrip > 0 && !c.UnresponsiveSince.IsZero() && c.MTU == 0 {
 			break
 		} else if time.Now().After(end) {
 			t.Fatalf("timed out waiting for the path MTU; got paths %+v", paths)
@@ -103,7 +103,7 @@ func TestProberFollowsRaisedMTUOfPeer(t *testing.T) {
 		}
 	})
 	to := newDestination("b", "127.39.0.2")
-	to.Limit = 1440
+	to.MaxMTU = 1440
 	a := startProber(t, mustParseAddr("127.39.0.1"), to)
 	for _, mtu := range []int{1424, 1440} {
 		peerMTU.Store(int64(mtu))
@@ -119,7 +119,7 @@ func TestProberFollowsRaisedMTUOfPeer(t *testing.T) {
 func TestProberRebindsWhenMeshIPChanges(t *testing.T) {
 	a := startProber(t, mustParseAddr("127.32.0.1"), newDestination("b", "127.32.0.2"))
 	startProber(t, mustParseAddr("127.32.0.2"), newDestination("a", "127.32.0.4"))
-	if err := a.Follow([]netip.Addr{mustParseAddr("127.32.0.4")}, []path.Destination{newDestination("b", "127.32.0.2")}); err != nil {
+	if err := a.SetTargets([]netip.Addr{mustParseAddr("127.32.0.4")}, []path.Destination{newDestination("b", "127.32.0.2")}); err != nil {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(testTimeout); a.MTUs()["b"] != 9000; time.Sleep(10 * time.Millisecond) {

@@ -14,11 +14,11 @@ func BenchmarkRoundAfterResponse(b *testing.B) {
 	var targets []path.Destination
 	for i := range 1000 {
 		targets = append(targets, path.Destination{
-			Target: path.Target{Name: fmt.Sprint("n", i), Limit: 1440}, Address: netip.AddrFrom4([4]byte{10, byte(i / 256), byte(i), 1}),
+			Target: path.Target{Name: fmt.Sprint("n", i), MaxMTU: 1440}, Address: netip.AddrFrom4([4]byte{10, byte(i / 256), byte(i), 1}),
 		})
 	}
-	p := New(testPort, path.Defaults())
-	if err := p.Follow(nil, targets); err != nil { // without local IPs, nothing is sent
+	p := New(testPort, path.DefaultConfig())
+	if err := p.SetTargets(nil, targets); err != nil { // without local IPs, nothing is sent
 		b.Fatal(err)
 	}
 	for b.Loop() {

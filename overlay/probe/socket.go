@@ -64,7 +64,7 @@ func setSocketOptions(fd int, address netip.Addr) error {
 // sendProbe sends a probe, marked with ECT(1) if it must not be fragmented.
 func (s *socket) sendProbe(p path.Probe, to netip.AddrPort) {
 	class := 0
-	if p.Whole {
+	if p.DontFragment {
 		class = ect1
 	}
 	if err := s.setTrafficClass(class); err != nil {

@@ -14,13 +14,13 @@ import (
 )
 
 func TestNodeCountsAsSyncedOnlyWhileItsResponsesSaySo(t *testing.T) {
-	config := path.Defaults()
+	config := path.DefaultConfig()
 	config.Interval, config.Timeout = 50*time.Millisecond, 200*time.Millisecond
 	var isSynced, wasNotified atomic.Bool
 	a, b := New(testPort, config), New(testPort, config)
 	a.OnSynced, b.IsSynced = func() { wasNotified.Store(true) }, isSynced.Load
 	start := func(p *Prober, own string, target path.Destination) (stop func()) {
-		if err := p.Follow([]netip.Addr{mustParseAddr(own)}, []path.Destination{target}); err != nil {
+		if err := p.SetTargets([]netip.Addr{mustParseAddr(own)}, []path.Destination{target}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

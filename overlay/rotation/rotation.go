@@ -42,17 +42,17 @@ const overdueAfter = time.Minute
 // Peer is the rotation state of another node.
 //
 // Lane is the lane that the routes to the peer currently use, or negative if there are none. Handshake is the time of
-// each lane's last handshake with its current keys, or zero if there was none. Agreed is true for each lane that has
-// its preshared key installed or needs none. Keep is true for each lane whose WireGuard peer must not be removed, as
+// each lane's last handshake with its current keys, or zero if there was none. PresharedKeyReady is true for each lane that has
+// its preshared key installed or needs none. KeepPeer is true for each lane whose WireGuard peer must not be removed, as
 // it would be if either node rekeyed the lane.
 type Peer struct {
-	Name                string
-	Alive               bool
-	Generation, Settled uint32
-	Lane                int
-	Handshake           [claim.Lanes]time.Time
-	Agreed              [claim.Lanes]bool
-	Keep                [claim.Lanes]bool
+	Name                          string
+	Alive                         bool
+	Generation, SettledGeneration uint32
+	Lane                          int
+	Handshake                     [claim.Lanes]time.Time
+	PresharedKeyReady             [claim.Lanes]bool
+	KeepPeer                      [claim.Lanes]bool
 }
 
 // Input is the state that a [Decision] is based on. Generation is the local key generation, and Due requests a rotation
@@ -67,26 +67,26 @@ type Input struct {
 // Action is an operation on the local node's WireGuard keys.
 type Action uint8
 
-// Stay leaves the keys unchanged. Relabel keeps the keys but renumbers them as Decision.Generation. Renew rekeys the
+// NoAction leaves the keys unchanged. Renumber keeps the keys but renumbers them as Decision.Generation. Rekey rekeys the
 // idle lane, which starts the next generation.
 const (
-	Stay Action = iota
-	Relabel
-	Renew
+	NoAction Action = iota
+	Renumber
+	Rekey
 )
 
 // Decision is the result of [Rotation.Decide].
 //
-// Settled is the settled generation to advertise, computed before Action is applied. Lanes maps each peer's name to the
-// lane to send on. HeldBy lists the live peers that block a pending rotation, starting with those that lag behind.
+// SettledGeneration is the settled generation to advertise, computed before Action is applied. Lanes maps each peer's name to the
+// lane to send on. BlockedBy lists the live peers that block a pending rotation, starting with those that lag behind.
 // If no rotation is pending, it lists the live peers that have not followed the last rotation for a minute.
 type Decision struct {
-	Action     Action
-	Generation uint32 // new generation number if Action is Relabel
-	Settled    uint32
-	Lanes      map[string]int
-	Moving     bool // a rotation is in progress, so call Decide again soon
-	HeldBy     []string
+	Action            Action
+	Generation        uint32 // new generation number if Action is Renumber
+	SettledGeneration uint32
+	Lanes             map[string]int
+	InProgress        bool // a rotation is in progress, so call Decide again soon
+	BlockedBy         []string
 }
 
 // Rotation decides when to rotate keys. It tracks how long all live nodes have been settled, that is, sending with the
@@ -108,15 +108,15 @@ func New(hold time.Duration) *Rotation { return &Rotation{holdTime: hold} }
 
 // Decide returns the next action on the local keys, and the sending lane for each peer.
 func (r *Rotation) Decide(in Input) Decision {
-	d := Decision{Settled: in.Generation, Lanes: make(map[string]int, len(in.Peers))}
+	d := Decision{SettledGeneration: in.Generation, Lanes: make(map[string]int, len(in.Peers))}
 	for _, p := range in.Peers {
-		lane := in.Lane(p)
+		lane := in.SendingLane(p)
 		d.Lanes[p.Name] = lane
 		if p.Alive {
-			d.Settled = min(d.Settled, settledGeneration(in.Generation, p.Generation, lane))
+			d.SettledGeneration = min(d.SettledGeneration, settledGeneration(in.Generation, p.Generation, lane))
 		}
 		if in.keepsNextLane(p) {
-			d.Settled = min(d.Settled, in.Generation-min(in.Generation, 1))
+			d.SettledGeneration = min(d.SettledGeneration, in.Generation-min(in.Generation, 1))
 		}
 	}
 	d.Action, d.Generation = in.skipAheadIfFarBehind()
@@ -124,12 +124,12 @@ func (r *Rotation) Decide(in Input) Decision {
 	if !wanted {
 		r.settledSince = time.Time{}
 	}
-	d.HeldBy = r.overduePeers(in)
-	d.Moving = wanted || d.Settled < in.Generation || d.Action != Stay
-	if d.Action == Stay && wanted {
-		d.HeldBy = in.blockingPeers()
-		if r.holdElapsed(in, d.HeldBy) {
-			d.Action = Renew
+	d.BlockedBy = r.overduePeers(in)
+	d.InProgress = wanted || d.SettledGeneration < in.Generation || d.Action != NoAction
+	if d.Action == NoAction && wanted {
+		d.BlockedBy = in.blockingPeers()
+		if r.holdElapsed(in, d.BlockedBy) {
+			d.Action = Rekey
 		}
 	}
 	r.lastDecision = in.Now
@@ -141,7 +141,7 @@ func (r *Rotation) Decide(in Input) Decision {
 func (r *Rotation) overduePeers(in Input) []string {
 	var names []string
 	for _, p := range in.Peers {
-		followed := p.Generation >= in.Generation && p.Agreed[in.Generation%claim.Lanes]
+		followed := p.Generation >= in.Generation && p.PresharedKeyReady[in.Generation%claim.Lanes]
 		if p.Alive && !followed && in.Generation > claim.FirstGeneration {
 			names = append(names, p.Name)
 		}
@@ -158,10 +158,10 @@ func (r *Rotation) overduePeers(in Input) []string {
 	return names
 }
 
-// Lane returns the lane on which to send to p. Among the lanes with a session, it prefers a lane with a preshared
+// SendingLane returns the lane on which to send to p. Among the lanes with a session, it prefers a lane with a preshared
 // key, and then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the current
 // lane.
-func (in Input) Lane(p Peer) int {
+func (in Input) SendingLane(p Peer) int {
 	best := int(min(in.Generation, p.Generation) % claim.Lanes)
 	if p.Lane < 0 {
 		p.Lane = best
@@ -172,7 +172,7 @@ func (in Input) Lane(p Peer) int {
 		return p.Lane
 	case !in.hasSession(p, best):
 		return other
-	case !in.hasSession(p, other) || p.Agreed[best] || !p.Agreed[other]:
+	case !in.hasSession(p, other) || p.PresharedKeyReady[best] || !p.PresharedKeyReady[other]:
 		return best
 	}
 	return other
@@ -184,7 +184,7 @@ func (in Input) hasSession(p Peer, lane int) bool {
 
 // keepsNextLane reports whether the next rotation would remove a WireGuard peer that must stay. This node then does not
 // advertise that it is settled, so that no node starts that rotation.
-func (in Input) keepsNextLane(p Peer) bool { return p.Keep[(in.Generation+1)%claim.Lanes] }
+func (in Input) keepsNextLane(p Peer) bool { return p.KeepPeer[(in.Generation+1)%claim.Lanes] }
 
 // settledGeneration returns the key generation that this node actually uses with one peer, given both nodes'
 // generations and the lane that this node sends on.
@@ -252,7 +252,7 @@ func StartGeneration(others []uint32, now time.Time) uint32 {
 	return max(median, claim.FirstGeneration)
 }
 
-// skipAheadIfFarBehind returns Relabel and a new generation number if this node is far behind, as
+// skipAheadIfFarBehind returns Renumber and a new generation number if this node is far behind, as
 // after an outage. The new number has the same parity as the old, so that the keys stay on their lanes. It is at least
 // two below the target generation, so that both lanes are still rekeyed before this node reaches the target.
 func (in Input) skipAheadIfFarBehind() (Action, uint32) {
@@ -262,9 +262,9 @@ func (in Input) skipAheadIfFarBehind() (Action, uint32) {
 		to--
 	}
 	if to <= in.Generation || target <= claim.Lanes {
-		return Stay, 0
+		return NoAction, 0
 	}
-	return Relabel, to
+	return Renumber, to
 }
 
 // blockingPeers returns the live peers that block a rotation. It first lists the peers that have not reached the local
@@ -284,9 +284,9 @@ func (in Input) blockingPeers() []string {
 		case in.keepsNextLane(p):
 			lagging = append(lagging, p.Name)
 		case !p.Alive:
-		case settledGeneration(in.Generation, p.Generation, in.Lane(p)) < in.Generation:
+		case settledGeneration(in.Generation, p.Generation, in.SendingLane(p)) < in.Generation:
 			lagging = append(lagging, p.Name)
-		case p.Settled < in.Generation && (lowest == in.Generation || p.Settled+1 < lowest):
+		case p.SettledGeneration < in.Generation && (lowest == in.Generation || p.SettledGeneration+1 < lowest):
 			unsettled = append(unsettled, p.Name)
 		}
 	}

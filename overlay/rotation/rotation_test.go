@@ -47,8 +47,8 @@ func TestDeviceSelectionPrefersSessionThenPresharedKey(t *testing.T) {
 		{"the lane with a preshared key has no session", 2, 2, 0, handshakesAgo(0, never), [claim.Lanes]bool{false, true}, 0},
 	} {
 		in := Input{Now: testStartTime, Generation: test.localGeneration}
-		p := Peer{Generation: test.peerGeneration, Lane: test.lane, Handshake: test.handshakes, Agreed: test.agreed}
-		if got := in.Lane(p); got != test.want {
+		p := Peer{Generation: test.peerGeneration, Lane: test.lane, Handshake: test.handshakes, PresharedKeyReady: test.agreed}
+		if got := in.SendingLane(p); got != test.want {
 			t.Errorf("%s: lane %d, want %d", test.name, got, test.want)
 		}
 	}
@@ -62,19 +62,19 @@ func TestNodeSkipsKeyGenerationsOnlyWhenFarBehind(t *testing.T) {
 		relabelTo       uint32
 		peersAhead      bool
 	}{
-		{2, nil, Stay, 0, false},
-		{2, []uint32{2, 2}, Stay, 0, false},
-		{2, []uint32{3, 2}, Stay, 0, true},
-		{2, []uint32{4}, Stay, 0, true},
-		{2, []uint32{5}, Stay, 0, true},
-		{2, []uint32{6}, Relabel, 4, true},
-		{2, []uint32{7, 7, 8}, Relabel, 6, true},
-		{3, []uint32{500, 500, 501}, Relabel, 499, true},
-		{2, []uint32{54, 2, 2}, Relabel, 52, true},
-		{52, []uint32{54, 52, 52}, Stay, 0, true},
-		{3, []uint32{1 << 31, 3, 3}, Stay, 0, false},
-		{3, []uint32{1<<32 - 1, 3}, Stay, 0, false},
-		{7, []uint32{2, 2}, Stay, 0, false},
+		{2, nil, NoAction, 0, false},
+		{2, []uint32{2, 2}, NoAction, 0, false},
+		{2, []uint32{3, 2}, NoAction, 0, true},
+		{2, []uint32{4}, NoAction, 0, true},
+		{2, []uint32{5}, NoAction, 0, true},
+		{2, []uint32{6}, Renumber, 4, true},
+		{2, []uint32{7, 7, 8}, Renumber, 6, true},
+		{3, []uint32{500, 500, 501}, Renumber, 499, true},
+		{2, []uint32{54, 2, 2}, Renumber, 52, true},
+		{52, []uint32{54, 52, 52}, NoAction, 0, true},
+		{3, []uint32{1 << 31, 3, 3}, NoAction, 0, false},
+		{3, []uint32{1<<32 - 1, 3}, NoAction, 0, false},
+		{7, []uint32{2, 2}, NoAction, 0, false},
 	} {
 		in := Input{Generation: test.localGeneration}
 		for _, g := range test.peerGenerations {
@@ -219,8 +219,8 @@ func (c *simCluster) decide(i int) {
 	in := Input{Now: c.now, Generation: m.generation, Due: m.rotationDue}
 	for _, j := range slices.Sorted(maps.Keys(m.peerClaims)) {
 		p := Peer{
-			Name: fmt.Sprint(j), Alive: !c.nodes[j].offline, Generation: m.peerClaims[j].generation, Settled: m.peerClaims[j].settled,
-			Lane: -1, Agreed: bothLanes(true),
+			Name: fmt.Sprint(j), Alive: !c.nodes[j].offline, Generation: m.peerClaims[j].generation, SettledGeneration: m.peerClaims[j].settled,
+			Lane: -1, PresharedKeyReady: bothLanes(true),
 		}
 		if lane, ok := m.sendLanes[j]; ok {
 			p.Lane = lane
@@ -235,7 +235,7 @@ func (c *simCluster) decide(i int) {
 		m.sendLanes[j] = d.Lanes[fmt.Sprint(j)]
 	}
 	before := m.simClaim
-	m.settled = d.Settled
+	m.settled = d.SettledGeneration
 	c.applyDecision(i, d)
 	if before != m.simClaim {
 		m.epoch++
@@ -252,23 +252,23 @@ func (m *simNode) decide(in Input) Decision {
 	in.Generation += shift
 	for i := range in.Peers {
 		in.Peers[i].Generation += shift
-		in.Peers[i].Settled += shift
+		in.Peers[i].SettledGeneration += shift
 	}
 	d := m.rotation.Decide(in)
 	d.Generation -= shift
-	d.Settled -= shift
+	d.SettledGeneration -= shift
 	return d
 }
 
 func (c *simCluster) applyDecision(i int, d Decision) {
 	m := c.nodes[i]
 	switch d.Action {
-	case Relabel:
+	case Renumber:
 		if d.Generation%claim.Lanes != m.generation%claim.Lanes {
 			c.Fatalf("node %d relabels generation %d as %d, which swaps its lanes", i, m.generation, d.Generation)
 		}
 		m.generation = d.Generation
-	case Renew:
+	case Rekey:
 		m.generation++
 		m.rotationDue = false
 		idle := int(m.generation % claim.Lanes)
@@ -417,12 +417,12 @@ func TestOneClaimCausesAtMostThreeRotations(t *testing.T) {
 	for _, claimed := range []uint32{6, 7, 8, 9, 1000, 1 << 24, 1<<24 + 1, 1<<32 - 1} {
 		r, generation, rotations := New(0), uint32(5), 0
 		for range 100 {
-			honest := Peer{Name: "honest", Alive: true, Generation: generation, Settled: generation, Handshake: handshakesAgo(0, 0)}
-			liar := Peer{Name: "liar", Alive: true, Generation: claimed, Settled: claimed, Handshake: handshakesAgo(0, 0)}
+			honest := Peer{Name: "honest", Alive: true, Generation: generation, SettledGeneration: generation, Handshake: handshakesAgo(0, 0)}
+			liar := Peer{Name: "liar", Alive: true, Generation: claimed, SettledGeneration: claimed, Handshake: handshakesAgo(0, 0)}
 			switch d := r.Decide(Input{Now: testStartTime, Generation: generation, Peers: []Peer{honest, liar}}); d.Action {
-			case Relabel:
+			case Renumber:
 				generation = d.Generation
-			case Renew:
+			case Rekey:
 				generation++
 				rotations++
 			}
@@ -468,22 +468,22 @@ func (c *simCluster) highestGeneration() (g uint32) {
 func TestPeerFarAheadInGenerationDoesNotTriggerRotation(t *testing.T) {
 	in := Input{Now: testStartTime, Generation: 5}
 	for _, name := range []string{"b", "c", "liar"} {
-		p := Peer{Name: name, Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)}
+		p := Peer{Name: name, Alive: true, Generation: 5, SettledGeneration: 5, Lane: 1, Handshake: handshakesAgo(0, 0), PresharedKeyReady: bothLanes(true)}
 		if name == "liar" {
-			p.Generation, p.Settled = 1<<32-1, 1<<32-1
+			p.Generation, p.SettledGeneration = 1<<32-1, 1<<32-1
 		}
 		in.Peers = append(in.Peers, p)
 	}
 	r := New(time.Second)
 	for range 10 {
-		if d := r.Decide(in); d.Action != Stay || d.Settled != 5 || d.Moving {
+		if d := r.Decide(in); d.Action != NoAction || d.SettledGeneration != 5 || d.InProgress {
 			t.Fatalf("got unexpected decision %+v", d)
 		}
 		in.Now = in.Now.Add(time.Second)
 	}
 }
 
-// TestOnlyLaggingNodesAreReportedAsBlockingRotation checks that Decision.HeldBy includes a node that lags behind, but
+// TestOnlyLaggingNodesAreReportedAsBlockingRotation checks that Decision.BlockedBy includes a node that lags behind, but
 // not the peers that are merely waiting for that node.
 func TestOnlyLaggingNodesAreReportedAsBlockingRotation(t *testing.T) {
 	in := Input{Now: testStartTime, Generation: 5, Due: true}
@@ -492,50 +492,50 @@ func TestOnlyLaggingNodesAreReportedAsBlockingRotation(t *testing.T) {
 		p.Generation = 5
 		p.Lane = 1
 		p.Handshake = handshakesAgo(0, 0)
-		p.Agreed = bothLanes(true)
+		p.PresharedKeyReady = bothLanes(true)
 		in.Peers = append(in.Peers, p)
 	}
 	in.Peers[1].Generation = 0
 	d := New(0).Decide(in)
-	if !slices.Equal(d.HeldBy, []string{"c"}) || d.Action != Stay || d.Settled != 0 {
+	if !slices.Equal(d.BlockedBy, []string{"c"}) || d.Action != NoAction || d.SettledGeneration != 0 {
 		t.Errorf("got unexpected decision %+v", d)
 	}
-	// HeldBy lists the lagging nodes c and d. It also lists b, because b's settled generation (0) is too low to be
+	// BlockedBy lists the lagging nodes c and d. It also lists b, because b's settled generation (0) is too low to be
 	// explained by waiting for c and d.
 	in.Peers[1].Generation = 3
-	in.Peers[1].Settled = 3
+	in.Peers[1].SettledGeneration = 3
 	in.Peers[2].Generation = 4
-	in.Peers[2].Settled = 3
-	if d := New(0).Decide(in); !slices.Equal(d.HeldBy, []string{"c", "d", "b"}) || d.Action != Stay {
+	in.Peers[2].SettledGeneration = 3
+	if d := New(0).Decide(in); !slices.Equal(d.BlockedBy, []string{"c", "d", "b"}) || d.Action != NoAction {
 		t.Errorf("got unexpected decision %+v", d)
 	}
-	in.Peers[0].Settled = 2
-	if d := New(0).Decide(in); !slices.Equal(d.HeldBy, []string{"c", "d"}) || d.Action != Stay {
+	in.Peers[0].SettledGeneration = 2
+	if d := New(0).Decide(in); !slices.Equal(d.BlockedBy, []string{"c", "d"}) || d.Action != NoAction {
 		t.Errorf("got unexpected decision %+v", d)
 	}
 }
 
 func TestLivePeersStillOnOldKeysBlockRotation(t *testing.T) {
 	in := Input{Now: testStartTime, Generation: 5, Due: true, Peers: []Peer{
-		{Name: "slow", Alive: true, Generation: 5, Settled: 4, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)},
-		{Name: "deaf", Alive: true, Generation: 5, Settled: 5, Lane: 0, Handshake: handshakesAgo(0, -1), Agreed: bothLanes(true)},
-		{Name: "good", Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)},
-		{Name: "dead", Generation: 3, Settled: 3, Lane: 1},
+		{Name: "slow", Alive: true, Generation: 5, SettledGeneration: 4, Lane: 1, Handshake: handshakesAgo(0, 0), PresharedKeyReady: bothLanes(true)},
+		{Name: "deaf", Alive: true, Generation: 5, SettledGeneration: 5, Lane: 0, Handshake: handshakesAgo(0, -1), PresharedKeyReady: bothLanes(true)},
+		{Name: "good", Alive: true, Generation: 5, SettledGeneration: 5, Lane: 1, Handshake: handshakesAgo(0, 0), PresharedKeyReady: bothLanes(true)},
+		{Name: "dead", Generation: 3, SettledGeneration: 3, Lane: 1},
 	}}
 	r := New(0)
 	d := r.Decide(in)
-	if !slices.Equal(d.HeldBy, []string{"deaf", "slow"}) || d.Action != Stay || d.Settled != 4 || !d.Moving {
+	if !slices.Equal(d.BlockedBy, []string{"deaf", "slow"}) || d.Action != NoAction || d.SettledGeneration != 4 || !d.InProgress {
 		t.Errorf("got unexpected decision %+v", d)
 	}
 	in.Peers = in.Peers[2:]
-	if d := r.Decide(in); d.Action != Renew || d.HeldBy != nil || d.Settled != 5 {
+	if d := r.Decide(in); d.Action != Rekey || d.BlockedBy != nil || d.SettledGeneration != 5 {
 		t.Errorf("got unexpected decision %+v", d)
 	}
 }
 
 func TestOnlyOnePauseRestartsTheHold(t *testing.T) {
 	in, r := Input{Now: testStartTime, Generation: 5, Due: true}, New(3*time.Second)
-	for i, want := range []Action{Stay, Stay, Renew, Stay, Stay, Renew} {
+	for i, want := range []Action{NoAction, NoAction, Rekey, NoAction, NoAction, Rekey} {
 		if got := r.Decide(in).Action; got != want {
 			t.Errorf("decision %d: got action %d, want %d", i, got, want)
 		}

@@ -27,7 +27,7 @@ func TestInterfaceAddressesAndSourceIPsMatchKernel(t *testing.T) {
 		}
 		here := wireguard.Interfaces{}
 		all, err := here.Addresses()
-		for _, want := range []overlay.Placed{
+		for _, want := range []overlay.InterfaceAddr{
 			{Interface: "eth0", Addr: netip.MustParseAddr("192.0.2.1")}, {Interface: "eth1", Addr: netip.MustParseAddr("10.50.0.2")},
 			{Interface: "eth1", Addr: netip.MustParseAddr("2001:db8::2")},
 		} {
@@ -35,7 +35,7 @@ func TestInterfaceAddressesAndSourceIPsMatchKernel(t *testing.T) {
 				t.Errorf("%v (%v) without %v", all, err, want)
 			}
 		}
-		if slices.ContainsFunc(all, func(p overlay.Placed) bool { return p.Interface == "kube-ipvs0" }) {
+		if slices.ContainsFunc(all, func(p overlay.InterfaceAddr) bool { return p.Interface == "kube-ipvs0" }) {
 			t.Errorf("a Service's address is among %v", all)
 		}
 		for to, want := range map[string]string{"192.0.2.9": "192.0.2.1", "198.51.100.1": "10.50.0.2"} {
@@ -68,9 +68,9 @@ func TestCachedAddressListFollowsKernelChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		kithtest.Eventually(t, "the cached list matches the kernel", func() bool {
-			var all []overlay.Placed
+			var all []overlay.InterfaceAddr
 			n.do(func() { all, err = here.Addresses() })
-			return err == nil && slices.Contains(all, overlay.Placed{Interface: "eth9", Addr: netip.MustParseAddr("10.50.0.2")}) == step.listed
+			return err == nil && slices.Contains(all, overlay.InterfaceAddr{Interface: "eth9", Addr: netip.MustParseAddr("10.50.0.2")}) == step.listed
 		})
 	}
 }

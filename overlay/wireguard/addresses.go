@@ -22,7 +22,7 @@ type Interfaces struct {
 	watch *linkwatch.Watcher // nil disables caching
 
 	mu             sync.Mutex
-	cached         []overlay.Placed
+	cached         []overlay.InterfaceAddr
 	cachedRevision uint64 // the watcher's change counter from just before the cached list was read
 }
 
@@ -34,7 +34,7 @@ func (d *Device) Interfaces() *Interfaces { return &Interfaces{watch: d.watch} }
 const ipvsInterface = "kube-ipvs0"
 
 // Addresses returns the IPs of all local interfaces with their interface names. Temporary IPv6 addresses come last.
-func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
+func (i *Interfaces) Addresses() (_ []overlay.InterfaceAddr, err error) {
 	if i.watch == nil {
 		return listAddresses()
 	}
@@ -47,7 +47,7 @@ func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
 	return slices.Clone(i.cached), err
 }
 
-func listAddresses() ([]overlay.Placed, error) {
+func listAddresses() ([]overlay.InterfaceAddr, error) {
 	all, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list local addresses: %w", err)
@@ -60,10 +60,10 @@ func listAddresses() ([]overlay.Placed, error) {
 	for _, link := range links {
 		byIndex[link.Attrs().Index] = link
 	}
-	var out, temporary []overlay.Placed
+	var out, temporary []overlay.InterfaceAddr
 	for _, address := range all {
 		ip, ok := netip.AddrFromSlice(address.IP)
-		p := overlay.Placed{Addr: ip.Unmap()}
+		p := overlay.InterfaceAddr{Addr: ip.Unmap()}
 		if link := byIndex[address.LinkIndex]; link != nil {
 			p.Interface, p.IsOnVPN = link.Attrs().Name, isKernelWireGuard(link) || isTUN(link) && overlay.IsTailscaleIP(p.Addr)
 		}

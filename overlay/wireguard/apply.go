@@ -84,8 +84,8 @@ func (d *Device) laneOf(step overlay.Step) *lane {
 	switch s := step.(type) {
 	case overlay.SetRoute:
 		return d.lanes[s.Route.Lane]
-	case interface{ OnLane() int }:
-		return d.lanes[s.OnLane()]
+	case interface{ LaneIndex() int }:
+		return d.lanes[s.LaneIndex()]
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ func (d *Device) applyStep(ctx context.Context, step overlay.Step) error {
 		return fmt.Errorf("device %s does not exist", l.name)
 	}
 	if !present {
-		return fmt.Errorf("device %s: %w", l.name, absentError(controlDir, l.name))
+		return fmt.Errorf("device %s: %w", l.name, notServedError(controlDir, l.name))
 	}
 	return l.applyLinkStep(link, step)
 }
@@ -184,7 +184,7 @@ func (l *lane) createDevice(ctx context.Context) error {
 		return l.rtnetlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	}
 	if _, err := l.readConfig(ctx, func(devicePeer) {}); !present || isNotServed(err) {
-		return absentError(controlDir, l.name)
+		return notServedError(controlDir, l.name)
 	} else if err != nil {
 		return err
 	}

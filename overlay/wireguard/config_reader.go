@@ -34,7 +34,7 @@ func noKey() claim.Key { return claim.Key{} }
 type devicePeer struct {
 	overlay.PeerStatus
 	keepalive time.Duration
-	preshared overlay.Preshared
+	preshared overlay.PresharedKey
 }
 
 // readConfig returns the device's WireGuard configuration, and calls visit with each peer.
@@ -51,7 +51,7 @@ func (l *lane) readConfig(ctx context.Context, visit func(devicePeer)) (deviceCo
 		return deviceConfig{}, err
 	}
 	for _, p := range dev.Peers {
-		peer := devicePeer{keepalive: p.PersistentKeepaliveInterval, preshared: overlay.Preshared(p.PresharedKey), PeerStatus: overlay.PeerStatus{
+		peer := devicePeer{keepalive: p.PersistentKeepaliveInterval, preshared: overlay.PresharedKey(p.PresharedKey), PeerStatus: overlay.PeerStatus{
 			Key: claim.Key(p.PublicKey), AllowedIPs: toPrefixes(p.AllowedIPs), LastHandshake: normalizeHandshakeTime(p.LastHandshakeTime),
 			ReceivedBytes: p.ReceiveBytes, SentBytes: p.TransmitBytes,
 		}}

@@ -39,8 +39,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// ErrAbsent means that the wireguard-go process is not serving the device yet.
-var ErrAbsent = errors.New("no device: is kith-wireguard running?")
+// ErrNotServed means that the wireguard-go process is not serving the device yet.
+var ErrNotServed = errors.New("no device: is kith-wireguard running?")
 
 // When the wireguard-go process cannot serve a device, it writes the reason to the file NAME.problem in controlDir,
 // next to the control sockets. maxProblemBytes limits how much of that file is read.
@@ -49,18 +49,18 @@ const (
 	maxProblemBytes = 1024
 )
 
-// absentError returns ErrAbsent, wrapped with the contents of the device's problem file if there is one.
-func absentError(dir, name string) error {
+// notServedError returns ErrNotServed, wrapped with the contents of the device's problem file if there is one.
+func notServedError(dir, name string) error {
 	file, err := os.Open(filepath.Join(dir, name+".problem"))
 	if err != nil {
-		return ErrAbsent
+		return ErrNotServed
 	}
 	defer func() { _ = file.Close() }()
 	text, err := io.ReadAll(io.LimitReader(file, maxProblemBytes))
 	if err != nil || len(text) == 0 {
-		return ErrAbsent
+		return ErrNotServed
 	}
-	return fmt.Errorf("%w It reports: %q", ErrAbsent, text)
+	return fmt.Errorf("%w It reports: %q", ErrNotServed, text)
 }
 
 // Mode selects the WireGuard implementation.
@@ -157,11 +157,11 @@ func resolveMode(mode Mode) (Mode, error) {
 	if mode != Auto && mode != "" {
 		return mode, nil
 	}
-	return Probe()
+	return DetectMode()
 }
 
-// Kind returns the WireGuard implementation in use: Kernel or Userspace.
-func (d *Device) Kind() Mode { return d.mode }
+// Mode returns the WireGuard implementation in use: Kernel or Userspace.
+func (d *Device) Mode() Mode { return d.mode }
 
 // Changed returns a channel that fires when any process, including this one, changes a device, its addresses or its
 // routes. It supports only one receiver.

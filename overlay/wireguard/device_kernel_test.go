@@ -34,11 +34,11 @@ func newThreeNodeMesh(tb testing.TB, family overlay.Family, underlayMTU int) *te
 func TestDeviceUsesRequestedMode(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
-	if n.dev.Kind() != l.mode {
-		t.Errorf("got mode %s, want %s", n.dev.Kind(), l.mode)
+	if n.dev.Mode() != l.mode {
+		t.Errorf("got mode %s, want %s", n.dev.Mode(), l.mode)
 	}
 	if l.mode == wireguard.Kernel {
-		if mode, err := wireguard.Probe(); err != nil || mode != wireguard.Kernel {
+		if mode, err := wireguard.DetectMode(); err != nil || mode != wireguard.Kernel {
 			t.Errorf("probe: %s, %v", mode, err)
 		}
 	}

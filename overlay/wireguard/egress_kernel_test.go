@@ -172,13 +172,13 @@ func (l *egressNetwork) rulesOf(n *testNode) ruleset.Ruleset {
 	in := compile.Input{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{{Name: "shop"}}, Network: compile.Network{
 		Node: n.object.Name, NoMasquerade: kithtest.Prefixes("0.0.0.0/0", "::/0"),
 		Egress: egress.Rules{
-			Node: n.object.Name, Objects: objects, Local: egress.LocalAddresses(objects, n.object.Name, egressIPs()), Mark: overlay.EgressMark,
-			Routed: egress.RoutedRanges(objects, nil), Internal: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/32")),
+			Node: n.object.Name, Objects: objects, LocalIPs: egress.LocalAddresses(objects, n.object.Name, egressIPs()), Mark: overlay.EgressMark,
+			Routed: egress.RoutedRanges(objects, nil), InternalCIDRs: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/32")),
 		},
 	}}
 	for _, node := range l.nodes {
 		o := node.object
-		in.Network.Nodes = append(in.Network.Nodes, policy.Node{Name: o.Name, PodCIDRs: o.PodCIDRs, Addresses: o.InternalIPs, Mesh: overlay.MeshAddresses(o.PodCIDRs)})
+		in.Network.Nodes = append(in.Network.Nodes, policy.Node{Name: o.Name, PodCIDRs: o.PodCIDRs, Addresses: o.InternalIPs, MeshIPs: overlay.MeshAddresses(o.PodCIDRs)})
 	}
 	if n == l.source {
 		in.Attachments = []compile.Attachment{{Pod: pod.Key(), Interface: compile.VethPrefix + "1", MAC: ruleset.MAC{2, 0, 0, 0, 0, 1}, Addresses: l.podIPs}}

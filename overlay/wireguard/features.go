@@ -24,7 +24,7 @@ var (
 func (d *Device) addFailure(failed error, step overlay.Step, err error) error {
 	feature := d.missingFeature(step, err)
 	switch {
-	case feature != nil && errors.Is(failed, feature), errors.Is(err, ErrAbsent) && errors.Is(failed, ErrAbsent):
+	case feature != nil && errors.Is(failed, feature), errors.Is(err, ErrNotServed) && errors.Is(failed, ErrNotServed):
 		return failed
 	case feature != nil:
 		return errors.Join(failed, feature)

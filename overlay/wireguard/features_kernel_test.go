@@ -24,7 +24,7 @@ func (n *testNode) checkApplyErrorMentions(option string) {
 
 func TestErrorForMissingWireGuardMentionsKernelOption(t *testing.T) {
 	l := newTestNetwork(t, 1500)
-	l.bridge.do(func() { l.mode, _ = wireguard.Probe() })
+	l.bridge.do(func() { l.mode, _ = wireguard.DetectMode() })
 	if l.mode == wireguard.Kernel {
 		t.Skip("NOT CHECKED here: this kernel has WireGuard")
 	}

@@ -96,7 +96,7 @@ func TestGenuineICMPTriggersProbing(t *testing.T) {
 	transferTCP(t, a, b, podAddr(b.object.PodCIDRs[0]), 256<<10)
 }
 
-// TestLocalRouteAndLinkMTUsLimitUnderlayMTU checks that Device.Carrier limits the underlay MTU to the MTU of a local
+// TestLocalRouteAndLinkMTUsLimitUnderlayMTU checks that Device.UnderlayMTUFunc limits the underlay MTU to the MTU of a local
 // route, or to the IPv6 link MTU that router advertisements set.
 func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	l := newTestNetwork(t, 1500)
@@ -123,7 +123,7 @@ func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	underlayMTUs := func(addr string) (limit, cachedMTU int) {
 		n.do(func() {
 			var err error
-			if limit, cachedMTU, err = n.dev.Carrier(9000)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
+			if limit, cachedMTU, err = n.dev.UnderlayMTUFunc(9000)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -136,11 +136,11 @@ func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	}
 }
 
-// TestCarrierFollowsLinkMTUChanges checks that one function from Device.Carrier, which the agent keeps while it runs,
+// TestUnderlayMTUFollowsLinkMTUChanges checks that one function from Device.UnderlayMTUFunc, which the agent keeps while it runs,
 // returns a link's current MTU.
-func TestCarrierFollowsLinkMTUChanges(t *testing.T) {
+func TestUnderlayMTUFollowsLinkMTUChanges(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
-	carrier := n.dev.Carrier(9000)
+	carrier := n.dev.UnderlayMTUFunc(9000)
 	for _, want := range []int{1500, 1300, 1400} {
 		n.do(func() {
 			if err := netlink.LinkSetMTU(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}, want); err != nil {
@@ -167,7 +167,7 @@ func TestPathMTULookupDoesNotKeepThePreviousSource(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
 	n.do(func() {
 		for _, addr := range []string{"127.0.0.1", "172.31.0.2"} { // a loopback source has no route to another host
-			if _, _, err := n.dev.Carrier(1500)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
+			if _, _, err := n.dev.UnderlayMTUFunc(1500)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -200,7 +200,7 @@ func (tn *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) int {
 	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 		tn.bridge.do(func() { tn.injectFrame(port, frame) })
 		cachedMTU := 0
-		n.do(func() { _, cachedMTU, _ = n.dev.Carrier(tn.mtu)(endpoint) })
+		n.do(func() { _, cachedMTU, _ = n.dev.UnderlayMTUFunc(tn.mtu)(endpoint) })
 		if cachedMTU == m.mtu || cachedMTU == max(m.mtu, 1280) {
 			return cachedMTU
 		}

@@ -50,7 +50,7 @@ func newHandoverPair(tb testing.TB) (a, b *testNode) {
 	l := newTestNetwork(tb, 1500)
 	l.requireMode(wireguard.Userspace)
 	a, b = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	path := overlay.Path{Preshared: [2]overlay.Preshared{{1}, {2}}}
+	path := overlay.Path{PresharedKeys: [2]overlay.PresharedKey{{1}, {2}}}
 	a.paths[b.object.Name], b.paths[a.object.Name] = path, path
 	b.startEchoServers()
 	l.reconcile()

@@ -33,13 +33,13 @@ func BenchmarkUnresponsivePeers(b *testing.B) {
 		for _, other := range phantomNodes(b, 200) {
 			l.nodes = append(l.nodes, other)
 			targets = append(targets, path.Destination{
-				Address: overlay.MeshAddress(other.object.PodCIDRs[0]), Target: path.Target{Name: other.object.Name, Limit: 1440, NoSession: noSession},
+				Address: overlay.MeshAddress(other.object.PodCIDRs[0]), Target: path.Target{Name: other.object.Name, MaxMTU: 1440, NoSession: noSession},
 			})
 		}
 		n.reconcile()
-		prober := probe.New(7947, path.Defaults())
+		prober := probe.New(7947, path.DefaultConfig())
 		n.do(func() {
-			if err := prober.Follow(overlay.MeshAddresses(n.object.PodCIDRs), targets); err != nil {
+			if err := prober.SetTargets(overlay.MeshAddresses(n.object.PodCIDRs), targets); err != nil {
 				b.Error(err)
 			}
 		})

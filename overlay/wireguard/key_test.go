@@ -17,7 +17,7 @@ import (
 
 func TestLoadKeysGeneratesKeysOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
-	first, err := LoadKeys(disk.Folder(dir).File(KeyFile))
+	first, err := LoadKeys(disk.Dir(dir).File(KeyFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestLoadKeysGeneratesKeysOnce(t *testing.T) {
 	if err := os.Chmod(path, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	second, err := LoadKeys(disk.Folder(dir).File(KeyFile))
+	second, err := LoadKeys(disk.Dir(dir).File(KeyFile))
 	if err != nil || !sameKeys(first, second) {
 		t.Errorf("the key changed at the second start (%v)", err)
 	}
@@ -51,7 +51,7 @@ func sameKeys(a, b *Keyring) bool {
 
 func TestRenewedKeysArePersisted(t *testing.T) {
 	dir := t.TempDir()
-	ring, err := LoadKeys(disk.Folder(dir).File(KeyFile))
+	ring, err := LoadKeys(disk.Dir(dir).File(KeyFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,12 +61,12 @@ func TestRenewedKeysArePersisted(t *testing.T) {
 		generation uint32
 		changed    [claim.Lanes]bool
 	}{
-		{ring.Renew, 3, [claim.Lanes]bool{false, true}},
-		{ring.Renew, 4, [claim.Lanes]bool{true, false}},
-		{func() error { return ring.Label(8) }, 8, [claim.Lanes]bool{}},
-		{ring.Renew, 9, [claim.Lanes]bool{false, true}},
-		{func() error { return ring.Adopt(52) }, 52, [claim.Lanes]bool{}},
-		{ring.Renew, 53, [claim.Lanes]bool{false, true}},
+		{ring.Rekey, 3, [claim.Lanes]bool{false, true}},
+		{ring.Rekey, 4, [claim.Lanes]bool{true, false}},
+		{func() error { return ring.Renumber(8) }, 8, [claim.Lanes]bool{}},
+		{ring.Rekey, 9, [claim.Lanes]bool{false, true}},
+		{func() error { return ring.SetInitialGeneration(52) }, 52, [claim.Lanes]bool{}},
+		{ring.Rekey, 53, [claim.Lanes]bool{false, true}},
 	} {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
@@ -75,7 +75,7 @@ func TestRenewedKeysArePersisted(t *testing.T) {
 		if got := [claim.Lanes]bool{after[0] != before[0], after[1] != before[1]}; got != step.changed || generation != step.generation {
 			t.Errorf("generation %d, keys changed: %v; want %d, %v", generation, got, step.generation, step.changed)
 		}
-		if again, err := LoadKeys(disk.Folder(dir).File(KeyFile)); err != nil || !sameKeys(ring, again) {
+		if again, err := LoadKeys(disk.Dir(dir).File(KeyFile)); err != nil || !sameKeys(ring, again) {
 			t.Errorf("generation %d was not saved: %v", generation, err)
 		}
 		if _, ok := ring.findPrivateKey(before[generation%claim.Lanes]); ok == step.changed[generation%claim.Lanes] {
@@ -83,7 +83,7 @@ func TestRenewedKeysArePersisted(t *testing.T) {
 		}
 		before = after
 	}
-	if err := ring.Label(10); err == nil {
+	if err := ring.Renumber(10); err == nil {
 		t.Error("Label accepted a generation of the other lane")
 	}
 }
@@ -100,7 +100,7 @@ func TestCorruptKeyFileIsNotReplaced(t *testing.T) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := LoadKeys(disk.Folder(dir).File(KeyFile))
+		_, err := LoadKeys(disk.Dir(dir).File(KeyFile))
 		if err == nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: error %v does not name the file", name, err)
 		}

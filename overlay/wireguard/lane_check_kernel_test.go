@@ -18,13 +18,13 @@ import (
 
 // startLaneProber starts a prober that checks both lanes to the mesh IP of the peer's pod CIDR with the given index.
 func (n *testNode) startLaneProber(t *testing.T, peer *testNode, cidr int) *probe.Prober {
-	config := path.Defaults()
+	config := path.DefaultConfig()
 	config.Interval, config.Timeout = 500*time.Millisecond, 300*time.Millisecond
 	p := probe.New(7947, config)
 	n.do(func() {
-		err := p.UseLanes(n.devices)
+		err := p.EnableLanes(n.devices)
 		if err == nil {
-			err = p.Follow([]netip.Addr{overlay.MeshAddress(n.object.PodCIDRs[cidr])}, []path.Destination{{
+			err = p.SetTargets([]netip.Addr{overlay.MeshAddress(n.object.PodCIDRs[cidr])}, []path.Destination{{
 				Address: overlay.MeshAddress(peer.object.PodCIDRs[cidr]),
 				Target:  path.Target{Name: peer.object.Name, Sessions: [claim.Lanes]path.LaneSession{path.LaneUp, path.LaneUp}},
 			}})
@@ -52,13 +52,13 @@ func TestLaneCheckFindsStalledLane(t *testing.T) {
 				for _, p := range []*probe.Prober{fromA, fromB} {
 					kithtest.Eventually(t, what, func() bool {
 						got := p.Paths()[0].Lanes
-						return [claim.Lanes]bool{got[0].Stalled(), got[1].Stalled()} == want && !got[0].Delivered.IsZero() && !got[1].Delivered.IsZero()
+						return [claim.Lanes]bool{got[0].Stalled(), got[1].Stalled()} == want && !got[0].LastDelivered.IsZero() && !got[1].LastDelivered.IsZero()
 					})
 				}
 			}
 			awaitStalled("both lanes work", [claim.Lanes]bool{})
 			b.do(func() {
-				if err := b.dev.Apply(context.Background(), overlay.Plan{Steps: []overlay.Step{overlay.DropAllowed{CIDRs: a.object.PodCIDRs}}}); err != nil {
+				if err := b.dev.Apply(context.Background(), overlay.Plan{Steps: []overlay.Step{overlay.RemoveAllowedIPs{CIDRs: a.object.PodCIDRs}}}); err != nil {
 					t.Error(err)
 				}
 			})

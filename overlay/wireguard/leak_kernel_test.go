@@ -76,7 +76,7 @@ func TestMismatchedPresharedKeysBlockTraffic(t *testing.T) {
 	}
 	pod := podAddr(b.object.PodCIDRs[0])
 	agree := func(n, with *testNode, secret byte) {
-		n.paths[with.object.Name] = overlay.Path{Preshared: [claim.Lanes]overlay.Preshared{{secret}, {secret}}}
+		n.paths[with.object.Name] = overlay.Path{PresharedKeys: [claim.Lanes]overlay.PresharedKey{{secret}, {secret}}}
 		n.apply(n.plan())
 	}
 	for _, secrets := range [][2]byte{{1, 0}, {1, 2}, {0, 2}} {

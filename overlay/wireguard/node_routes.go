@@ -77,13 +77,13 @@ func isForeignRule(r netwalk.RoutingRule) bool {
 	return r.Owner != routeProtocol && r.Table != unix.RT_TABLE_LOCAL
 }
 
-// ValidateSourcesByMark sets the sysctl src_valid_mark on the interfaces that have one of the addresses and use strict
+// EnableSrcValidMark sets the sysctl src_valid_mark on the interfaces that have one of the addresses and use strict
 // reverse path filtering. The sysctl makes the filter honor the fwmark that bypasses the tunnel. Without it, the filter
 // drops every unencrypted packet from a node whose IP is routed into the tunnel. Other interfaces stay unchanged,
 // because the sysctl can break transparent proxies.
-func (d *Device) ValidateSourcesByMark(interfaces *Interfaces, addresses []netip.Addr) error {
-	placed, err := interfaces.Addresses()
-	for _, p := range placed {
+func (d *Device) EnableSrcValidMark(interfaces *Interfaces, addresses []netip.Addr) error {
+	assigned, err := interfaces.Addresses()
+	for _, p := range assigned {
 		if p.Addr.Is4() && slices.Contains(addresses, p.Addr) && max(d.sysctls.reversePathMode("all"), d.sysctls.reversePathMode(p.Interface)) == 1 {
 			err = errors.Join(err, d.sysctls.set(filepath.Join("ipv4/conf", p.Interface, "src_valid_mark"), "1"))
 		}

@@ -26,8 +26,8 @@ import (
 func (n *testNode) startProber() {
 	n.network.tb.Helper()
 	n.prober = probe.New(7947, path.Config{
-		Interval: 200 * time.Millisecond, Timeout: 500 * time.Millisecond, Check: 300 * time.Millisecond,
-		Raise: 2 * time.Second, Patience: 2 * time.Second,
+		Interval: 200 * time.Millisecond, Timeout: 500 * time.Millisecond, MTUCheckInterval: 300 * time.Millisecond,
+		MTURaiseInterval: 2 * time.Second, RecreateAfter: 2 * time.Second,
 	})
 	n.updateProbeTargets()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -54,16 +54,16 @@ func (n *testNode) updateProbeTargets() {
 			received[p.Key] = p.ReceivedBytes
 		}
 		for i, p := range mesh.Lanes[0].Peers {
-			limit, cachedMTU, err := n.dev.Carrier(n.network.mtu)(p.Endpoint)
+			limit, cachedMTU, err := n.dev.UnderlayMTUFunc(n.network.mtu)(p.Endpoint)
 			if err != nil {
 				n.network.tb.Errorf("%s: %v", n.object.Name, err)
 			}
 			targets = append(targets, path.Destination{Address: overlay.MeshAddress(p.AllowedIPs[0]), Target: path.Target{
-				Name: p.Name, Limit: min(mesh.Routes[0].MTU, overlay.Fits(limit, p.Endpoint)), Hint: overlay.Fits(cachedMTU, p.Endpoint),
-				Received: received[p.Key] + received[mesh.Lanes[1].Peers[i].Key], Alive: true,
+				Name: p.Name, MaxMTU: min(mesh.Routes[0].MTU, overlay.InnerMTU(limit, p.Endpoint)), CachedMTU: overlay.InnerMTU(cachedMTU, p.Endpoint),
+				ReceivedBytes: received[p.Key] + received[mesh.Lanes[1].Peers[i].Key], Alive: true,
 			}})
 		}
-		if err := n.prober.Follow(mesh.Lanes[0].Addresses, targets); err != nil {
+		if err := n.prober.SetTargets(mesh.Lanes[0].Addresses, targets); err != nil {
 			n.network.tb.Errorf("%s: %v", n.object.Name, err)
 		}
 	})
@@ -93,8 +93,8 @@ func (tn *testNetwork) reconcileUntil(what string, condition func() bool) time.D
 
 // recreateStalledPeers recreates the peers that the prober reports as unresponsive, as an agent does.
 func (n *testNode) recreateStalledPeers() {
-	for _, name := range n.prober.Remake() {
-		plan := n.computeMesh().Remake(name)
+	for _, name := range n.prober.PeersToRecreate() {
+		plan := n.computeMesh().RecreatePeerPlan(name)
 		var err error
 		n.do(func() { err = n.dev.Apply(context.Background(), plan) })
 		n.network.tb.Logf("%s: recreated peer %s: %v", n.object.Name, name, err)
@@ -116,16 +116,16 @@ func TestUnresponsivePeerIsRecreated(t *testing.T) {
 		for _, n := range l.nodes {
 			n.overrideEndpoints(netip.MustParseAddrPort("172.31.0.99:51820"))
 		}
-		return !a.prober.Paths()[0].Silent.IsZero()
+		return !a.prober.Paths()[0].UnresponsiveSince.IsZero()
 	})
 	if plan := a.plan(); !plan.Empty() {
 		t.Errorf("the plan is not empty:\n%s", plan)
 	}
 	l.reconcileUntil("both peers respond again", func() bool {
-		return a.prober.Paths()[0].Silent.IsZero() && b.prober.Paths()[0].Silent.IsZero()
+		return a.prober.Paths()[0].UnresponsiveSince.IsZero() && b.prober.Paths()[0].UnresponsiveSince.IsZero()
 	})
 	l.reconcileUntil("the path MTU is known again", l.allPathsHaveMTU(limit))
-	if a.prober.Paths()[0].Remade.IsZero() && b.prober.Paths()[0].Remade.IsZero() {
+	if a.prober.Paths()[0].RecreatedAt.IsZero() && b.prober.Paths()[0].RecreatedAt.IsZero() {
 		t.Error("neither node recreated its peer")
 	}
 }

@@ -23,10 +23,10 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 		config := wgtypes.PeerConfig{
 			PublicKey:                   wgtypes.Key(s.Key),
 			PersistentKeepaliveInterval: s.Keepalive,
-			AllowedIPs:                  toIPNets(s.Allow),
+			AllowedIPs:                  toIPNets(s.AddAllowedIPs),
 		}
 		if s.New {
-			preshared := wgtypes.Key(s.Preshared)
+			preshared := wgtypes.Key(s.PresharedKey)
 			config.PresharedKey = &preshared
 		}
 		if s.Endpoint.IsValid() {
@@ -38,7 +38,7 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 		return []wgtypes.PeerConfig{config}, true, nil
 	case overlay.RemovePeer:
 		return []wgtypes.PeerConfig{{PublicKey: wgtypes.Key(s.Key), Remove: true}}, true, nil
-	case overlay.DropAllowed:
+	case overlay.RemoveAllowedIPs:
 		configs, err := dropAllowedIPs(s.CIDRs)
 		return configs, true, err
 	}
@@ -158,7 +158,7 @@ func (l *lane) readPeers(ctx context.Context, visit func(devicePeer)) error {
 	case isNotServed(err) && l.mode == Kernel:
 		return nil // the agent has not created the device yet
 	case isNotServed(err):
-		return ErrAbsent
+		return ErrNotServed
 	case err != nil:
 		return fmt.Errorf("read peers of %s: %w", l.name, err)
 	}

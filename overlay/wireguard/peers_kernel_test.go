@@ -27,7 +27,7 @@ func TestManyPeerChangesNeedOnlyOneApply(t *testing.T) {
 		want := n.desiredMesh()
 		for i := range byte(40) {
 			want.Lanes[0].Peers = append(want.Lanes[0].Peers, overlay.Peer{
-				Name: fmt.Sprint("peer", i), Key: claim.Key{9, i}, Keepalive: 25 * time.Second, Preshared: overlay.Preshared{c.preshared},
+				Name: fmt.Sprint("peer", i), Key: claim.Key{9, i}, Keepalive: 25 * time.Second, PresharedKey: overlay.PresharedKey{c.preshared},
 				Endpoint:   netip.AddrPortFrom(underlayAddr(overlay.IPv4, 100+int(i)), c.port),
 				AllowedIPs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 245, i, 0}), 24)},
 			})

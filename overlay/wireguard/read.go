@@ -29,7 +29,7 @@ func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 	if err != nil {
 		return overlay.Mesh{}, fmt.Errorf("list routes: %w", err)
 	}
-	mesh.Unreachable, mesh.Fallbacks = own.unreachable, own.fallbacks
+	mesh.LocalPodCIDRs, mesh.Fallbacks = own.unreachable, own.fallbacks
 	if mesh.Rules, err = d.readRules(); err != nil {
 		return overlay.Mesh{}, err
 	}
@@ -60,7 +60,7 @@ func (l *lane) read(ctx context.Context, into *overlay.Lane) (int, error) {
 	var peers []overlay.Peer
 	config, err := l.readConfig(ctx, func(p devicePeer) {
 		peers = append(peers, overlay.Peer{
-			Key: p.Key, Endpoint: l.reportedEndpoint(p.Key, p.Endpoint), AllowedIPs: p.AllowedIPs, Keepalive: p.keepalive, Preshared: p.preshared,
+			Key: p.Key, Endpoint: l.reportedEndpoint(p.Key, p.Endpoint), AllowedIPs: p.AllowedIPs, Keepalive: p.keepalive, PresharedKey: p.preshared,
 		})
 	})
 	if isNotServed(err) {

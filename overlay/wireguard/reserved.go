@@ -19,10 +19,10 @@ import (
 // resolvConf lists the node's DNS servers. The agent uses the host network, so it gets the node's version of this file.
 const resolvConf = "/etc/resolv.conf"
 
-// Reserved returns the IPs that this node must reach outside the tunnel: its gateways, its DNS servers, and the API
+// ReservedRanges returns the IPs that this node must reach outside the tunnel: its gateways, its DNS servers, and the API
 // server's IP from KUBERNETES_SERVICE_HOST. On error it also returns the IPs that it did find.
-func Reserved() ([]overlay.Reserved, error) {
-	var out []overlay.Reserved
+func ReservedRanges() ([]overlay.ReservedRange, error) {
+	var out []overlay.ReservedRange
 	add := func(what string, all ...netip.Addr) {
 		for _, addr := range all {
 			out = append(out, overlay.Reserve(addr, what))

@@ -34,7 +34,7 @@ func inNodeWithRoutedPods(t *testing.T, test func()) {
 		must(netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: peer}}))
 		return link
 	}
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		must(netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}))
 		uplink, lane, pod := addLink("eth0", "router"), addLink("kith0", "remote"), addLink("kith-0123456789", "pod")
 		must(netlink.AddrAdd(uplink, &netlink.Addr{IPNet: parse("192.0.2.2/24")}))

@@ -55,7 +55,7 @@ func maxInFlight(mode wireguard.Mode) uint64 {
 type rotatingAgent struct {
 	*testNode
 	rotation    *rotation.Rotation
-	agreements  *preshared.Agreements
+	agreements  *preshared.Negotiator
 	signingKey  ed25519.PrivateKey
 	inbox       [][]byte
 	rotationDue bool
@@ -73,7 +73,7 @@ func newRotatingAgent(n *testNode) *rotatingAgent {
 	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, message)) }
 	return &rotatingAgent{
 		testNode: n, rotation: rotation.New(rekeyHoldTime), signingKey: private, now: time.Now(),
-		agreements: preshared.New(preshared.Self{Name: n.object.Name, UID: n.object.Name, Sign: sign, Willing: true}, nil),
+		agreements: preshared.New(preshared.Self{Name: n.object.Name, UID: n.object.Name, Sign: sign, Enabled: true}, nil),
 	}
 }
 
@@ -96,7 +96,7 @@ func (a *rotatingAgent) step(all []*rotatingAgent) {
 	keys, generation := a.keys.Public()
 	a.now = a.now.Add(stepInterval)
 	in := rotation.Input{Now: a.now, Generation: generation, Due: a.rotationDue}
-	secrets := map[string][claim.Lanes]overlay.Preshared{}
+	secrets := map[string][claim.Lanes]overlay.PresharedKey{}
 	for _, other := range all {
 		if other == a {
 			continue
@@ -106,17 +106,17 @@ func (a *rotatingAgent) step(all []*rotatingAgent) {
 		secrets[other.object.Name] = secret
 	}
 	d := a.rotation.Decide(in)
-	if d.Action == rotation.Renew {
+	if d.Action == rotation.Rekey {
 		a.rotationDue = false
-		if err := a.keys.Renew(); err != nil {
+		if err := a.keys.Rekey(); err != nil {
 			tb.Fatal(err)
 		}
 	}
 	a.updateClaim()
 	_, a.claim.Generation = a.keys.Public()
-	a.claim.Settled = d.Settled
+	a.claim.SettledGeneration = d.SettledGeneration
 	for name, lane := range d.Lanes {
-		a.paths[name] = overlay.Path{Lane: lane, Preshared: secrets[name]}
+		a.paths[name] = overlay.Path{Lane: lane, PresharedKeys: secrets[name]}
 	}
 	plan := overlay.Diff(have, a.computeMesh())
 	if err := a.dev.Apply(context.Background(), plan); err != nil {
@@ -125,27 +125,27 @@ func (a *rotatingAgent) step(all []*rotatingAgent) {
 }
 
 // observePeer negotiates missing preshared keys with o, and returns o's rotation state and the preshared keys.
-func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Key, have overlay.Mesh, handshakes map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
-	p := rotation.Peer{Name: o.object.Name, Alive: true, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: -1}
+func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Key, have overlay.Mesh, handshakes map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.PresharedKey) {
+	p := rotation.Peer{Name: o.object.Name, Alive: true, Generation: o.claim.Generation, SettledGeneration: o.claim.SettledGeneration, Lane: -1}
 	for _, r := range have.Routes {
 		if r.CIDR == o.object.PodCIDRs[0] {
 			p.Lane = r.Lane
 		}
 	}
-	party := preshared.Other{
-		Name: o.object.Name, UID: o.object.Name, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)), Own: keys, Keys: o.claim.Keys,
+	party := preshared.Peer{
+		Name: o.object.Name, UID: o.object.Name, SigningKey: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)), LocalKeys: keys, RemoteKeys: o.claim.Keys,
 	}
 	if p.Lane >= 0 {
 		party.InUse[p.Lane] = !handshakes[o.claim.Keys[p.Lane]].IsZero()
 	}
 	a.negotiateKeys(o, party)
-	var secrets [claim.Lanes]overlay.Preshared
+	var secrets [claim.Lanes]overlay.PresharedKey
 	for lane := range keys {
 		secrets[lane] = a.agreements.Key(party, lane)
-		p.Agreed[lane] = a.agreements.Settled(party, lane)
+		p.PresharedKeyReady[lane] = a.agreements.IsComplete(party, lane)
 		for _, peer := range have.Lanes[lane].Peers {
-			same := peer.Key == o.claim.Keys[lane] && peer.Preshared == secrets[lane] && have.Lanes[lane].Key == keys[lane]
-			if same && !a.agreements.Asked(party, lane, time.Now()) {
+			same := peer.Key == o.claim.Keys[lane] && peer.PresharedKey == secrets[lane] && have.Lanes[lane].Key == keys[lane]
+			if same && !a.agreements.HasPendingRequest(party, lane, time.Now()) {
 				p.Handshake[lane] = handshakes[peer.Key]
 			}
 		}
@@ -153,22 +153,22 @@ func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Ke
 	return p, secrets
 }
 
-func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Other) {
-	a.agreements.Retain([]preshared.Other{party})
+func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Peer) {
+	a.agreements.Retain([]preshared.Peer{party})
 	var left [][]byte
 	for _, message := range a.inbox {
 		if from, _ := preshared.Sender(message); from != o.object.Name {
 			left = append(left, message)
-		} else if reply, _ := a.agreements.Answer(message, party, time.Now()); reply != nil {
+		} else if reply, _ := a.agreements.Handle(message, party, time.Now()); reply != nil {
 			o.inbox = append(o.inbox, reply)
 		}
 	}
 	a.inbox = left
 	_, own := a.keys.Public()
-	for lane := range party.Keys {
+	for lane := range party.RemoteKeys {
 		aboutToRekey := own != o.claim.Generation && lane != int(min(own, o.claim.Generation)%claim.Lanes)
-		if a.object.Name < o.object.Name && !aboutToRekey && !party.InUse[lane] && !a.agreements.Settled(party, lane) {
-			if message, err := a.agreements.Ask(party, lane, time.Now()); err == nil && message != nil {
+		if a.object.Name < o.object.Name && !aboutToRekey && !party.InUse[lane] && !a.agreements.IsComplete(party, lane) {
+			if message, err := a.agreements.Request(party, lane, time.Now()); err == nil && message != nil {
 				o.inbox = append(o.inbox, message)
 			}
 		}
@@ -183,9 +183,9 @@ func awaitGeneration(tb testing.TB, all []*rotatingAgent, generation uint32) {
 		done := true
 		for _, t := range all {
 			t.step(all)
-			done = done && t.claim.Settled >= generation
+			done = done && t.claim.SettledGeneration >= generation
 			for _, path := range t.paths {
-				done = done && !path.Preshared[generation%claim.Lanes].IsZero()
+				done = done && !path.PresharedKeys[generation%claim.Lanes].IsZero()
 			}
 		}
 		if done {
@@ -193,7 +193,7 @@ func awaitGeneration(tb testing.TB, all []*rotatingAgent, generation uint32) {
 		}
 	}
 	for _, t := range all {
-		tb.Logf("%s: generation %d, settled %d, %v", t.object.Name, t.claim.Generation, t.claim.Settled, t.paths)
+		tb.Logf("%s: generation %d, settled %d, %v", t.object.Name, t.claim.Generation, t.claim.SettledGeneration, t.paths)
 	}
 	tb.Fatalf("nodes did not settle in generation %d", generation)
 }

@@ -57,9 +57,9 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 	return &RouteCheck{rtnetlink: links, ruleConn: ruleConn, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
 }
 
-// UseNodeIPs sets the function that returns the local node's IPs, from which the node replies to pods and connects to
+// SetNodeIPs sets the function that returns the local node's IPs, from which the node replies to pods and connects to
 // Services. Call it before Conflicts.
-func (c *RouteCheck) UseNodeIPs(nodeIPs func() []netip.Addr) { c.nodeIPs = &nodeIPs }
+func (c *RouteCheck) SetNodeIPs(nodeIPs func() []netip.Addr) { c.nodeIPs = &nodeIPs }
 
 // Run watches routes and rules until ctx is canceled.
 func (c *RouteCheck) Run(ctx context.Context) error { return c.watch.Run(ctx, c.mayConflict) }
@@ -107,7 +107,7 @@ func (c *RouteCheck) linkName(index int) string {
 // Conflicts returns the routes and rules that override the remote and local pod CIDRs of mesh, which must already be
 // applied.
 func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
-	cidrs := slices.Clone(mesh.Unreachable)
+	cidrs := slices.Clone(mesh.LocalPodCIDRs)
 	for _, r := range mesh.Routes {
 		if r.Table != overlay.EgressTable && !overlay.IsLaneTable(r.Table) {
 			cidrs = append(cidrs, r.CIDR)
@@ -116,14 +116,14 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	c.checkedCIDRs.Store(&cidrs)
 	var out []overlay.RouteConflict
 	var podSources []netip.Prefix
-	for _, meshIP := range overlay.MeshAddresses(mesh.Unreachable) {
+	for _, meshIP := range overlay.MeshAddresses(mesh.LocalPodCIDRs) {
 		family := netlinkFamily(overlay.FamilyOf(meshIP))
 		rules, err := netwalk.ReadRoutingRules(c.ruleConn, uint8(family))
 		if err != nil {
 			return out, err
 		}
 		for _, r := range rules {
-			if !r.From.Contains(meshIP) && slices.ContainsFunc(mesh.Unreachable, r.From.Overlaps) {
+			if !r.From.Contains(meshIP) && slices.ContainsFunc(mesh.LocalPodCIDRs, r.From.Overlaps) {
 				podSources = append(podSources, r.From)
 			}
 		}
@@ -133,10 +133,10 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 		if err != nil {
 			return out, err
 		}
-		ordinary, selected := c.samplePackets(fib, meshIP, mesh.Unreachable)
-		conflicts := c.conflictsOf(fib, ordinary, ofFamily, mesh.Unreachable)
+		ordinary, selected := c.samplePackets(fib, meshIP, mesh.LocalPodCIDRs)
+		conflicts := c.conflictsOf(fib, ordinary, ofFamily, mesh.LocalPodCIDRs)
 		if len(conflicts) == 0 {
-			conflicts = c.conflictsOf(fib, selected, ofFamily, mesh.Unreachable)
+			conflicts = c.conflictsOf(fib, selected, ofFamily, mesh.LocalPodCIDRs)
 		}
 		out = append(out, conflicts...)
 	}

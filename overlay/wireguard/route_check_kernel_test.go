@@ -167,7 +167,7 @@ func TestConflictAfterManyHarmlessRulesIsFound(t *testing.T) {
 // It diverts the node's replies to pods.
 func TestRuleForNodeIPIsAConflict(t *testing.T) {
 	n, check := newRouteCheckNode(t, "10.244.2.2")
-	check.UseNodeIPs(func() []netip.Addr { return n.object.InternalIPs })
+	check.SetNodeIPs(func() []netip.Addr { return n.object.InternalIPs })
 	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
 	from := func(ip string) func(*netlink.Rule) {
 		return func(r *netlink.Rule) { r.Src = netlink.NewIPNet(net.ParseIP(ip)) }

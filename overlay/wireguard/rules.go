@@ -130,7 +130,7 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 
 // mustPrecedeRuleAt reports whether Kith's rules must move ahead of another program's rule with this priority.
 func mustPrecedeRuleAt(priority int) bool {
-	return overlay.FirstOvertakenPriority <= priority && priority <= overlay.LastRulePriority
+	return overlay.MinPrecedablePriority <= priority && priority <= overlay.LastRulePriority
 }
 
 func fromNetlinkRule(family overlay.Family, r netlink.Rule) overlay.Rule {

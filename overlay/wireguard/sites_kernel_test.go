@@ -31,7 +31,7 @@ func newSiteNetwork(tb testing.TB) siteNetwork {
 	for _, n := range l.nodes {
 		n.object.Labels = map[string]string{overlay.SiteLabel: n.object.Name}
 		n.object.NodeTraffic = overlay.FromOtherSites
-		n.object.Own = n.object.InternalIPs
+		n.object.InterfaceIPs = n.object.InternalIPs
 		all = append(all, n.object)
 	}
 	l.sites = overlay.NewSites(l.hub.object.Name, all)
@@ -120,7 +120,7 @@ func (s siteNetwork) configurePlainHubAndSpoke() {
 	}
 	s.reconcile()
 	for from, to := range map[*testNode]*testNode{s.a: s.b, s.b: s.a} {
-		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: s.hub.publicKeys()[0], Allow: to.object.PodCIDRs}}})
+		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: s.hub.publicKeys()[0], AddAllowedIPs: to.object.PodCIDRs}}})
 	}
 }
 

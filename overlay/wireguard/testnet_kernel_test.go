@@ -128,7 +128,7 @@ func modeFromEnv(tb testing.TB) wireguard.Mode {
 	tb.Helper()
 	mode, err := wireguard.ParseMode(os.Getenv("KITH_WIREGUARD"))
 	if err == nil && mode == wireguard.Auto {
-		mode, err = wireguard.Probe()
+		mode, err = wireguard.DetectMode()
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -154,7 +154,7 @@ type testNode struct {
 // addNode adds a node with the underlay address 172.31.0.N or fd00:31::N.
 func (tn *testNetwork) addNode(family overlay.Family) *testNode {
 	tn.tb.Helper()
-	keys, err := wireguard.LoadKeys(disk.Folder(tn.tb.TempDir()).File(wireguard.KeyFile))
+	keys, err := wireguard.LoadKeys(disk.Dir(tn.tb.TempDir()).File(wireguard.KeyFile))
 	if err != nil {
 		tn.tb.Fatal(err)
 	}
@@ -356,7 +356,7 @@ func (n *testNode) desiredMesh() overlay.Mesh {
 	if n.prober == nil {
 		return n.computeMesh()
 	}
-	return n.computeMesh().Within(n.prober.MTUs(), nil)
+	return n.computeMesh().ClampRouteMTUs(n.prober.MTUs(), nil)
 }
 
 // computeMesh returns the result of overlay.Compute for the node, without probed path MTUs.
@@ -397,7 +397,7 @@ func (n *testNode) plan() overlay.Plan {
 // awaitDevices creates the devices, or waits until wireguard-go has created them.
 func (n *testNode) awaitDevices() {
 	n.network.tb.Helper()
-	create := overlay.Plan{Steps: []overlay.Step{overlay.CreateDevice{}, overlay.CreateDevice{On: overlay.On{Lane: 1}}}}
+	create := overlay.Plan{Steps: []overlay.Step{overlay.CreateDevice{}, overlay.CreateDevice{LaneRef: overlay.LaneRef{Lane: 1}}}}
 	var err error
 	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		n.do(func() { err = n.dev.Apply(context.Background(), create) })

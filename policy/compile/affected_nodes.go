@@ -9,14 +9,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// maxSubjectMatches limits the work of NodesWithStake, which delays other updates.
+// maxSubjectMatches limits the work of CountNodesNeedingSync, which delays other updates.
 const maxSubjectMatches = 100_000
 
-// NodesWithStake returns an upper bound of the number of nodes on which PodStake reports a stake for a new pod. It
+// CountNodesNeedingSync returns an upper bound of the number of nodes on which PodSyncScope reports a stake for a new pod. It
 // returns false if the pod's namespace is unknown, or if the bound would take too long to compute. It reads every
 // policy in the cluster.
-func (c *Compiler) NodesWithStake(newPod identity.Pod) (count int, ok bool) {
-	newID := c.identities.Imagine(newPod)
+func (c *Compiler) CountNodesNeedingSync(newPod identity.Pod) (count int, ok bool) {
+	newID := c.identities.Preview(newPod)
 	if newID == nil {
 		return 0, false
 	}
@@ -53,7 +53,7 @@ func (c *Compiler) possibleSubjects(p policy.Policy) iter.Seq[*identity.Identity
 }
 
 // rulesMayWiden reports whether the rules of a policy in a namespace may allow more traffic once a pod with the given
-// identity becomes known. It covers the three cases of PodStake for a new pod.
+// identity becomes known. It covers the three cases of PodSyncScope for a new pod.
 func rulesMayWiden(namespace string, d policy.Direction, rules *policy.Rules, newID *identity.Identity) bool {
 	if rules == nil {
 		return false
@@ -65,7 +65,7 @@ func rulesMayWiden(namespace string, d policy.Direction, rules *policy.Rules, ne
 			return true
 		}
 		for _, peer := range r.Peers {
-			if peer.OfPods() && (r.Action == policy.Deny || peerSelects(namespace, peer, newID)) || !peer.OfPods() && resolvesNames {
+			if peer.SelectsPods() && (r.Action == policy.Deny || peerSelects(namespace, peer, newID)) || !peer.SelectsPods() && resolvesNames {
 				return true
 			}
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// BenchmarkNodesWithStake uses 1,000 nodes with 30,000 pods and as many policies, of which 20 name the new pod.
-func BenchmarkNodesWithStake(b *testing.B) {
+// BenchmarkCountNodesNeedingSync uses 1,000 nodes with 30,000 pods and as many policies, of which 20 name the new pod.
+func BenchmarkCountNodesNeedingSync(b *testing.B) {
 	const namespaces, workloads = 100, 3000
 	namespace := func(w int) string { return fmt.Sprint("team-", w%namespaces) }
 	app := func(w int) labels.Set { return labels.Set{"app": fmt.Sprint("app-", w%workloads)} }
@@ -32,7 +32,7 @@ func BenchmarkNodesWithStake(b *testing.B) {
 	}
 	c, newPod := CompilerOf(in), identity.Pod{Namespace: namespace(0), Name: "new", Labels: app(0)}
 	for b.Loop() {
-		nodes, _ := c.NodesWithStake(newPod)
+		nodes, _ := c.CountNodesNeedingSync(newPod)
 		b.ReportMetric(float64(nodes), "nodes")
 	}
 }

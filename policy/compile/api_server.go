@@ -9,7 +9,7 @@ import (
 
 // addAPIServerPeer adds the API server peer of r, if it has one, as rules for single IPs. ports holds the ports of r.
 func (b *groupBuilder) addAPIServerPeer(r policy.Rule, ports portSpec) {
-	if !r.NamesAPIServer() {
+	if !r.HasAPIServerPeer() {
 		return
 	}
 	b.dependsOnNodes = true

@@ -91,11 +91,11 @@ func (m *attachmentManager) refreshAddressOwners(addresses []netip.Addr) {
 		claims := m.interfacesByIP[addr]
 		if len(claims) == 0 {
 			delete(m.interfacesByIP, addr)
-			m.identities.Unpin(addr)
+			m.identities.DeleteLocalAllocation(addr)
 			continue
 		}
 		a := m.byInterface[claims[0]]
-		m.identities.Pin(addr, identity.Pin{Pod: a.Pod, UID: a.UID})
+		m.identities.SetLocalAllocation(addr, identity.PodRef{Pod: a.Pod, UID: a.UID})
 		for _, name := range claims {
 			m.dirty[name] = struct{}{}
 		}
@@ -143,7 +143,7 @@ func (m *attachmentManager) markAffected(changes identity.Changes, changedPolici
 	changedLabels := pendingEffects{m.policies, changedPendingIdentities(changes), map[policy.Name]bool{}}
 	for name, a := range m.byInterface {
 		_, podChanged := changes.Pods[a.Pod]
-		peersChanged := len(changedLabels.pending) > 0 && changedLabels.affect(m.identities.Match(a.Pod, a.UID))
+		peersChanged := len(changedLabels.pending) > 0 && changedLabels.affect(m.identities.LookupPod(a.Pod, a.UID))
 		// ClusterNetworkPolicies have no namespace, and can select any pod.
 		if podChanged || peersChanged || m.mayBeAffected(a, byNamespace[""]) || m.mayBeAffected(a, byNamespace[a.Pod.Namespace]) {
 			m.dirty[name] = struct{}{}
@@ -160,7 +160,7 @@ func (m *attachmentManager) mayBeAffected(a *attachmentState, changed []policy.N
 	if len(changed) > maxChangedPoliciesToCheck || len(changed) > 0 && dependsOnOverridden {
 		return true
 	}
-	subject := m.identities.Match(a.Pod, a.UID)
+	subject := m.identities.LookupPod(a.Pod, a.UID)
 	for _, n := range changed {
 		for _, ch := range m.chains.byPolicy[n] {
 			if slices.Contains(a.chains(), ch) {
@@ -198,7 +198,7 @@ func (m *attachmentManager) update() {
 // installAttachment adds the chains and elements of an attachment that is not in the ruleset. It does nothing while the
 // pod or its namespace is unknown, so the interface stays blocked unless the pod is closing.
 func (m *attachmentManager) installAttachment(a *attachmentState, pending pendingEffects) {
-	subject := m.identities.Match(a.Pod, a.UID)
+	subject := m.identities.LookupPod(a.Pod, a.UID)
 	switch {
 	case subject != nil:
 		a.podChains = m.chains.acquirePodChains(subject, confirmedLabels)
@@ -239,7 +239,7 @@ func (m *attachmentManager) attachmentElements(a *attachmentState) []ruleset.Ele
 	if len(own) == 0 {
 		return nil
 	}
-	es := []ruleset.ElementChange{{Set: ruleset.SetOpened, Key: ruleset.InterfaceKey(a.Interface)}}
+	es := []ruleset.ElementChange{{Set: ruleset.SetUnblocked, Key: ruleset.InterfaceKey(a.Interface)}}
 	for _, addr := range own {
 		es = append(es, ruleset.ElementChange{
 			Set: byFamily(addr, ruleset.SetPods4, ruleset.SetPods6),
@@ -253,7 +253,7 @@ func (m *attachmentManager) attachmentElements(a *attachmentState) []ruleset.Ele
 		for _, other := range own {
 			if other.Is4() == addr.Is4() {
 				es = append(es, ruleset.ElementChange{
-					Set: byFamily(addr, ruleset.SetSelf4, ruleset.SetSelf6), Key: ruleset.ExactKey(ruleset.AddrPart(addr), ruleset.AddrPart(other)),
+					Set: byFamily(addr, ruleset.SetSamePod4, ruleset.SetSamePod6), Key: ruleset.ExactKey(ruleset.AddrPart(addr), ruleset.AddrPart(other)),
 				})
 			}
 		}

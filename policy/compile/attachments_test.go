@@ -53,12 +53,12 @@ func TestInterfaceIsUnblockedOnlyWhenPodIsKnown(t *testing.T) {
 	for _, s := range steps {
 		s.event(c)
 		tx := c.Commit()
-		if got := c.Opened(veth.Interface); got != s.wantOpen {
+		if got := c.IsUnblocked(veth.Interface); got != s.wantOpen {
 			t.Errorf("%s: open is %t, want %t", s.name, got, s.wantOpen)
 		}
 		opens, chains := 0, 0
 		for _, e := range tx.AddElements {
-			if e.Opens() {
+			if e.UnblocksPod() {
 				opens++
 			} else if opens > 0 {
 				t.Errorf("%s: an element of %s comes after the elements that open the interface", s.name, e.Set)
@@ -95,7 +95,7 @@ func TestNamedPortResolvesPerPodInIPBlock(t *testing.T) {
 	in.Policies = []policy.Policy{{
 		Namespace: "coffee", Name: "named", Subject: mustSelector(t, "*"),
 		Egress: isolatingRules(policy.Rule{
-			Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.1.0/24")}}},
+			Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("10.244.1.0/24")}}},
 			Ports: []policy.Port{{Protocol: identity.TCP, Name: "my-http"}},
 		}),
 	}}
@@ -108,7 +108,7 @@ func TestNamedPortResolvesPerPodInIPBlock(t *testing.T) {
 	set := func() []string {
 		r := c.Ruleset()
 		for name := range r.Sets {
-			if strings.HasSuffix(name, ruleset.SetName4) {
+			if strings.HasSuffix(name, ruleset.SuffixNamedPort4) {
 				return formatElements(r, name)
 			}
 		}

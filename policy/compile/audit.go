@@ -9,7 +9,7 @@ import (
 )
 
 // auditState holds the policies in audit mode. They are stored separately from enforced policies so that they can never
-// reach the ruleset. They are used only to explain verdicts, through [Compiler.Part], and to monitor the DNS responses
+// reach the ruleset. They are used only to explain verdicts, through [Compiler.ClusterSubset], and to monitor the DNS responses
 // of their pods.
 type auditState struct {
 	policies    map[string]map[policy.Name]policy.Policy // keyed by namespace
@@ -26,7 +26,7 @@ func newAuditState() auditState {
 
 func (a auditState) put(p policy.Policy) {
 	a.delete(p.Key())
-	if p.NamesDomains() {
+	if p.HasDomainPeer() {
 		if a.withDomains[p.Namespace] == nil {
 			a.withDomains[p.Namespace] = map[policy.Name]struct{}{}
 		}
@@ -61,7 +61,7 @@ func (a auditState) count() (n int) {
 // the switch was deferred.
 func (s *policyStore) putDeferringAudit(p policy.Policy) (deferred bool) {
 	_, enforced := s.enforced[p.Key()]
-	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) {
+	if !enforced || p.Mode != policy.ModeUnset || !p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) {
 		s.put(p)
 		return false
 	}
@@ -85,7 +85,7 @@ func (s *policyStore) setNamespaceMode(namespace, mode string) {
 	if mode == "" {
 		delete(s.auditPolicies.namespaceModes, namespace)
 	}
-	if policy.Audits(before) != policy.Audits(mode) {
+	if policy.IsAuditMode(before) != policy.IsAuditMode(mode) {
 		s.reapplyNamespaceMode(namespace)
 	}
 }

@@ -27,19 +27,19 @@ func withRandomModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 }
 
 // TestAuditedPoliciesStayOutOfRuleset checks that the ruleset contains only enforced policies, whatever the order of
-// policy, namespace and mode changes. It also checks that the cluster subset from Compiler.Part is enough to predict
+// policy, namespace and mode changes. It also checks that the cluster subset from Compiler.ClusterSubset is enough to predict
 // the verdict if the audited policies were enforced.
 func TestAuditedPoliciesStayOutOfRuleset(t *testing.T) {
 	audited, differ := 0, 0
 	for seed := range testscale.Seeds(t, 80) {
 		r := random.New(seed)
 		cluster := withRandomModes(random.Cluster(r), r)
-		cluster.Answers = nil
+		cluster.DNSAnswers = nil
 		in := firstNodeInput(cluster)
 		if len(in.Policies) == 0 || len(in.Attachments) == 0 {
 			continue
 		}
-		withAudited := cluster.SetAside(time.Time{})
+		withAudited := cluster.SeparateUnenforced(time.Time{})
 		enforced := firstNodeInput(withAudited)
 		enforced.Namespaces = nil
 		for _, n := range cluster.Namespaces {
@@ -85,12 +85,12 @@ func checkAuditVerdicts(t *testing.T, c *Compiler, withAudited policy.Cluster, r
 	enforced := withAudited.AllEnforced()
 	for range 50 {
 		f := random.Flow(r, withAudited)
-		part := c.Part(f.Source, f.Destination)
+		part := c.ClusterSubset(f.Source, f.Destination)
 		for _, at := range []func(policy.Verdict) policy.Decision{
 			func(v policy.Verdict) policy.Decision { return v.Ingress }, func(v policy.Verdict) policy.Decision { return v.Egress },
 		} {
 			now, want := at(policy.Decide(withAudited, f)), at(policy.Decide(enforced, f))
-			would, differs := part.Audit(f, at(policy.Decide(part, f)))
+			would, differs := part.DecideAsIfEnforced(f, at(policy.Decide(part, f)))
 			if would.Allowed != want.Allowed || differs != (now.Allowed != want.Allowed) {
 				t.Fatalf("%+v: got the audit verdict %+v, want %+v", f, would, want)
 			}

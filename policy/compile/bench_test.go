@@ -19,7 +19,7 @@ func bigCluster(b testing.TB) Input {
 		prefix := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(100 + n), 0, 0}), 24)
 		in.Network.Nodes = append(in.Network.Nodes, policy.Node{
 			Name: fmt.Sprintf("node%d", n), PodCIDRs: []netip.Prefix{prefix},
-			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{172, 18, 0, byte(n)})}, Mesh: []netip.Addr{prefix.Addr().Next()},
+			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{172, 18, 0, byte(n)})}, MeshIPs: []netip.Addr{prefix.Addr().Next()},
 		})
 	}
 	for n := range 50 {
@@ -54,7 +54,7 @@ func bigClusterPod(i int) identity.Pod {
 func bigClusterPolicy(b testing.TB, i int) policy.Policy {
 	own := policy.Peer{OwnNamespace: true, Pods: mustSelector(b, fmt.Sprintf("app in (app%d,app%d)", i%20, (i+7)%20))}
 	team := policy.Peer{Namespaces: mustSelector(b, fmt.Sprintf("team=%d", i%10)), Pods: mustSelector(b, fmt.Sprintf("app=app%d", i%20))}
-	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.7.0/24")}}
+	block := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.7.0/24")}}
 	return policy.Policy{
 		Namespace: fmt.Sprintf("ns%d", i%50), Name: fmt.Sprintf("policy%d", i), Subject: mustSelector(b, fmt.Sprintf("tier=%d", i/50%3)),
 		Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{own, team}, Ports: []policy.Port{tcpPorts(8080, 8080), tcpPorts(9000, 9010)}}),
@@ -215,7 +215,7 @@ func BenchmarkHoles(b *testing.B) {
 	for _, p := range cidrPeers(8000) {
 		holes = append(holes, p.Block.CIDR)
 	}
-	benchmarkRule(b, []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, []policy.Port{tcpPorts(443, 443)})
+	benchmarkRule(b, []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, []policy.Port{tcpPorts(443, 443)})
 }
 
 // BenchmarkPortsOfIdentities compiles one rule with 2,000 ports that selects 10,000 pods of a few thousand identities.

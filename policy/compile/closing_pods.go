@@ -69,7 +69,7 @@ func (c *Compiler) updateClosingPods() {
 
 func (c *Compiler) nextClosingState(a *attachmentState) closingState {
 	s, now := a.closing, c.policies.schedule.now
-	if id := c.identities.Match(a.Pod, a.UID); id != nil {
+	if id := c.identities.LookupPod(a.Pod, a.UID); id != nil {
 		hasPendingLabels := id.Newest() != id
 		return closingState{lastIdentity: id, isOutdated: hasPendingLabels || s.isOutdated && id == s.lastIdentity}
 	}
@@ -80,7 +80,7 @@ func (c *Compiler) nextClosingState(a *attachmentState) closingState {
 		return closingState{}
 	}
 	// The namespace's labels may have changed since the deletion.
-	id := c.identities.Imagine(identity.Pod{Namespace: a.Pod.Namespace, Labels: s.lastIdentity.Labels().Map()})
+	id := c.identities.Preview(identity.Pod{Namespace: a.Pod.Namespace, Labels: s.lastIdentity.Labels().Map()})
 	if id == nil || c.isSelected(id) {
 		return closingState{}
 	}

@@ -7,48 +7,48 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Part returns the subset of the cluster that policy.Decide needs for a flow between the given IPs: the pods with those
+// ClusterSubset returns the subset of the cluster that policy.Decide needs for a flow between the given IPs: the pods with those
 // IPs, their namespaces, the policies that select them, all nodes, the API server and the DNS pods. It contains no DNS
 // answers. It includes pending labels, which policy.Decide ignores, and the policies that select them. The caller must
 // not modify the result.
-func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
-	part := policy.Cluster{Nodes: c.network.current.Nodes, APIServer: c.network.current.APIServer, DNS: c.groups.dns}
+func (c *Compiler) ClusterSubset(ips ...netip.Addr) policy.Cluster {
+	subset := policy.Cluster{Nodes: c.network.current.Nodes, APIServer: c.network.current.APIServer, DNS: c.groups.dns}
 	taken := map[policy.Name]struct{}{}
-	for _, a := range between {
-		p, known := c.identities.At(a)
+	for _, a := range ips {
+		p, known := c.identities.PodWithIP(a)
 		id := c.identities.Lookup(a)
 		if !known || id == nil {
 			continue
 		}
 		n := identity.Namespace{Name: p.Namespace, Labels: id.NamespaceLabels().Map()}
 		if newest := id.Newest(); newest != id {
-			p.Pending, n.Pending = new(newest.Labels()), new(newest.NamespaceLabels())
+			p.PendingLabels, n.PendingLabels = new(newest.Labels()), new(newest.NamespaceLabels())
 		}
-		part.Pods, part.Namespaces = append(part.Pods, p), append(part.Namespaces, n)
+		subset.Pods, subset.Namespaces = append(subset.Pods, p), append(subset.Namespaces, n)
 		for _, version := range bothVersions(id) {
-			c.addPoliciesOf(version, &part, taken)
+			c.addPoliciesOf(version, &subset, taken)
 		}
 	}
-	return part
+	return subset
 }
 
 // addPoliciesOf adds the policies that select a pod to part and to taken, unless they are in taken already.
-func (c *Compiler) addPoliciesOf(id *identity.Identity, part *policy.Cluster, taken map[policy.Name]struct{}) {
+func (c *Compiler) addPoliciesOf(id *identity.Identity, subset *policy.Cluster, taken map[policy.Name]struct{}) {
 	for _, namespace := range []string{id.Namespace(), ""} {
 		for q := range c.policies.policiesSelecting(namespace, id) {
 			if _, has := taken[q.Key()]; !has {
 				taken[q.Key()] = struct{}{}
-				if !q.Term.Covers(c.policies.schedule.now) {
-					part.Audited = append(part.Audited, q)
+				if !q.Window.Contains(c.policies.schedule.now) {
+					subset.Audited = append(subset.Audited, q)
 					continue
 				}
-				part.Policies = append(part.Policies, q)
+				subset.Policies = append(subset.Policies, q)
 			}
 		}
 		for name, q := range c.policies.auditPolicies.policies[namespace] {
 			if _, has := taken[name]; !has && selectsSubject(q, id) {
 				taken[name] = struct{}{}
-				part.Audited = append(part.Audited, q)
+				subset.Audited = append(subset.Audited, q)
 			}
 		}
 	}

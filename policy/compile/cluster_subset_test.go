@@ -12,13 +12,13 @@ import (
 )
 
 // TestClusterSubsetGivesSameVerdictAsWholeCluster checks, for every pair of pods, that policy.Decide gives the same
-// result on the subset from Compiler.Part as on the complete cluster.
+// result on the subset from Compiler.ClusterSubset as on the complete cluster.
 func TestClusterSubsetGivesSameVerdictAsWholeCluster(t *testing.T) {
 	denied := 0
 	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		cluster := random.Cluster(r)
-		cluster.Answers = nil
+		cluster.DNSAnswers = nil
 		c := CompilerOf(Input{
 			Pods: cluster.Pods, Namespaces: cluster.Namespaces, Policies: cluster.Policies, Network: Network{Node: "node1", Nodes: cluster.Nodes, APIServer: cluster.APIServer},
 		})
@@ -29,7 +29,7 @@ func TestClusterSubsetGivesSameVerdictAsWholeCluster(t *testing.T) {
 				}
 				f := policy.Flow{Source: from.Addresses[0], Destination: to.Addresses[0], Protocol: identity.TCP, Port: 80}
 				want := policy.Decide(cluster, f)
-				if d := cmp.Diff(want, policy.Decide(c.Part(f.Source, f.Destination), f)); d != "" {
+				if d := cmp.Diff(want, policy.Decide(c.ClusterSubset(f.Source, f.Destination), f)); d != "" {
 					t.Fatalf("seed %d, %+v (-whole +part):\n%s", seed, f, d)
 				}
 				if !want.Allowed {

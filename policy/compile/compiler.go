@@ -30,8 +30,8 @@ type Compiler struct {
 	desired     *desiredRuleset
 	revocations *revocationLog
 
-	closingPeriod time.Duration
-	standIns      []policy.Name // the policies that KeepIsolation has added
+	closingPeriod       time.Duration
+	placeholderPolicies []policy.Name // the policies that KeepIsolation has added
 }
 
 // nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.
@@ -70,7 +70,7 @@ func newCompilerWithHash(hash nameHashFunc) *Compiler {
 // the chains select.
 func (c *Compiler) recompute() {
 	identityChanges, policyChanges := c.identities.TakeChanges(), c.policies.takeChanges()
-	c.noteRevocations(identityChanges, policyChanges)
+	c.recordRevocations(identityChanges, policyChanges)
 	c.sets.recomputeIdentities(identityChanges)
 
 	stale := c.chains.staleChains(policyChanges)

@@ -58,7 +58,7 @@ func shuffledEvents(in Input, r *rand.Rand) []inputEvent {
 		old := p
 		old.Labels, old.Addresses = map[string]string{"app": "b"}, in.Pods[r.IntN(len(in.Pods))].Addresses
 		if r.IntN(4) == 0 {
-			old.Pending = new(identity.MakeLabels(p.Labels))
+			old.PendingLabels = new(identity.MakeLabels(p.Labels))
 		}
 		wrong := inputEvent(func(c *Compiler) { c.PutPod(old) })
 		if r.IntN(3) == 0 {
@@ -108,8 +108,8 @@ func TestIncrementalResultIsIndependentOfEventOrder(t *testing.T) {
 		}
 		if seed%2 == 0 {
 			donor := random.Cluster(r)
-			in.Pods[0].Pending = new(identity.MakeLabels(donor.Pods[0].Labels))
-			in.Namespaces[0].Pending = new(donor.Namespaces[0].LabelSet())
+			in.Pods[0].PendingLabels = new(identity.MakeLabels(donor.Pods[0].Labels))
+			in.Namespaces[0].PendingLabels = new(donor.Namespaces[0].LabelSet())
 		}
 		want := Compile(in)
 		c := NewCompiler()
@@ -160,7 +160,7 @@ func TestDiffTurnsOneRulesetIntoAnother(t *testing.T) {
 func TestDiffReplacesTableWhenSetTypeChanges(t *testing.T) {
 	want := Compile(coffeeCluster())
 	have := Compile(coffeeCluster())
-	have.Sets[ruleset.SetOwn4].Interval = false
+	have.Sets[ruleset.SetLocalPodCIDRs4].Interval = false
 	tx := ruleset.Diff(have, want)
 	if !tx.Replace {
 		t.Error("Replace is not set, although a set changes its type")

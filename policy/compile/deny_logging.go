@@ -22,12 +22,12 @@ func (ch *policyChain) denyRules(policies []policy.Name) []ruleset.Rule {
 	if !ch.logsDenials {
 		return []ruleset.Rule{policyDropRule(policies)}
 	}
-	report := func(when ruleset.Expr, suffix string) ruleset.Rule {
-		return rule.New(when, ruleset.Report{Note: ch.direction.String() + suffix, PerSecond: denyLogRate, Burst: denyLogBurst})
+	logRule := func(when ruleset.Expr, suffix string) ruleset.Rule {
+		return rule.New(when, ruleset.Log{Prefix: ch.direction.String() + suffix, PerSecond: denyLogRate, Burst: denyLogBurst})
 	}
-	rules := []ruleset.Rule{report(ruleset.Direction{Of: ruleset.Original}, ""), report(ruleset.Direction{Of: ruleset.Reply}, ruleset.ReplyNote)}
+	rules := []ruleset.Rule{logRule(ruleset.Direction{Of: ruleset.Original}, ""), logRule(ruleset.Direction{Of: ruleset.Reply}, ruleset.ReplyLogSuffix)}
 	if ch.hasUntrackedVariant() && ch.tier != policy.NetworkPolicy { // both variants share the chain of a Deny rule
-		rules = append(rules, report(isUntracked(), ""))
+		rules = append(rules, logRule(isUntracked(), ""))
 	}
 	return append(rules, policyDropRule(policies))
 }

@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// TestDenyLoggingCanBeToggled checks that Network.Reports adds and removes all log rules, including in chains that
+// TestDenyLoggingCanBeToggled checks that Network.LogDenials adds and removes all log rules, including in chains that
 // already exist.
 func TestDenyLoggingCanBeToggled(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = tieredPolicies(t)
 	with, without := Compile(in).String(), in
-	without.Network.Reports = false
+	without.Network.LogDenials = false
 	want := Compile(without).String()
 	if !strings.Contains(with, "log prefix") || strings.Contains(want, "log prefix") || strings.Contains(want, "_denied_") {
 		t.Error("want log rules if and only if Reports is set")

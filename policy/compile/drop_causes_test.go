@@ -22,13 +22,13 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 	t.Helper()
 	in := clusterWithNodeLabels()
 	in.Network.Exceptions = allExceptions()
-	in.Network.Vacated = []netip.Prefix{netip.MustParsePrefix("10.244.9.0/24"), netip.MustParsePrefix("fd00:9::/64")}
+	in.Network.ReleasedCIDRs = []netip.Prefix{netip.MustParsePrefix("10.244.9.0/24"), netip.MustParsePrefix("fd00:9::/64")}
 	in.Network.PodRanges = []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00::/24")}
-	in.Network.NextBlocks = []netip.Prefix{netip.MustParsePrefix("10.245.0.0/19"), netip.MustParsePrefix("fd01::/59")}
+	in.Network.NextPodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.245.0.0/19"), netip.MustParsePrefix("fd01::/59")}
 	in.Network.Egress = gatewayRulesOf(gatewayFor("coffeeshop", "one", "0.0.0.0/0", "::/0"))
 	everyone := mustSelector(t, "*")
 	pods := policy.Peer{Namespaces: everyone, Pods: everyone}
-	podCIDRs := []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}, {Block: &policy.Block{CIDR: netip.MustParsePrefix("fd00::/16")}}}
+	podCIDRs := []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}, {Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("fd00::/16")}}}
 	var manyClasses []policy.Rule
 	for i := range maxSequentialClasses + 1 {
 		manyClasses = append(manyClasses, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{nthCIDRPeer(i)}, Ports: nonAdjacentPorts(maxExpandedPorts + 1 + i)})
@@ -39,7 +39,7 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 		Tier: policy.Admin, Name: "domains", Priority: 2, Namespaces: everyone, Subject: everyone,
 		Egress: isolatingRules(policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"example.org"}}}, Ports: []policy.Port{tcpPorts(443, 443)}}),
 	}, policy.Policy{
-		Tier: policy.Baseline, Name: "scheduled", Namespaces: everyone, Subject: everyone, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)},
+		Tier: policy.Baseline, Name: "scheduled", Namespaces: everyone, Subject: everyone, Window: policy.EnforcementWindow{Until: time.Unix(1_800_000_000, 0)},
 		Ingress: isolatingRules(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{pods}, AllPorts: true}),
 	}, policy.Policy{
 		Namespace: "tea", Name: "ports", Subject: everyone, Egress: isolatingRules(
@@ -49,15 +49,15 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 		),
 	})
 	in.Policies = append(in.Policies, policy.Policy{Namespace: "tea", Name: "closed", Subject: mustSelector(t, "!app"), Ingress: isolatingRules()})
-	in.Pods[2].Pending = &identity.Labels{}
+	in.Pods[2].PendingLabels = &identity.Labels{}
 	edit(&in)
 	c := CompilerOf(in)
-	c.SetRate(100)
-	c.SetLimits([]Limit{
-		{Address: netip.MustParseAddr("10.244.1.10"), Side: Opens, PerSecond: 5},
-		{Address: netip.MustParseAddr("10.244.2.10"), Side: Answers, PerSecond: 5},
+	c.SetPodRateLimit(100)
+	c.SetRateLimits([]RateLimit{
+		{Address: netip.MustParseAddr("10.244.1.10"), Side: ClientSide, PerSecond: 5},
+		{Address: netip.MustParseAddr("10.244.2.10"), Side: ServerSide, PerSecond: 5},
 	})
-	c.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("172.18.0.3"), Size: 1500}, {Address: netip.MustParseAddr("fc00::3"), Size: 1400}})
+	c.SetConfirmedMTUs([]ruleset.ConfirmedMTU{{Address: netip.MustParseAddr("172.18.0.3"), Size: 1500}, {Address: netip.MustParseAddr("fc00::3"), Size: 1400}})
 	return c
 }
 
@@ -69,12 +69,12 @@ func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 	for _, fullKernel := range []bool{true, false} {
 		policyNames := map[string]bool{"no verdict": true}
 		c := allFeaturesCompiler(t, func(in *Input) {
-			in.Network.Resets, in.Network.Reports = fullKernel, fullKernel
+			in.Network.CanReset, in.Network.LogDenials = fullKernel, fullKernel
 			for _, p := range in.Policies {
 				policyNames[p.Key().String()] = true
 			}
 		})
-		causes, tiers := map[Cause]bool{OtherCause: true}, map[string]bool{}
+		causes, tiers := map[DropCause]bool{OtherCause: true}, map[string]bool{}
 		for name, chain := range c.Ruleset().Chains {
 			for _, r := range chain.Rules {
 				counts := slices.Contains(r.Exprs, ruleset.Expr(ruleset.Counter{}))
@@ -84,14 +84,14 @@ func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 				if !dropsOrRejects(r) {
 					continue
 				}
-				if tier, direction, ok := ruleset.DeciderOf(name); ok {
+				if tier, direction, ok := ruleset.ParseChainName(name); ok {
 					tiers[fmt.Sprint(tier, " ", direction)] = true
 					if slices.ContainsFunc(strings.Split(r.Comment, ","), func(s string) bool { return !policyNames[s] }) {
 						t.Errorf("%s: %s: want the names of policies as the comment", name, r)
 					}
 					continue
 				}
-				cause := CauseOf(name, lookedUpSets(r))
+				cause := DropCauseOf(name, lookedUpSets(r))
 				if causes[cause] = true; cause == OtherCause || r.Comment != string(cause) {
 					t.Errorf("%s: %s: the metrics count it as %q, want a known cause that equals the comment", name, r, cause)
 				}
@@ -100,7 +100,7 @@ func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 		if !fullKernel {
 			causes[UnassignedIP] = true // without a rule, the unreachable route answers
 		}
-		if d := cmp.Diff(slices.Sorted(slices.Values(Causes())), slices.Sorted(maps.Keys(causes))); d != "" {
+		if d := cmp.Diff(slices.Sorted(slices.Values(DropCauses())), slices.Sorted(maps.Keys(causes))); d != "" {
 			t.Errorf("causes with drop rules (-want +got):\n%s", d)
 		}
 		want := []string{"Admin egress", "Admin ingress", "Baseline egress", "Baseline ingress", "NetworkPolicy egress", "NetworkPolicy ingress"}
@@ -111,11 +111,11 @@ func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 }
 
 func TestTierAndDirectionAreParsedOnlyFromPolicyChainNames(t *testing.T) {
-	if tier, direction, ok := ruleset.DeciderOf("input"); ok {
+	if tier, direction, ok := ruleset.ParseChainName("input"); ok {
 		t.Errorf("DeciderOf(input) = %s, %s; want no policy chain", tier, direction)
 	}
 	name := ruleset.ChainName(policy.Baseline, policy.Egress, "0") + base.UntrackedSuffix
-	if tier, direction, ok := ruleset.DeciderOf(name); tier != policy.Baseline || direction != policy.Egress || !ok {
+	if tier, direction, ok := ruleset.ParseChainName(name); tier != policy.Baseline || direction != policy.Egress || !ok {
 		t.Errorf("DeciderOf(%s) = %s, %s; want Baseline, egress", name, tier, direction)
 	}
 }

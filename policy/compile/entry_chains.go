@@ -97,7 +97,7 @@ func (p *entryChainPool) acquireTierTarget(a *attachmentState, pass podChains, p
 		if next == last {
 			continue
 		}
-		before := ruleset.Before{Second: t.at.Unix()}
+		before := ruleset.TimeBefore{Second: t.at.Unix()}
 		if last == "" {
 			rules = append(rules, rule.New(before, ruleset.Verdict{Kind: ruleset.Return}))
 		} else {

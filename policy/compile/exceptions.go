@@ -16,8 +16,8 @@ type Exceptions struct {
 	// NodeAddresses are this node's IPs if it accepts their traffic from the tunnel, and empty otherwise. The first of
 	// each family is the source of the connections that it tunnels to other nodes' IPs.
 	NodeAddresses []netip.Addr
-	// FurtherSources maps another of NodeAddresses to the IPs of other nodes for which it is the source instead.
-	FurtherSources map[netip.Addr][]netip.Addr
+	// TargetsBySource maps another of NodeAddresses to the IPs of other nodes for which it is the source instead.
+	TargetsBySource map[netip.Addr][]netip.Addr
 	// OnlyFromKnownNodes admits traffic from the tunnel to NodeAddresses only from the IPs in NodeGuard. Replies to any
 	// other IP would leave unencrypted, as they would while the table lacks a node that the mesh already has.
 	OnlyFromKnownNodes bool
@@ -63,12 +63,12 @@ func ipFamilies() []ipFamily {
 	return []ipFamily{
 		{
 			ruleset.IPSource, ruleset.IPDestination, ruleset.OriginalDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4,
-			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetSameSitePods4, ruleset.SetLocal4, ruleset.SetCleartext4,
+			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetSameSitePods4, ruleset.SetLocalNodeIPs4, ruleset.SetCleartext4,
 			ruleset.SetPodTargets4, ruleset.SetDialedPorts4, ruleset.SetRequests4,
 		},
 		{
 			ruleset.IP6Source, ruleset.IP6Destination, ruleset.OriginalDestination6, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6,
-			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetSameSitePods6, ruleset.SetLocal6, ruleset.SetCleartext6,
+			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetSameSitePods6, ruleset.SetLocalNodeIPs6, ruleset.SetCleartext6,
 			ruleset.SetPodTargets6, ruleset.SetDialedPorts6, ruleset.SetRequests6,
 		},
 	}
@@ -127,7 +127,7 @@ func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
 		r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), rule.InSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
 	}
 	for _, source := range e.NodeAddresses {
-		if targets, ok := r.acquirePrefixList(f, hostPrefixes(e.FurtherSources[source])); ok {
+		if targets, ok := r.acquirePrefixList(f, hostPrefixes(e.TargetsBySource[source])); ok {
 			r.addNodeSourceNAT(rule.InSet(targets, f.destination), source)
 		}
 	}
@@ -167,7 +167,7 @@ func (r *exceptionRules) addPreviousPluginRules(f ipFamily) {
 		r.add("prerouting", rule.Accept(rule.InSet(sources, f.source), rule.InInterface(name)))
 		r.outsideMesh = append(r.outsideMesh, rule.Accept(rule.InSet(destinations, f.destination), rule.OutInterface(name)))
 		for _, icmp := range []uint8{1, 58} {
-			r.add(base.ChainErrors, rule.Goto(base.ChainMeshErrors, ruleset.Protocol{Number: icmp}, rule.InSet(destinations, f.source), rule.InInterface(name)))
+			r.add(base.ChainICMPErrors, rule.Goto(base.ChainMeshICMPErrors, ruleset.Protocol{Number: icmp}, rule.InSet(destinations, f.source), rule.InInterface(name)))
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (r *exceptionRules) addPreviousPluginRules(f ipFamily) {
 // too, but its cause means that a route is wrong, and raises an alert.
 func (r *exceptionRules) addDeletedNodeRule(f ipFamily) {
 	// A new Node's pod CIDR may overlap a deleted one, so only packets that leave outside the mesh may reach the rule.
-	if list, ok := r.acquirePrefixList(f, r.writer.current.Vacated); ok {
+	if list, ok := r.acquirePrefixList(f, r.writer.current.ReleasedCIDRs); ok {
 		r.outsideMesh = append(r.outsideMesh, rule.Drop(base.NodeDeleted, rule.InSet(list, f.destination)))
 	}
 }

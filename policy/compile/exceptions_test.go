@@ -15,7 +15,7 @@ func allExceptions() Exceptions {
 		NodeGuard: NodeGuard{
 			Addresses: mustAddrs("172.18.0.3", "fc00::3", "192.0.2.1"), SameSite: mustAddrs("172.18.0.3", "fc00::3"),
 			ExemptPorts: []ProtocolPort{{6, 6443}, {17, 51820}}, SiteExemptPorts: []ProtocolPort{{6, 10250}},
-			ExemptSources: []netip.Prefix{netip.MustParsePrefix("172.18.0.99/32")}, UnderlayMark: 0x4b000000, TunnelMark: 0x49000000, Labels: true,
+			ExemptSources: []netip.Prefix{netip.MustParsePrefix("172.18.0.99/32")}, UnderlayMark: 0x4b000000, TunnelMark: 0x49000000, HasConntrackLabels: true,
 			PodTargets: mustAddrs("172.18.0.3", "fc00::3", "172.18.0.4"), Resolvers: mustAddrs("172.18.0.4"), PodsMark: 0x47000000, LocalRepliesMark: 0x0f000000,
 		},
 		LaneMarks:          [2]uint32{0x90000000, 0xa0000000},
@@ -60,7 +60,7 @@ func TestTurningOffEncryptNodesKeepsOnlyChainsForPods(t *testing.T) {
 func TestTunneledIPChangeUpdatesOnlySetElements(t *testing.T) {
 	in := coffeeCluster()
 	in.Network.Exceptions = Exceptions{
-		NodeAddresses: mustAddrs("172.18.0.2"), NodeGuard: NodeGuard{Addresses: mustAddrs("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, Labels: true},
+		NodeAddresses: mustAddrs("172.18.0.2"), NodeGuard: NodeGuard{Addresses: mustAddrs("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, HasConntrackLabels: true},
 	}
 	c := CompilerOf(in)
 	c.Commit()

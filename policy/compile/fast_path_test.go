@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces Steady lists as eligible for the fast
+// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces FastPathInterfaces lists as eligible for the fast
 // path. The last pod is outside the policy's namespace, so it is always eligible.
 func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 	in := coffeeCluster()
@@ -24,7 +24,7 @@ func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 		want   []string
 	}{
 		"a plain policy":     {policy.Policy{Ingress: &policy.Rules{}, Egress: &policy.Rules{}}, all},
-		"a scheduled policy": {policy.Policy{Ingress: &policy.Rules{}, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)}}, all[1:]},
+		"a scheduled policy": {policy.Policy{Ingress: &policy.Rules{}, Window: policy.EnforcementWindow{Until: time.Unix(1_800_000_000, 0)}}, all[1:]},
 		"an FQDN rule":       {policy.Policy{Egress: &domain}, all[1:]},
 	} {
 		c.policy.Namespace = "coffee"
@@ -33,7 +33,7 @@ func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 		in.Policies = []policy.Policy{c.policy}
 		compiler := CompilerOf(in)
 		compiler.Commit()
-		if d := cmp.Diff(c.want, compiler.Steady()); d != "" {
+		if d := cmp.Diff(c.want, compiler.FastPathInterfaces()); d != "" {
 			t.Errorf("%s (-want +got):\n%s", name, d)
 		}
 	}

@@ -60,7 +60,7 @@ func (p *entryChainPool) firstPassRules(a *attachmentState, d base.Dispatcher) [
 // changedPendingIdentities returns the identities with pending labels that have appeared or gone.
 func changedPendingIdentities(changes identity.Changes) map[*identity.Identity]struct{} {
 	pending := map[*identity.Identity]struct{}{}
-	for _, ids := range []map[*identity.Identity]struct{}{changes.Appeared, changes.Gone} {
+	for _, ids := range []map[*identity.Identity]struct{}{changes.Added, changes.Removed} {
 		for id := range ids {
 			if id.Newest() != id {
 				pending[id] = struct{}{}

@@ -62,7 +62,7 @@ func TestNamespacesShareNoDomainObjects(t *testing.T) {
 	c := CompilerOf(in)
 	c.Commit()
 	c.DeletePolicy(other.Key())
-	deleted := slices.DeleteFunc(c.Commit().DeleteSets, func(name string) bool { return !ruleset.SpecOf(name).Learned })
+	deleted := slices.DeleteFunc(c.Commit().DeleteSets, func(name string) bool { return !ruleset.SpecOf(name).Dynamic })
 	if want := []string{"active4_b/n0.example", "active6_b/n0.example", "dns4_b/n0.example", "dns6_b/n0.example"}; !slices.Equal(slices.Sorted(slices.Values(deleted)), want) {
 		t.Errorf("deleted sets %v, want %v", deleted, want)
 	}
@@ -71,17 +71,17 @@ func TestNamespacesShareNoDomainObjects(t *testing.T) {
 	}
 }
 
-func TestPodsOfAuditedDomainRulesAreListeners(t *testing.T) {
+func TestPodsOfAuditedDomainRulesAreDNSClients(t *testing.T) {
 	in := tenantWithDomains(2, 1)
 	in.Policies[0].Mode, in.Policies[0].Subject = policy.Audit, mustSelector(t, "app=p1")
 	c := CompilerOf(in)
 	c.Commit()
-	got := c.Listeners()
+	got := c.DNSClients()
 	if l, listens := got[in.Pods[1].Addresses[0]]; len(got) != 1 || !listens || len(l.Sets()) > 0 {
 		t.Errorf("got listeners %v, want the selected pod without domains", got)
 	}
 	c.DeletePolicy(in.Policies[0].Key())
-	if c.Commit(); len(c.Listeners()) > 0 {
-		t.Errorf("without the policy: got listeners %v, want none", c.Listeners())
+	if c.Commit(); len(c.DNSClients()) > 0 {
+		t.Errorf("without the policy: got listeners %v, want none", c.DNSClients())
 	}
 }

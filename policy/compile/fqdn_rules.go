@@ -44,7 +44,7 @@ func (d scopedDomain) answerElement(pod, address netip.Addr) ruleset.ElementChan
 // IsSharedDomainSet reports whether one of a domain's sets is for ClusterNetworkPolicies, and so for all namespaces.
 func IsSharedDomainSet(name string) bool { return !strings.Contains(name, "/") }
 
-// OpenConnectionElement converts an element from [Listener.Lessons] into the element that lets only the established
+// OpenConnectionElement converts an element from [DNSClient.AnswerElements] into the element that lets only the established
 // connections between the same two IPs continue.
 func OpenConnectionElement(e ruleset.ElementChange) ruleset.ElementChange {
 	if domain, is4 := strings.CutPrefix(e.Set, ruleset.SetDNS4); is4 {
@@ -55,36 +55,36 @@ func OpenConnectionElement(e ruleset.ElementChange) ruleset.ElementChange {
 	return e
 }
 
-// Lessons converts DNS answers that local pods received into the set elements that let those pods reach the resolved
+// AnswerElements converts DNS answers that local pods received into the set elements that let those pods reach the resolved
 // IPs under their FQDN rules.
-func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
+func (c *Compiler) AnswerElements(answers []policy.DNSAnswer) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
-	listeners := c.Listeners()
+	clients := c.DNSClients()
 	for _, a := range c.attachments.byInterface {
 		for _, answer := range answers {
 			if answer.Pod == a.Pod && len(a.Addresses) > 0 {
-				out = append(out, listeners[a.Addresses[0]].Lessons(answer.Name, answer.Address)...)
+				out = append(out, clients[a.Addresses[0]].AnswerElements(answer.Name, answer.Address)...)
 			}
 		}
 	}
 	return out
 }
 
-// Listener is a local pod whose DNS responses must be inspected. It has no domains if all of its FQDN rules are in
+// DNSClient is a local pod whose DNS responses must be inspected. It has no domains if all of its FQDN rules are in
 // audit mode.
-type Listener struct {
+type DNSClient struct {
 	Interface        string // host veth; distinguishes the pod from a later one with the same IP
 	Namespace        string
 	Addresses        []netip.Addr
 	Domains          []policy.Domain // the domains in the pod's ClusterNetworkPolicies, sorted
 	NamespaceDomains []policy.Domain // the domains in the pod's NetworkPolicies, sorted
-	// OnlyRecorded is true for a pod without FQDN rules. Its responses only name the peers in flow records.
-	OnlyRecorded bool
+	// RecordOnly is true for a pod without FQDN rules. Its responses only name the peers in flow records.
+	RecordOnly bool
 }
 
-// Lessons returns the set elements to add when the pod resolves name to address: one for each matching domain and each
+// AnswerElements returns the set elements to add when the pod resolves name to address: one for each matching domain and each
 // pod IP of the same family. Those for ClusterNetworkPolicies come first.
-func (l Listener) Lessons(name policy.Domain, address netip.Addr) []ruleset.ElementChange {
+func (l DNSClient) AnswerElements(name policy.Domain, address netip.Addr) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
 	add := func(namespace string, domains []policy.Domain) {
 		for _, d := range domains {
@@ -100,8 +100,8 @@ func (l Listener) Lessons(name policy.Domain, address netip.Addr) []ruleset.Elem
 	return out
 }
 
-// Sets returns the names of the sets to which Lessons can add elements.
-func (l Listener) Sets() (names []string) {
+// Sets returns the names of the sets to which AnswerElements can add elements.
+func (l DNSClient) Sets() (names []string) {
 	add := func(namespace string, domains []policy.Domain) {
 		for _, name := range domains {
 			d := scopedDomain{namespace, name}
@@ -113,22 +113,22 @@ func (l Listener) Sets() (names []string) {
 	return names
 }
 
-// Listeners returns the local pods that have FQDN rules as of the last Commit, keyed by each of their IPs.
-func (c *Compiler) Listeners() map[netip.Addr]Listener {
+// DNSClients returns the local pods that have FQDN rules as of the last Commit, keyed by each of their IPs.
+func (c *Compiler) DNSClients() map[netip.Addr]DNSClient {
 	if len(c.sets.domainChains.domainRefs)+len(c.policies.auditPolicies.withDomains) == 0 {
-		return map[netip.Addr]Listener{}
+		return map[netip.Addr]DNSClient{}
 	}
-	out := c.AllListeners()
-	maps.DeleteFunc(out, func(_ netip.Addr, l Listener) bool { return l.OnlyRecorded })
+	out := c.AllDNSClients()
+	maps.DeleteFunc(out, func(_ netip.Addr, l DNSClient) bool { return l.RecordOnly })
 	return out
 }
 
-// AllListeners is like Listeners, but also returns the local pods without FQDN rules.
-func (c *Compiler) AllListeners() map[netip.Addr]Listener {
-	out := map[netip.Addr]Listener{}
+// AllDNSClients is like DNSClients, but also returns the local pods without FQDN rules.
+func (c *Compiler) AllDNSClients() map[netip.Addr]DNSClient {
+	out := map[netip.Addr]DNSClient{}
 	for _, a := range c.attachments.byInterface {
-		l := a.listener()
-		l.OnlyRecorded = !a.hasDomainRules() && !c.hasAuditedDomainRules(a)
+		l := a.dnsClient()
+		l.RecordOnly = !a.hasDomainRules() && !c.hasAuditedDomainRules(a)
 		for _, address := range a.Addresses {
 			if c.attachments.ownsAddress(a, address) {
 				out[address] = l
@@ -140,7 +140,7 @@ func (c *Compiler) AllListeners() map[netip.Addr]Listener {
 
 // hasAuditedDomainRules reports whether a policy in audit mode with FQDN rules selects the attachment's pod.
 func (c *Compiler) hasAuditedDomainRules(a *attachmentState) bool {
-	subject, audited := c.identities.Match(a.Pod, a.UID), c.policies.auditPolicies
+	subject, audited := c.identities.LookupPod(a.Pod, a.UID), c.policies.auditPolicies
 	if subject == nil {
 		return false
 	}
@@ -159,10 +159,10 @@ func (a *attachmentState) hasDomainRules() bool {
 	return slices.ContainsFunc(a.chains(), func(ch *policyChain) bool { return len(ch.domains) > 0 })
 }
 
-// listener returns the pod's Listener. It includes policies that are scheduled to start later, because the pod may
+// dnsClient returns the pod's DNSClient. It includes policies that are scheduled to start later, because the pod may
 // resolve a name now and still use the cached answer after such a policy has started.
-func (a *attachmentState) listener() Listener {
-	l := Listener{Interface: a.Interface, Namespace: a.Pod.Namespace, Addresses: a.Addresses}
+func (a *attachmentState) dnsClient() DNSClient {
+	l := DNSClient{Interface: a.Interface, Namespace: a.Pod.Namespace, Addresses: a.Addresses}
 	for _, ch := range a.chains() {
 		if ch.tier == policy.NetworkPolicy {
 			l.NamespaceDomains = sortedUnion(l.NamespaceDomains, ch.domains)

@@ -60,7 +60,7 @@ type gatewayRules struct {
 	icmp           ruleset.Protocol
 	selectedPods   string // name of the set of pods that any object selects
 	localPods      string // name of the set of this node's pod CIDRs
-	internal       string // name of the list of Rules.Internal
+	internal       string // name of the list of Rules.InternalCIDRs
 }
 
 // putGatewayChains writes the chains of egress gateways, or deletes them if there are none.
@@ -78,14 +78,14 @@ func (r *exceptionRules) putGatewayChains() {
 	}
 	families := ipFamilies()
 	for _, g := range []gatewayRules{
-		{r, rules, families[0], ruleset.OriginalSource, ruleset.ReplySource, ruleset.Protocol{Number: protocolICMP}, ruleset.SetGatewayPods4, ruleset.SetOwn4, ""},
-		{r, rules, families[1], ruleset.OriginalSource6, ruleset.ReplySource6, ruleset.Protocol{Number: protocolICMPv6}, ruleset.SetGatewayPods6, ruleset.SetOwn6, ""},
+		{r, rules, families[0], ruleset.OriginalSource, ruleset.ReplySource, ruleset.Protocol{Number: protocolICMP}, ruleset.SetGatewayPods4, ruleset.SetLocalPodCIDRs4, ""},
+		{r, rules, families[1], ruleset.OriginalSource6, ruleset.ReplySource6, ruleset.Protocol{Number: protocolICMPv6}, ruleset.SetGatewayPods6, ruleset.SetLocalPodCIDRs6, ""},
 	} {
 		g.addFamily()
 	}
 	// This rule drops packets from a closed veth. One commit both closes a pod's veth and deselects the pod, so a
 	// packet in flight may have matched no rule above.
-	r.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened)))
+	r.add(chainGatewayGuard, rule.Drop(string(NoGateway), rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetUnblocked)))
 	for _, spec := range gatewayChains {
 		r.writer.desired.putChain(ruleset.Chain{ChainSpec: spec, Rules: r.rulesByChain[spec.Name]})
 	}
@@ -94,16 +94,16 @@ func (r *exceptionRules) putGatewayChains() {
 func (g gatewayRules) addFamily() {
 	f := g.family
 	routed, hasRoutes := g.acquirePrefixList(f, g.Routed)
-	if !hasRoutes && !slices.ContainsFunc(g.Objects, func(o egress.Object) bool { return o.HasDestinationsLike(f.unspecified()) }) {
+	if !hasRoutes && !slices.ContainsFunc(g.Objects, func(o egress.Object) bool { return o.HasDestinationsInFamilyOf(f.unspecified()) }) {
 		return
 	}
-	g.internal, _ = g.acquirePrefixList(f, g.Internal)
+	g.internal, _ = g.acquirePrefixList(f, g.InternalCIDRs)
 	selected := rule.InSet(g.selectedPods, f.source)
 	g.add(chainGatewayRouting, rule.Goto(chainGatewaySteer, selected, rule.InInterface(VethPrefix+"*"), ruleset.Direction{Of: ruleset.Original}))
 	// IPVS chooses a Service's endpoint after prerouting. A new mark in a route chain repeats the route lookup.
 	g.add(chainGatewayIPVS, rule.Goto(chainGatewaySteer,
 		ruleset.Arrived{}, selected, rule.InSet(g.localPods, f.source), ruleset.Direction{Of: ruleset.Original}))
-	g.addReports()
+	g.addLogRules()
 	g.add(chainGatewayNAT, rule.Goto(chainGatewaySources, selected))
 	g.add(chainGatewayGuard,
 		rule.Jump(chainGatewayLeaving, rule.InSet(g.selectedPods, g.client), ruleset.Direction{Of: ruleset.Original}),
@@ -128,7 +128,7 @@ func (g gatewayRules) addFamily() {
 		g.add(chainGatewayReplies, rule.Drop(string(Unsolicited), rule.InSet(routed, f.source)))
 		// ICMP errors from routed destinations may arrive through the tunnel. gateway_replies has already verified that
 		// such an error belongs to a connection through the gateway.
-		g.add(base.ChainMeshErrors, rule.Goto(base.ChainICMPErrorTypes, rule.InSet(routed, f.source), rule.NotInSet(f.source, g.internal)))
+		g.add(base.ChainMeshICMPErrors, rule.Goto(base.ChainICMPErrorTypes, rule.InSet(routed, f.source), rule.NotInSet(f.source, g.internal)))
 	}
 	if slices.ContainsFunc(g.Objects, g.Serves) {
 		g.add(base.ChainFromMesh, rule.Jump(chainGatewayAdmit, selected))
@@ -165,7 +165,7 @@ func (g gatewayRules) addObject(o egress.Object) {
 	} else {
 		add(chainGatewaySteer, rule.Accept(fromPod, toDestination))
 	}
-	if source := o.SourceLike(f.unspecified(), g.Local); source.IsValid() && g.Serves(o) {
+	if source := o.SourceInFamilyOf(f.unspecified(), g.LocalIPs); source.IsValid() && g.Serves(o) {
 		permitted, _ := g.acquirePrefixList(f, hostPrefixes(o.Addresses))
 		if misrouted, ok := g.acquirePrefixList(f, g.MisroutedOf(o)); ok {
 			add(chainGatewayLeaving, rule.Drop(string(NoGateway), ofPod, rule.InSet(misrouted, f.destination)))
@@ -186,13 +186,13 @@ func (g gatewayRules) addObject(o egress.Object) {
 	g.add(chainGatewayUntracked, rule.Drop(string(NoGateway), fromPod, toDestination))
 }
 
-// addReports adds the rules that log the connections which no gateway delivers. They run before SNAT, because some
+// addLogRules adds the rules that log the connections which no gateway delivers. They run before SNAT, because some
 // kernels log only a packet's headers.
-func (g gatewayRules) addReports() {
+func (g gatewayRules) addLogRules() {
 	f := g.family
 	last := -1 // the last object that needs a rule
 	for i, o := range g.Objects {
-		if g.writer.current.Reports && slices.ContainsFunc(g.undelivered(o), func(p netip.Prefix) bool { return f.isInFamily(p.Addr()) }) {
+		if g.writer.current.LogDenials && slices.ContainsFunc(g.undelivered(o), func(p netip.Prefix) bool { return f.isInFamily(p.Addr()) }) {
 			last = i
 		}
 	}
@@ -203,7 +203,7 @@ func (g gatewayRules) addReports() {
 	for _, o := range g.Objects[:last+1] {
 		fromPod := rule.InSet(gatewayPodSet(o.Name, f.unspecified()), f.source)
 		if dropped, ok := g.acquirePrefixList(f, g.undelivered(o)); ok {
-			g.add(chainGatewayReport, rule.New(fromPod, rule.InSet(dropped, f.destination), ruleset.Report{Note: ruleset.NoGatewayNote, PerSecond: denyLogRate, Burst: denyLogBurst}))
+			g.add(chainGatewayReport, rule.New(fromPod, rule.InSet(dropped, f.destination), ruleset.Log{Prefix: ruleset.NoGatewayLogPrefix, PerSecond: denyLogRate, Burst: denyLogBurst}))
 		}
 		if destinations, ok := g.acquirePrefixList(f, o.Destinations); ok {
 			g.add(chainGatewayReport, rule.Return(fromPod, rule.InSet(destinations, f.destination)))

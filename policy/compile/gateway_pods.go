@@ -72,7 +72,7 @@ func (w *gatewayPodWriter) putSets() {
 	}
 	for _, o := range w.state.Objects {
 		for _, f := range ipFamilies() {
-			if o.HasDestinationsLike(f.unspecified()) {
+			if o.HasDestinationsInFamilyOf(f.unspecified()) {
 				want[gatewayPodSet(o.Name, f.unspecified())] = true
 			}
 		}
@@ -91,7 +91,7 @@ func (w *gatewayPodWriter) putSets() {
 func (w *gatewayPodWriter) selectingObjects(addr netip.Addr) (indexes []int) {
 	id, local := w.identities.Lookup(addr), len(w.attachments.interfacesByIP[addr]) > 0
 	for i, o := range w.state.Objects {
-		if id != nil && (local || w.state.Serves(o)) && o.HasDestinationsLike(addr) && o.Selects(id.NamespaceLabels(), id.Labels()) {
+		if id != nil && (local || w.state.Serves(o)) && o.HasDestinationsInFamilyOf(addr) && o.Selects(id.NamespaceLabels(), id.Labels()) {
 			indexes = append(indexes, i)
 		}
 	}

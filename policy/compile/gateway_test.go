@@ -30,8 +30,8 @@ func gatewayFor(app, node string, destinations ...string) egress.Object {
 func gatewayRulesOf(objects ...egress.Object) egress.Rules {
 	objects = egress.Resolve(objects)
 	return egress.Rules{
-		Node: "one", Objects: objects, Local: mustAddrs("192.0.2.10"), Routed: egress.RoutedRanges(objects, nil), Mark: 0x4d000000,
-		Internal: egress.InternalRanges(mustPrefixes("10.244.0.0/16", "fd00::/16", "172.18.0.2/31")),
+		Node: "one", Objects: objects, LocalIPs: mustAddrs("192.0.2.10"), Routed: egress.RoutedRanges(objects, nil), Mark: 0x4d000000,
+		InternalCIDRs: egress.InternalRanges(mustPrefixes("10.244.0.0/16", "fd00::/16", "172.18.0.2/31")),
 	}
 }
 
@@ -82,15 +82,15 @@ func TestLabelChangeThatLeavesAnEgressGatewayIsDeferred(t *testing.T) {
 	relabel := func(pod int, app string) string {
 		p := in.Pods[pod]
 		p.Labels = map[string]string{"app": app}
-		return fmt.Sprint(CompilerOf(in).PodStake(p))
+		return fmt.Sprint(CompilerOf(in).PodSyncScope(p))
 	}
 	const deferred, immediate = "{[] true} true", "{[] false} false"
 	for name, tt := range map[string]struct{ got, want string }{
 		"a local pod leaves":     {relabel(1, "other"), deferred},
 		"a local pod stays":      {relabel(1, "payment-processor"), immediate},
 		"a remote pod leaves":    {relabel(0, "other"), immediate},
-		"its namespace leaves":   {fmt.Sprint(CompilerOf(in).NamespaceStake(identity.Namespace{Name: "coffee"})), deferred},
-		"another namespace edit": {fmt.Sprint(CompilerOf(in).NamespaceStake(identity.Namespace{Name: "tea"})), immediate},
+		"its namespace leaves":   {fmt.Sprint(CompilerOf(in).NamespaceSyncScope(identity.Namespace{Name: "coffee"})), deferred},
+		"another namespace edit": {fmt.Sprint(CompilerOf(in).NamespaceSyncScope(identity.Namespace{Name: "tea"})), immediate},
 	} {
 		if tt.got != tt.want {
 			t.Errorf("%s: got %s, want %s", name, tt.got, tt.want)

@@ -64,14 +64,14 @@ func mustPrefixes(ps ...string) []netip.Prefix {
 
 // twoNodeNetwork returns a dual-stack cluster with two nodes, of which the first is the local one.
 func twoNodeNetwork() Network {
-	return Network{Node: "one", Resets: true, Reports: true, Nodes: []policy.Node{
+	return Network{Node: "one", CanReset: true, LogDenials: true, Nodes: []policy.Node{
 		{
 			Name: "one", PodCIDRs: mustPrefixes("10.244.1.0/24", "fd00:1::/64"),
-			Addresses: mustAddrs("172.18.0.2"), Mesh: mustAddrs("10.244.1.1", "fd00:1::1"),
+			Addresses: mustAddrs("172.18.0.2"), MeshIPs: mustAddrs("10.244.1.1", "fd00:1::1"),
 		},
 		{
 			Name: "two", PodCIDRs: mustPrefixes("10.244.2.0/24", "fd00:2::/64"),
-			Addresses: mustAddrs("172.18.0.3"), Mesh: mustAddrs("10.244.2.1", "fd00:2::1"),
+			Addresses: mustAddrs("172.18.0.3"), MeshIPs: mustAddrs("10.244.2.1", "fd00:2::1"),
 		},
 	}}
 }
@@ -125,7 +125,7 @@ func TestNetworkPoliciesMatchGoldenRulesets(t *testing.T) {
 	shop := policy.Peer{OwnNamespace: true, Pods: mustSelector(t, "app=coffeeshop")}
 	teamB := policy.Peer{Namespaces: mustSelector(t, "team=b"), Pods: everyone}
 	httpPort := policy.Port{Protocol: identity.TCP, Name: "my-http"}
-	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.1.0/24")}}
+	block := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.1.0/24")}}
 	tests := []struct {
 		name     string
 		policies []policy.Policy

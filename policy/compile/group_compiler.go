@@ -71,7 +71,7 @@ func (c *groupCompiler) releaseGroup(ch *policyChain, x *ruleGroup) {
 // canonical description. On a hash collision with another group of the chain, it hashes again with a counter.
 func (ch *policyChain) groupSetPrefix(a policy.Action, text string, hash nameHashFunc) string {
 	for n := 0; ; n++ {
-		prefix := ruleset.PrefixOfSets(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
+		prefix := ruleset.GroupSetPrefix(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
 		if !slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.setNamePrefix == prefix && x.canonicalRuleText != text }) {
 			return prefix
 		}
@@ -131,7 +131,7 @@ func onlyNamedPorts(p portSpec) portSpec { return portSpec{names: p.names} }
 func (b *groupBuilder) addPodPeers(p policy.Policy, peers []policy.Peer, ports portSpec) {
 	var sets []*peerSet
 	for _, peer := range peers {
-		if peer.OfPods() {
+		if peer.SelectsPods() {
 			sets = append(sets, b.compiler.peers.acquire(p.Namespace, peer, b.chain, b.compiler.identities))
 		}
 	}
@@ -192,7 +192,7 @@ func (b *groupBuilder) addIPRanges(r keyedRanges, ports portSpec) {
 	if len(ports.names) > 0 {
 		b.namedPortBlocks = append(b.namedPortBlocks, namedPortBlock{r.ranges, newPortNameSet(ports.names)})
 		for _, r := range r.ranges {
-			b.setSuffixes[byFamily(r.from, ruleset.SetName4, ruleset.SetName6)] = struct{}{}
+			b.setSuffixes[byFamily(r.from, ruleset.SuffixNamedPort4, ruleset.SuffixNamedPort6)] = struct{}{}
 		}
 	}
 }

@@ -74,7 +74,7 @@ func BenchmarkChainsOfAMonster(b *testing.B) {
 	c.Commit()
 	p := policy.Policy{Namespace: "ns0", Name: "monster", Subject: mustSelector(b, "*")}
 	for n := 0; b.Loop(); n++ {
-		p.Egress = isolatingRules(policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(32_000 - n)}}}, Ports: nonAdjacentPorts(30_000)})
+		p.Egress = isolatingRules(policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(32_000 - n)}}}, Ports: nonAdjacentPorts(30_000)})
 		c.PutPolicy(p)
 		c.Commit()
 	}
@@ -109,7 +109,7 @@ func BenchmarkMonster(b *testing.B) {
 	}
 	anybody := policy.Peer{Namespaces: mustSelector(b, "*"), Pods: mustSelector(b, "*")}
 	block := func(i int) policy.Peer {
-		return policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(i >> 16), byte(i >> 8), byte(i)}), 32)}}
+		return policy.Peer{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(i >> 16), byte(i >> 8), byte(i)}), 32)}}
 	}
 	ports := func(first, n int) (out []policy.Port) {
 		for i := range n {
@@ -121,14 +121,14 @@ func BenchmarkMonster(b *testing.B) {
 		name  string
 		rules []policy.Rule
 	}{
-		{"holes", []policy.Rule{{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(65_000)}}}, Ports: ports(1, 9)}}},
+		{"holes", []policy.Rule{{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(65_000)}}}, Ports: ports(1, 9)}}},
 		{"networks", []policy.Rule{{Peers: generateSlice(32_000, func(i int) policy.Peer { return block(2 * i) }), Ports: ports(1, 30_000)}}},
 		{"a rule for each network and port", rules(20_000, func(i int) policy.Rule { return policy.Rule{Peers: []policy.Peer{block(2 * i)}, Ports: ports(i, 1)} })},
 		{"nested ranges of ports", rules(3000, func(i int) policy.Rule {
 			return policy.Rule{Peers: generateSlice(20, func(n int) policy.Peer { return block(64*i + 2*n) }), Ports: []policy.Port{tcpPorts(uint16(i+1), 60_000)}}
 		})},
 		{"nested networks", rules(3000, func(i int) policy.Rule {
-			return policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(19)[:i%20]}}}, Ports: ports(i, 1)}
+			return policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(19)[:i%20]}}}, Ports: ports(i, 1)}
 		})},
 		{"broad selectors", rules(31, func(i int) policy.Rule {
 			return policy.Rule{Peers: []policy.Peer{{Namespaces: mustSelector(b, "*"), Pods: mustSelector(b, fmt.Sprintf("app!=a%d", i))}}, Ports: ports(i, 1)}

@@ -34,21 +34,21 @@ type Network struct {
 	Node      string // name of the local node in Nodes
 	Nodes     []policy.Node
 	APIServer []netip.AddrPort // endpoints of the Service default/kubernetes
-	// APIService is the IP that the agent dials for the API server. Neither PodRanges nor NextBlocks drop connections to
+	// APIService is the IP that the agent dials for the API server. Neither PodRanges nor NextPodCIDRs drop connections to
 	// it, because an agent that is cut off cannot learn that the API server has moved there.
 	APIService netip.Addr
 	// pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
-	Vacated []netip.Prefix
+	ReleasedCIDRs []netip.Prefix
 	// PodRanges are the addresses that only pods can have, including those of Nodes that are not in Nodes yet. Traffic
 	// to them leaves only through the tunnel. For enforce.Input, nil means "unknown", and keeps the table's ranges.
 	PodRanges []netip.Prefix
-	// NextBlocks may become the pod CIDRs of new Nodes. Pods' new connections to them are dropped unless the table has
+	// NextPodCIDRs may become the pod CIDRs of new Nodes. Pods' new connections to them are dropped unless the table has
 	// ruleset.NodeLease.
-	NextBlocks   []netip.Prefix
+	NextPodCIDRs []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
-	Resets       bool // the kernel can reject with a TCP RST; used for lost conntrack entries and for IPs without a pod
-	Reports      bool // packets that policies deny are logged to NFLOG
+	CanReset     bool // the kernel can reject with a TCP RST; used for lost conntrack entries and for IPs without a pod
+	LogDenials   bool // packets that policies deny are logged to NFLOG
 	Exceptions   Exceptions
 	Egress       egress.Rules // the cluster's EgressGateways
 }
@@ -71,18 +71,18 @@ type Ports struct {
 	Announce  uint16 // UDP port for pod IP announcements, on the mesh IPs
 }
 
-// Side selects whether a Limit applies to an IP as the client or as the server of connections.
+// Side selects whether a RateLimit applies to an IP as the client or as the server of connections.
 type Side uint8
 
-// The sides of a Limit. Opens limits the new connections from the IP, as a client. Answers limits the new connections
+// The sides of a RateLimit. ClientSide limits the new connections from the IP, as a client. ServerSide limits the new connections
 // to the IP, as a server, from clients that are not pods.
 const (
-	Opens Side = iota
-	Answers
+	ClientSide Side = iota
+	ServerSide
 )
 
-// Limit caps the new connections per second for one IP, in addition to the limit that SetRate sets for all local pods.
-type Limit struct {
+// RateLimit caps the new connections per second for one IP, in addition to the limit that SetPodRateLimit sets for all local pods.
+type RateLimit struct {
 	Address   netip.Addr
 	Side      Side
 	PerSecond uint32

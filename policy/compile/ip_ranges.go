@@ -19,7 +19,7 @@ func prefixRange(p netip.Prefix) addrRange {
 }
 
 // keyPart returns the range as one field of an nftables set key.
-func (r addrRange) keyPart() ruleset.Part { return ruleset.RangePart(r.from, r.to) }
+func (r addrRange) keyPart() ruleset.KeyPart { return ruleset.RangePart(r.from, r.to) }
 
 func (r addrRange) contains(a netip.Addr) bool {
 	return a.BitLen() == r.from.BitLen() && r.from.Compare(a) <= 0 && a.Compare(r.to) <= 0
@@ -75,12 +75,12 @@ func subtractRanges(r addrRange, holes []addrRange) []addrRange {
 }
 
 // nodeRanges returns the IPs of the nodes that peer p selects, including their mesh IPs. The rule's action decides
-// which of a node's other IPs are included; see [policy.Node.KnownBy].
+// which of a node's other IPs are included; see [policy.Node.IPsForAction].
 func nodeRanges(p policy.Peer, action policy.Action, nodes []policy.Node) []addrRange {
 	var out []addrRange
 	for _, n := range nodes {
 		if p.Nodes.Matches(labels.Set(n.Labels)) {
-			for _, a := range slices.Concat(n.KnownBy(action), n.Mesh) {
+			for _, a := range slices.Concat(n.IPsForAction(action), n.MeshIPs) {
 				out = append(out, addrRange{a, a})
 			}
 		}
@@ -89,7 +89,7 @@ func nodeRanges(p policy.Peer, action policy.Action, nodes []policy.Node) []addr
 }
 
 // ipBlockRanges returns the ranges of an ipBlock: its CIDR minus its exceptions.
-func ipBlockRanges(b policy.Block) []addrRange {
+func ipBlockRanges(b policy.IPBlock) []addrRange {
 	if !b.CIDR.IsValid() {
 		return nil
 	}
@@ -106,8 +106,8 @@ func ipBlockRanges(b policy.Block) []addrRange {
 func alignMeshIPs(blocks []addrRange, action policy.Action, nodes []policy.Node) []addrRange {
 	var in, out []addrRange
 	for _, n := range nodes {
-		for _, mesh := range n.Mesh {
-			covered, contained := rangesContain(blocks, n.Behind(mesh, action)), rangesContain(blocks, mesh)
+		for _, mesh := range n.MeshIPs {
+			covered, contained := rangesContain(blocks, n.NodeIPForMeshIP(mesh, action)), rangesContain(blocks, mesh)
 			switch {
 			case covered && !contained:
 				in = append(in, addrRange{mesh, mesh})

@@ -54,7 +54,7 @@ func TestIPBlockOmitsExceptedCIDRsAndCoversTunnelIPsOfMatchingNodes(t *testing.T
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := policy.Block{CIDR: netip.MustParsePrefix(tt.cidr), Except: mustPrefixes(tt.except...)}
+			b := policy.IPBlock{CIDR: netip.MustParsePrefix(tt.cidr), Except: mustPrefixes(tt.except...)}
 			if d := cmp.Diff(tt.want, formatRanges(mergeRanges(alignMeshIPs(mergeRanges(ipBlockRanges(b)), policy.Accept, nodes)))); d != "" {
 				t.Errorf("(-want +got)\n%s", d)
 			}
@@ -86,7 +86,7 @@ func TestRangeSubtractionRemovesExactlyTheExcludedIPs(t *testing.T) {
 
 // TestBlockListsHoldSinglePortsWithoutOverlap checks the restriction that ruleset.ListBlock4 explains.
 func TestBlockListsHoldSinglePortsWithoutOverlap(t *testing.T) {
-	wide := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/16")}}
+	wide := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.0.0/16")}}
 	in := clusterWithEgressRules(nil,
 		policy.Rule{Peers: cidrPeers(1), Ports: []policy.Port{tcpPorts(65533, 65535)}},
 		policy.Rule{Peers: []policy.Peer{wide}, Ports: []policy.Port{tcpPorts(65534, 65534)}},

@@ -31,23 +31,23 @@ func (c *Compiler) KeepIsolation(namespace string, table ruleset.Ruleset) {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		others := labelSets{Selector: labels.Everything(), keys: keys, isInverted: true}
 		for _, a := range c.attachments.byInterface {
-			id := c.identities.Match(a.Pod, a.UID)
-			if _, wasOpen := elementOf(table, ruleset.SetOpened, ruleset.InterfaceKey(a.Interface)); !wasOpen || id == nil || a.Pod.Namespace != namespace {
+			id := c.identities.LookupPod(a.Pod, a.UID)
+			if _, wasOpen := elementOf(table, ruleset.SetUnblocked, ruleset.InterfaceKey(a.Interface)); !wasOpen || id == nil || a.Pod.Namespace != namespace {
 				continue
 			}
 			others.sets = append(others.sets, id.Labels())
 			pod := labelSets{Selector: labels.Everything(), keys: keys, sets: []identity.Labels{id.Labels()}}
-			for i, term := range isolationTerms(table, a.Addresses, d) {
-				c.putStandIn(namespace, d, fmt.Sprintf("-%s-%d", a.Interface, i), pod, term)
+			for i, window := range isolationWindows(table, a.Addresses, d) {
+				c.putPlaceholderPolicy(namespace, d, fmt.Sprintf("-%s-%d", a.Interface, i), pod, window)
 			}
 		}
-		c.putStandIn(namespace, d, "", others, policy.Term{})
+		c.putPlaceholderPolicy(namespace, d, "", others, policy.EnforcementWindow{})
 	}
 }
 
 // EndKeptIsolation undoes KeepIsolation.
 func (c *Compiler) EndKeptIsolation(namespace string) {
-	c.standIns = slices.DeleteFunc(c.standIns, func(name policy.Name) bool {
+	c.placeholderPolicies = slices.DeleteFunc(c.placeholderPolicies, func(name policy.Name) bool {
 		if name.Namespace == namespace {
 			c.DeletePolicy(name)
 		}
@@ -55,16 +55,16 @@ func (c *Compiler) EndKeptIsolation(namespace string) {
 	})
 }
 
-// putStandIn adds a policy without rules, under a name that the API server does not accept for a NetworkPolicy.
-func (c *Compiler) putStandIn(namespace string, d policy.Direction, suffix string, subject labelSets, term policy.Term) {
-	p := policy.Policy{Namespace: namespace, Name: "kith:terminating-" + d.String() + suffix, Subject: subject, Mode: policy.Enforce, Term: term}
+// putPlaceholderPolicy adds a policy without rules, under a name that the API server does not accept for a NetworkPolicy.
+func (c *Compiler) putPlaceholderPolicy(namespace string, d policy.Direction, suffix string, subject labelSets, window policy.EnforcementWindow) {
+	p := policy.Policy{Namespace: namespace, Name: "kith:terminating-" + d.String() + suffix, Subject: subject, Mode: policy.Enforce, Window: window}
 	if d == policy.Ingress {
 		p.Ingress = &policy.Rules{}
 	} else {
 		p.Egress = &policy.Rules{}
 	}
 	c.PutPolicy(p)
-	c.standIns = append(c.standIns, policy.Name{Namespace: namespace, Name: p.Name})
+	c.placeholderPolicies = append(c.placeholderPolicies, policy.Name{Namespace: namespace, Name: p.Name})
 }
 
 // labelSets is a selector that matches exactly some label sets, or all others. The API's selectors cannot express that.
@@ -87,38 +87,38 @@ func (s labelSets) Matches(l labels.Labels) bool {
 	})
 }
 
-// isolationTerms returns the windows in which a table applies a NetworkPolicy to a local pod's IPs in one direction.
-func isolationTerms(table ruleset.Ruleset, ips []netip.Addr, d policy.Direction) (terms []policy.Term) {
+// isolationWindows returns the windows in which a table applies a NetworkPolicy to a local pod's IPs in one direction.
+func isolationWindows(table ruleset.Ruleset, ips []netip.Addr, d policy.Direction) (windows []policy.EnforcementWindow) {
 	// visit follows entry chains and timed chains. Each rule of a timed chain applies from the end of the one before.
-	var visit func(name string, term policy.Term)
-	visit = func(name string, term policy.Term) {
+	var visit func(name string, window policy.EnforcementWindow)
+	visit = func(name string, window policy.EnforcementWindow) {
 		chain := table.Chains[name]
 		if chain == nil || !strings.HasPrefix(name, "tiers_") && !strings.HasPrefix(name, "timed_") {
-			if tier, _, isPolicyChain := ruleset.DeciderOf(name); isPolicyChain && tier == policy.NetworkPolicy && !slices.Contains(terms, term) {
-				terms = append(terms, term)
+			if tier, _, isPolicyChain := ruleset.ParseChainName(name); isPolicyChain && tier == policy.NetworkPolicy && !slices.Contains(windows, window) {
+				windows = append(windows, window)
 			}
 			return
 		}
 		for _, r := range chain.Rules {
 			for _, e := range r.Exprs {
 				switch e := e.(type) {
-				case ruleset.Before:
-					term.Until = time.Unix(e.Second, 0).UTC()
+				case ruleset.TimeBefore:
+					window.Until = time.Unix(e.Second, 0).UTC()
 				case ruleset.Verdict:
-					visit(e.Chain, term)
+					visit(e.Chain, window)
 				}
 			}
-			term = policy.Term{From: term.Until}
+			window = policy.EnforcementWindow{From: window.Until}
 		}
 	}
 	for _, dispatcher := range base.Dispatchers() {
 		for _, ip := range ips {
 			if entry, _ := elementOf(table, dispatcher.VerdictMaps[byFamily(ip, 0, 1)], ruleset.ExactKey(ruleset.AddrPart(ip))); dispatcher.Direction == d {
-				visit(entry.Verdict.Chain, policy.Term{})
+				visit(entry.Verdict.Chain, policy.EnforcementWindow{})
 			}
 		}
 	}
-	return terms
+	return windows
 }
 
 func elementOf(table ruleset.Ruleset, set string, key ruleset.Key) (value ruleset.Value, found bool) {

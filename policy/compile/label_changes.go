@@ -10,28 +10,28 @@ import (
 	"github.com/kithnet/kith/policy/egress"
 )
 
-// Stake names the policies that must be synced from the API server before a label change is applied, because applying
+// SyncScope names the policies that must be synced from the API server before a label change is applied, because applying
 // the change against stale policies could widen access. They are the NetworkPolicies in Namespaces, and all
 // ClusterNetworkPolicies.
-type Stake struct {
+type SyncScope struct {
 	Namespaces []string // sorted
 	// EgressGateways is set if the change takes a local pod out of an EgressGateway. Those objects must be synced too,
 	// because a newer one may select the pod instead.
 	EgressGateways bool
 }
 
-// PodStake reports whether updating a pod to the labels and named ports of p could widen access, under the policies
+// PodSyncScope reports whether updating a pod to the labels and named ports of p could widen access, under the policies
 // that currently apply to local pods. It also returns the policies that must be synced before the update. It may return
 // false positives, but never false negatives.
-func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
-	newID := c.identities.Imagine(p)
-	// A pod in an unknown namespace has no identity, so its labels have no effect yet. NamespaceStake does the check
+func (c *Compiler) PodSyncScope(p identity.Pod) (SyncScope, bool) {
+	newID := c.identities.Preview(p)
+	// A pod in an unknown namespace has no identity, so its labels have no effect yet. NamespaceSyncScope does the check
 	// when the namespace appears.
 	if newID == nil || c.identities.SameLabels(p) {
-		return Stake{}, false
+		return SyncScope{}, false
 	}
 	c.recomputeChains()
-	oldID := c.identities.Match(p.Key(), p.UID)
+	oldID := c.identities.LookupPod(p.Key(), p.UID)
 	affected := c.peers.chainsThatMayWiden(oldID, newID)
 	namespaces := map[string]struct{}{}
 	if oldID != nil {
@@ -51,20 +51,20 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 		namespaces[p.Namespace], mayWiden = struct{}{}, true
 	}
 	deselects := oldID != nil && mayDeselect(c.network.current.Egress.Objects, oldID, newID) && c.attachments.isLocalPod(p.Key())
-	return Stake{slices.Sorted(maps.Keys(namespaces)), deselects}, mayWiden || deselects
+	return SyncScope{slices.Sorted(maps.Keys(namespaces)), deselects}, mayWiden || deselects
 }
 
-// NamespaceStake reports whether updating a namespace to n could widen access, by changing the result of a selector that
+// NamespaceSyncScope reports whether updating a namespace to n could widen access, by changing the result of a selector that
 // applies on this node or by switching the namespace's policies to audit mode. It also returns the policies that must be
 // synced before the update.
-func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
-	ownPolicies := policy.Audits(n.Mode) && !policy.Audits(c.policies.auditPolicies.namespaceModes[n.Name])
+func (c *Compiler) NamespaceSyncScope(n identity.Namespace) (SyncScope, bool) {
+	ownPolicies := policy.IsAuditMode(n.Mode) && !policy.IsAuditMode(c.policies.auditPolicies.namespaceModes[n.Name])
 	before, known := c.identities.KnownNamespace(n.Name)
 	// A known namespace is compared even if it has no pods, because the caller may have deferred its first pod, with a
 	// Stake that holds only for the current labels.
 	sameLabels := known && slices.Equal(before.LabelSet(), n.LabelSet()) || !known && c.identities.SameNamespace(n)
 	if sameLabels && !ownPolicies {
-		return Stake{}, false
+		return SyncScope{}, false
 	}
 	c.recomputeChains()
 	var affected []*policyChain
@@ -89,17 +89,17 @@ func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	deselects := known && slices.ContainsFunc(c.network.current.Egress.Objects, func(o egress.Object) bool {
 		return o.SelectsNamespace(before.LabelSet()) && !o.SelectsNamespace(n.LabelSet())
 	}) && c.attachments.hasLocalPodIn(n.Name)
-	return Stake{slices.Sorted(maps.Keys(namespaces)), deselects}, deselects || len(affected) > 0 || ownPolicies && len(c.chains.byName) > 0
+	return SyncScope{slices.Sorted(maps.Keys(namespaces)), deselects}, deselects || len(affected) > 0 || ownPolicies && len(c.chains.byName) > 0
 }
 
 // SameLabels reports whether the pod is already known with the same labels and named ports.
 func (c *Compiler) SameLabels(p identity.Pod) bool { return c.identities.SameLabels(p) }
 
-// Attached reports whether a pod has an interface on this node.
-func (c *Compiler) Attached(k identity.PodKey) bool { return c.attachments.isLocalPod(k) }
+// IsAttached reports whether a pod has an interface on this node.
+func (c *Compiler) IsAttached(k identity.PodKey) bool { return c.attachments.isLocalPod(k) }
 
-// Known returns the stored version of a pod, without its IPs.
-func (c *Compiler) Known(k identity.PodKey) (identity.Pod, bool) { return c.identities.Known(k) }
+// KnownPod returns the stored version of a pod, without its IPs.
+func (c *Compiler) KnownPod(k identity.PodKey) (identity.Pod, bool) { return c.identities.KnownPod(k) }
 
 // KnownNamespace returns the stored labels and mode of a namespace.
 func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
@@ -243,14 +243,14 @@ func (s *policyStore) subjectMayGainAccess(oldID, newID *identity.Identity) bool
 func (s *policyStore) mayAllowMore(p policy.Policy, others map[policy.Name]struct{}) bool {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		switch {
-		case p.In(d) == nil:
+		case p.RulesFor(d) == nil:
 		case p.Tier != policy.NetworkPolicy:
-			if slices.ContainsFunc(*p.In(d), func(r policy.Rule) bool { return r.Action != policy.Deny }) {
+			if slices.ContainsFunc(*p.RulesFor(d), func(r policy.Rule) bool { return r.Action != policy.Deny }) {
 				return true
 			}
 		default:
 			for n := range others {
-				if o := s.enforced[n]; o.Tier != policy.Admin && o.In(d) != nil {
+				if o := s.enforced[n]; o.Tier != policy.Admin && o.RulesFor(d) != nil {
 					return true
 				}
 			}

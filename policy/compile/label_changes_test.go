@@ -10,7 +10,7 @@ import (
 )
 
 // TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess gives an isolated pod a label that makes one more policy select it.
-// PodStake must flag the change, which delays it, unless the added policy can only restrict traffic. That way,
+// PodSyncScope must flag the change, which delays it, unless the added policy can only restrict traffic. That way,
 // quarantining a pod by label is never delayed.
 func TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess(t *testing.T) {
 	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
@@ -41,7 +41,7 @@ func TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess(t *testing.T) {
 			p := in.Pods[1]
 			p.Labels = maps.Clone(p.Labels)
 			p.Labels["more"] = "yes"
-			if _, got := CompilerOf(in).PodStake(p); got != c.want {
+			if _, got := CompilerOf(in).PodSyncScope(p); got != c.want {
 				t.Errorf("PodStake = %t, want %t", got, c.want)
 			}
 		})

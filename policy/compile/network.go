@@ -47,26 +47,26 @@ func (w *networkWriter) update() {
 	var nodes []netip.Prefix
 	for _, n := range w.current.Nodes {
 		nodes = append(nodes, n.PodCIDRs...)
-		meshes = append(meshes, n.Mesh...)
-		all = append(all, n.All()...)
+		meshes = append(meshes, n.MeshIPs...)
+		all = append(all, n.AllIPs()...)
 		if n.Name == w.current.Node {
-			own, mesh = append(own, n.PodCIDRs...), append(mesh, n.Mesh...)
+			own, mesh = append(own, n.PodCIDRs...), append(mesh, n.MeshIPs...)
 		}
 	}
 	w.putGuardChains(mesh)
-	for _, chain := range base.NoConnectionChains(base.KernelFeatures{Resets: w.current.Resets}) {
+	for _, chain := range base.NoConntrackChains(base.KernelFeatures{CanReset: w.current.CanReset}) {
 		w.desired.putChain(chain)
 	}
-	w.desired.fillPrefixSets(ruleset.SetCluster4, ruleset.SetCluster6, slices.Concat(w.current.Vacated, nodes))
-	home4, home6 := sameNodeKeys(w.current.icmpErrorSourceRanges())
-	w.desired.replaceElements(ruleset.SetHome4, home4)
-	w.desired.replaceElements(ruleset.SetHome6, home6)
-	w.desired.fillPrefixSets(ruleset.SetOwn4, ruleset.SetOwn6, own)
-	w.desired.fillAddressSets(ruleset.SetMesh4, ruleset.SetMesh6, mesh)
-	w.desired.fillAddressSets(ruleset.SetMeshes4, ruleset.SetMeshes6, meshes)
+	w.desired.fillPrefixSets(ruleset.SetCluster4, ruleset.SetCluster6, slices.Concat(w.current.ReleasedCIDRs, nodes))
+	sameNode4, sameNode6 := sameNodeKeys(w.current.icmpErrorSourceRanges())
+	w.desired.replaceElements(ruleset.SetSameNode4, sameNode4)
+	w.desired.replaceElements(ruleset.SetSameNode6, sameNode6)
+	w.desired.fillPrefixSets(ruleset.SetLocalPodCIDRs4, ruleset.SetLocalPodCIDRs6, own)
+	w.desired.fillAddressSets(ruleset.SetLocalMeshIPs4, ruleset.SetLocalMeshIPs6, mesh)
+	w.desired.fillAddressSets(ruleset.SetAllMeshIPs4, ruleset.SetAllMeshIPs6, meshes)
 	w.desired.fillAddressSets(ruleset.SetNodes4, ruleset.SetNodes6, all)
 	w.desired.replaceElements(ruleset.SetMeshPorts, w.current.Ports.elementKeys())
-	w.desired.replaceElements(ruleset.SetTunnels, Ports{WireGuard: w.current.Ports.WireGuard}.elementKeys())
+	w.desired.replaceElements(ruleset.SetWireGuardPorts, Ports{WireGuard: w.current.Ports.WireGuard}.elementKeys())
 	w.desired.fillPrefixSets(ruleset.SetNoMasq4, ruleset.SetNoMasq6, w.current.NoMasquerade)
 }
 
@@ -127,14 +127,14 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 		x.addPreviousPluginRules(f)
 		x.addDeletedNodeRule(f)
 		x.addUnknownNodeRules(f)
-		x.addNextBlockRules(f)
+		x.addNextPodCIDRRules(f)
 		x.addUnassignedIPRules(f)
 	}
 	for _, chain := range base.GuardAndNATChains(mesh, x.outsideMesh) {
 		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
 		w.desired.putChain(chain)
 	}
-	for _, chain := range base.IngressHookChains(x.deletedNodeRefusals()) {
+	for _, chain := range base.IngressHookChains(x.deletedNodeRejectRules()) {
 		w.desired.putChain(chain)
 	}
 	for _, name := range w.exceptionLists {

@@ -34,8 +34,8 @@ type NodeGuard struct {
 	UnderlayMark uint32
 	// TunnelMark holds the bits that make a route lookup without a protocol use the mesh. They are a subset of UnderlayMark.
 	TunnelMark uint32
-	// Labels is true if the kernel supports conntrack labels. Without them, replies are routed like new connections.
-	Labels bool
+	// HasConntrackLabels is true if the kernel supports conntrack labels. Without them, replies are routed like new connections.
+	HasConntrackLabels bool
 }
 
 // ProtocolPort is a port of a transport protocol.
@@ -159,7 +159,7 @@ func (r *exceptionRules) putNodeEncryptionSets(g NodeGuard) {
 	local := slices.DeleteFunc(slices.Clone(e.NodeAddresses), func(a netip.Addr) bool {
 		return slices.ContainsFunc(g.ExemptSources, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
-	want.fillAddressSets(ruleset.SetLocal4, ruleset.SetLocal6, local)
+	want.fillAddressSets(ruleset.SetLocalNodeIPs4, ruleset.SetLocalNodeIPs6, local)
 	want.fillAddressSets(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
 	want.fillAddressSets(ruleset.SetPodTargets4, ruleset.SetPodTargets6, g.PodTargets)
 	want.fillAddressSets(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
@@ -219,12 +219,12 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 		rule.RegularChain(chainNodeReroute, []ruleset.Rule{rule.Jump(chainNodeExemptOut), rule.Jump(chainNodeReply), inTunnel, rule.New(rerouted)}),
 		nodeGuardChain(toPeer(chainNodeLeaving)),
 		rule.RegularChain(chainNodeLeaving, slices.Concat(permitted,
-			[]ruleset.Rule{rule.Drop(base.LeavesInClear, ruleset.Mark(rerouted)), rule.Drop(base.LeavesInClear, ruleset.Translated{})},
+			[]ruleset.Rule{rule.Drop(base.CleartextOut, ruleset.Mark(rerouted)), rule.Drop(base.CleartextOut, ruleset.HasDNAT{})},
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return rule.Drop(base.LeavesInClear, rule.InSet(f.localNodeIPSet, f.source))
+				return rule.Drop(base.CleartextOut, rule.InSet(f.localNodeIPSet, f.source))
 			}),
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return rule.Drop(base.LeavesInClear, rule.InSet(f.clusterSet, f.source))
+				return rule.Drop(base.CleartextOut, rule.InSet(f.clusterSet, f.source))
 			}),
 		)),
 		rule.RegularChain(chainNodeExemptOut, exempt),
@@ -237,7 +237,7 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 func missingAddressRules() (rules []ruleset.Rule) {
 	for _, device := range Devices {
 		rules = append(rules, perFamily(func(f ipFamily) ruleset.Rule {
-			return rule.Drop(base.LeavesInClear, rule.InInterface(device), rule.InSet(f.localNodeIPSet, f.destination))
+			return rule.Drop(base.CleartextOut, rule.InInterface(device), rule.InSet(f.localNodeIPSet, f.destination))
 		})...)
 	}
 	return rules

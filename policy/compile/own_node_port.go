@@ -28,8 +28,8 @@ func (r *exceptionRules) addOwnNodePortRules(f ipFamily) {
 		if n.Name != network.Node {
 			continue
 		}
-		for _, mesh := range n.Mesh {
-			nodeIPs = append(nodeIPs, n.Behind(mesh, policy.Accept))
+		for _, mesh := range n.MeshIPs {
+			nodeIPs = append(nodeIPs, n.NodeIPForMeshIP(mesh, policy.Accept))
 		}
 	}
 	source, ok := r.acquirePrefixList(f, hostPrefixes(nodeIPs))

@@ -19,7 +19,7 @@ type pathMTUWriter struct {
 	dirty          bool     // mtuByIP has changed since the last update
 }
 
-func (w *pathMTUWriter) set(all []ruleset.Proof) {
+func (w *pathMTUWriter) set(all []ruleset.ConfirmedMTU) {
 	sizes := make(map[netip.Addr]uint16, len(all))
 	for _, p := range all {
 		if before, twice := sizes[p.Address]; !twice || p.Size < before {
@@ -39,7 +39,7 @@ func (w *pathMTUWriter) update() {
 	w.dirty = false
 	groups := map[string][]netip.Addr{}
 	for addr, size := range w.mtuByIP {
-		name := ruleset.Proof{Address: addr, Size: size}.Chain()
+		name := ruleset.ConfirmedMTU{Address: addr, Size: size}.Chain()
 		groups[name] = append(groups[name], addr)
 	}
 	for _, name := range w.installedNames {
@@ -49,7 +49,7 @@ func (w *pathMTUWriter) update() {
 		}
 	}
 	w.installedNames = slices.Sorted(maps.Keys(groups))
-	dispatch := map[string][]ruleset.Rule{ruleset.MapProved4: nil, ruleset.MapProved6: nil}
+	dispatch := map[string][]ruleset.Rule{ruleset.ChainConfirmedMTU4: nil, ruleset.ChainConfirmedMTU6: nil}
 	for _, name := range w.installedNames {
 		var keys []ruleset.Key
 		for _, addr := range groups[name] {
@@ -58,8 +58,8 @@ func (w *pathMTUWriter) update() {
 		w.desired.putSet(ruleset.SpecOf(name))
 		w.desired.replaceElements(name, keys)
 		first := groups[name][0]
-		w.desired.putChain(rule.RegularChain(name, []ruleset.Rule{rule.Drop(base.ICMPError, ruleset.Claims{Protocol: byFamily[uint8](first, 1, 58), Size: w.mtuByIP[first]})}))
-		from := byFamily(first, ruleset.MapProved4, ruleset.MapProved6)
+		w.desired.putChain(rule.RegularChain(name, []ruleset.Rule{rule.Drop(base.ICMPError, ruleset.MTUBelow{Protocol: byFamily[uint8](first, 1, 58), Size: w.mtuByIP[first]})}))
+		from := byFamily(first, ruleset.ChainConfirmedMTU4, ruleset.ChainConfirmedMTU6)
 		dispatch[from] = append(dispatch[from], rule.Goto(name, rule.InSet(name, byFamily(first, ruleset.QuotedDestination, ruleset.QuotedDestination6))))
 	}
 	for name, rules := range dispatch {

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetProved, which sets the
+// TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetConfirmedMTUs, which sets the
 // confirmed path MTUs, and that repeating the call writes nothing.
 func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
 	random := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
@@ -20,14 +20,14 @@ func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
 	have := c.Ruleset()
 	c.Commit()
 	for range 200 {
-		var all []ruleset.Proof
+		var all []ruleset.ConfirmedMTU
 		for range random.IntN(5) {
-			all = append(all, ruleset.Proof{Address: addrs[random.IntN(len(addrs))], Size: []uint16{1280, 1400, 1500}[random.IntN(3)]})
+			all = append(all, ruleset.ConfirmedMTU{Address: addrs[random.IntN(len(addrs))], Size: []uint16{1280, 1400, 1500}[random.IntN(3)]})
 		}
-		c.SetProved(all)
+		c.SetConfirmedMTUs(all)
 		tx := c.Commit()
 		fresh := CompilerOf(coffeeCluster())
-		fresh.SetProved(all)
+		fresh.SetConfirmedMTUs(all)
 		want := fresh.Ruleset()
 		if got := ruleset.Diff(c.Ruleset(), want); !got.Empty() {
 			t.Fatalf("SetProved(%v): the ruleset differs from that of a new compiler:\n%s", all, got)
@@ -36,7 +36,7 @@ func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
 			t.Fatalf("SetProved(%v): want a transaction exactly if the ruleset changed, got\n%s", all, tx)
 		}
 		have = want
-		c.SetProved(all)
+		c.SetConfirmedMTUs(all)
 		if again := c.Commit(); !again.Empty() {
 			t.Fatalf("repeating SetProved(%v): want no transaction, got\n%s", all, again)
 		}
@@ -46,11 +46,11 @@ func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
 // TestSmallerPathMTUWinsWhenNodesShareAnIP checks that the smaller MTU is used if two nodes are behind one IP.
 func TestSmallerPathMTUWinsWhenNodesShareAnIP(t *testing.T) {
 	shared := netip.MustParseAddr("172.18.0.3")
-	for _, all := range [][]ruleset.Proof{{{Address: shared, Size: 1500}, {Address: shared, Size: 1400}}, {{Address: shared, Size: 1400}, {Address: shared, Size: 1500}}} {
+	for _, all := range [][]ruleset.ConfirmedMTU{{{Address: shared, Size: 1500}, {Address: shared, Size: 1400}}, {{Address: shared, Size: 1400}, {Address: shared, Size: 1500}}} {
 		c := CompilerOf(coffeeCluster())
-		c.SetProved(all)
+		c.SetConfirmedMTUs(all)
 		text := c.Ruleset().String()
-		if !slices.Equal(c.Ruleset().Proofs(), []ruleset.Proof{{Address: shared, Size: 1400}}) || strings.Contains(text, "1500") {
+		if !slices.Equal(c.Ruleset().ConfirmedMTUs(), []ruleset.ConfirmedMTU{{Address: shared, Size: 1400}}) || strings.Contains(text, "1500") {
 			t.Errorf("SetProved(%v): want only the MTU 1400, got\n%s", all, text)
 		}
 	}
@@ -59,11 +59,11 @@ func TestSmallerPathMTUWinsWhenNodesShareAnIP(t *testing.T) {
 // TestPathMTUsAreReadFromLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a
 // verdict map.
 func TestPathMTUsAreReadFromLegacyVerdictMap(t *testing.T) {
-	want := ruleset.Proof{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
+	want := ruleset.ConfirmedMTU{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
 	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{
 		ruleset.ExactKey(ruleset.AddrPart(want.Address)): {Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1400"}},
 	}}}}
-	if got := found.Proofs(); !slices.Equal(got, []ruleset.Proof{want}) {
+	if got := found.ConfirmedMTUs(); !slices.Equal(got, []ruleset.ConfirmedMTU{want}) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -40,14 +40,14 @@ func (r *exceptionRules) notForAPIService(f ipFamily) []ruleset.Expr {
 	return nil
 }
 
-// addNextBlockRules drops new connections to the allocator's next blocks while the agent's lease has expired: those of
+// addNextPodCIDRRules drops new connections to the allocator's next blocks while the agent's lease has expired: those of
 // pods, those that a Service has translated, and the node's own UDP. The agent may need a host in those blocks to start
 // again, so the node's DNS, NTP and TCP pass. TCP sends no data unless a real host answers.
 //
 // The rules are in a NAT chain, after the shortcuts, so only the first packet of a connection that leaves the cluster
 // pays for them.
-func (r *exceptionRules) addNextBlockRules(f ipFamily) {
-	list, ok := r.acquirePrefixList(f, r.writer.current.NextBlocks)
+func (r *exceptionRules) addNextPodCIDRRules(f ipFamily) {
+	list, ok := r.acquirePrefixList(f, r.writer.current.NextPodCIDRs)
 	if !ok {
 		return
 	}
@@ -60,9 +60,9 @@ func (r *exceptionRules) addNextBlockRules(f ipFamily) {
 		return lookup
 	}
 	isOtherUDP := []ruleset.Expr{ruleset.Protocol{Number: uint8(identity.UDP)}, notForPort(dnsPort), notForPort(ntpPort)}
-	for _, mayBeForPod := range [][]ruleset.Expr{{rule.InSet(f.clusterSet, f.source)}, {ruleset.Translated{}}, isOtherUDP} {
+	for _, mayBeForPod := range [][]ruleset.Expr{{rule.InSet(f.clusterSet, f.source)}, {ruleset.HasDNAT{}}, isOtherUDP} {
 		// A lookup needs a key from the packet. Clearing the priority gives all packets the same one.
-		hasNoLease := []ruleset.Expr{ruleset.PriorityNone{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)}
+		hasNoLease := []ruleset.Expr{ruleset.ClearPriority{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)}
 		leaves := []ruleset.Expr{rule.InSet(list, f.destination), notThrough(anyKithInterface), notThrough("lo")}
 		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, slices.Concat(leaves, mayBeForPod, r.notForAPIService(f), hasNoLease)...))
 	}
@@ -74,7 +74,7 @@ func (r *exceptionRules) putPodRangeSets() {
 	for _, set := range ruleset.PodRangeSets() {
 		guarded := network.PodRanges
 		if set.Name == ruleset.SetNodeLease {
-			guarded = network.NextBlocks
+			guarded = network.NextPodCIDRs
 		}
 		if len(guarded) > 0 {
 			want.putSet(set)

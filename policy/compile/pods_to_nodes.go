@@ -45,7 +45,7 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 	asLocalReply := func(exprs ...ruleset.Expr) ruleset.Rule {
 		return rule.Accept(append(exprs, g.setMark(g.LocalRepliesMark))...)
 	}
-	drop := func(exprs ...ruleset.Expr) ruleset.Rule { return rule.Drop(base.LeavesInClear, exprs...) }
+	drop := func(exprs ...ruleset.Expr) ruleset.Rule { return rule.Drop(base.CleartextOut, exprs...) }
 
 	var inTunnel []ruleset.Rule
 	if !r.writer.cannotClampMSS {
@@ -80,7 +80,7 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 // because a node also sends its own datagrams from such a port. Those of a VPN below the tunnel would loop.
 func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
 	rules := []ruleset.Rule{rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort))}
-	if g.Labels {
+	if g.HasConntrackLabels {
 		rules = append(rules, rule.New(ruleset.AddConnLabel{Bit: labelTunneled}))
 	}
 	rules = append(rules, rule.Return(ruleset.Direction{Of: ruleset.Reply}))
@@ -110,7 +110,7 @@ func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...
 		}
 	}
 	isReply := ruleset.Direction{Of: ruleset.Reply}
-	if tunneled := (ruleset.ConnLabel{Bit: labelTunneled}); g.Labels {
+	if tunneled := (ruleset.ConnLabel{Bit: labelTunneled}); g.HasConntrackLabels {
 		rules = append(rules, reply(tunneled, isReply), request(tunneled))
 	}
 	rules = append(rules, rule.Return(isReply))

@@ -163,7 +163,7 @@ func (m *chainManager) staleChains(changed map[policy.Name]*policy.Policy) map[*
 	}
 	if m.network.dirty {
 		for _, ch := range m.byName {
-			if ch.logsDenials != m.network.current.Reports || slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.dependsOnNodes }) {
+			if ch.logsDenials != m.network.current.LogDenials || slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.dependsOnNodes }) {
 				stale[ch] = struct{}{}
 			}
 		}
@@ -173,7 +173,7 @@ func (m *chainManager) staleChains(changed map[policy.Name]*policy.Policy) map[*
 
 // sameRulesInDirection reports whether two versions of a policy have the same tier, priority and rules in direction d.
 func sameRulesInDirection(was, is policy.Policy, d policy.Direction) bool {
-	return was.Tier == is.Tier && was.Priority == is.Priority && reflect.DeepEqual(was.In(d), is.In(d))
+	return was.Tier == is.Tier && was.Priority == is.Priority && reflect.DeepEqual(was.RulesFor(d), is.RulesFor(d))
 }
 
 // update rebuilds the stale chains that are still in use, and deletes the chains that no attachment uses any more.
@@ -220,7 +220,7 @@ func (m *chainManager) rebuildChain(ch *policyChain) {
 
 // installChain compiles a chain's policies, and adds the chain with its sets and subchains to the ruleset.
 func (m *chainManager) installChain(ch *policyChain) {
-	ch.groups, ch.logsDenials = nil, m.network.current.Reports
+	ch.groups, ch.logsDenials = nil, m.network.current.LogDenials
 	for _, g := range m.policies.splitIntoRuns(ch) {
 		x := m.groupCompiler.buildGroup(ch, g)
 		ch.groups = append(ch.groups, x)

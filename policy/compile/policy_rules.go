@@ -33,8 +33,8 @@ func (ch *policyChain) hairpinRules() []ruleset.Rule {
 		return nil
 	}
 	return []ruleset.Rule{
-		rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
-		rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)),
+		rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSamePod4, ruleset.OriginalSource, ruleset.ReplySource)),
+		rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSamePod6, ruleset.OriginalSource6, ruleset.ReplySource6)),
 	}
 }
 
@@ -49,12 +49,12 @@ func (ch *policyChain) isolationRules() []ruleset.Rule {
 // acceptChainName returns the fixed chain to which this chain sends accepted packets.
 func (ch *policyChain) acceptChainName() string {
 	if ch.labels == newestLabels {
-		return base.ChainNewestAllow
+		return base.ChainFirstPassAccept
 	}
 	if ch.direction == policy.Ingress {
-		return base.ChainAdmitted
+		return base.ChainIngressAccept
 	}
-	return base.ChainAllowed
+	return base.ChainEgressAccept
 }
 
 // peerIPFields returns the conntrack fields with the peer's IP: the server's for egress, and the client's for ingress.
@@ -96,7 +96,7 @@ func (g *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
 			rs = append(rs, g.actionRule(rule.InSet(set, f)))
 		}
 	}
-	in(g.setName(ruleset.SetAny), ruleset.Priority)
+	in(g.setName(ruleset.SuffixAnyPort), ruleset.Priority)
 	in(g.addrLists.ipv4, peer4)
 	in(g.addrLists.ipv6, peer6)
 	for _, v := range packetKinds() {
@@ -117,11 +117,11 @@ func (g *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []rulese
 			rs = append(rs, g.actionRule(v.match, rule.InSet(set, f, v.protocol, v.port)))
 		}
 	}
-	in(g.setName(ruleset.SetPort), ruleset.Priority)
+	in(g.setName(ruleset.SuffixPort), ruleset.Priority)
 	in(g.addrPortLists.ipv4, peer4)
-	in(g.setName(ruleset.SetName4), peer4)
+	in(g.setName(ruleset.SuffixNamedPort4), peer4)
 	in(g.addrPortLists.ipv6, peer6)
-	in(g.setName(ruleset.SetName6), peer6)
+	in(g.setName(ruleset.SuffixNamedPort6), peer6)
 	if g.anyPeerPortList != "" {
 		rs = append(rs, g.actionRule(v.matchPorts(g.anyPeerPortList)...))
 	}
@@ -164,7 +164,7 @@ func (g *ruleGroup) setName(suffix string) string {
 }
 
 func (g *ruleGroup) selectsPods() bool {
-	return g.setName(ruleset.SetAny) != "" || g.setName(ruleset.SetPort) != "" || slices.ContainsFunc(g.portClasses, func(c portClass) bool { return c.identitySetSuffix != "" })
+	return g.setName(ruleset.SuffixAnyPort) != "" || g.setName(ruleset.SuffixPort) != "" || slices.ContainsFunc(g.portClasses, func(c portClass) bool { return c.identitySetSuffix != "" })
 }
 
 // peerLookups returns one lookup for each set of the class's peers (identities, IPv4 and IPv6 ranges). A peer belongs

@@ -29,7 +29,7 @@ func newPolicyStore() *policyStore {
 		byNamespace:   map[string]map[policy.Name]struct{}{},
 		subjects:      subjectIndex{},
 		auditPolicies: newAuditState(),
-		schedule:      policySchedule{windows: map[policy.Name]policy.Term{}},
+		schedule:      policySchedule{windows: map[policy.Name]policy.EnforcementWindow{}},
 		oldVersions:   map[policy.Name]*policy.Policy{},
 	}
 }
@@ -106,7 +106,7 @@ func (s *policyStore) applicablePolicies(t policy.Tier, d policy.Direction, subj
 	}
 	var out []policy.Policy
 	for p := range s.policiesSelecting(namespace, subject) {
-		if p.Tier == t && p.In(d) != nil && p.Term.Covers(at) {
+		if p.Tier == t && p.RulesFor(d) != nil && p.Window.Contains(at) {
 			out = append(out, p)
 		}
 	}

@@ -94,7 +94,7 @@ func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
 		single, wide := splitSinglePorts(r.ranges)
 		switch {
 		case r.all:
-			b.setSuffixes[ruleset.SetAny] = struct{}{}
+			b.setSuffixes[ruleset.SuffixAnyPort] = struct{}{}
 		case len(wide) == 0 && len(single) <= maxExpandedPorts:
 			rule.singlePorts = single
 		default:
@@ -104,7 +104,7 @@ func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
 			b.setSuffixes[g.identitySetSuffix] = struct{}{}
 		}
 		if !r.all && len(rule.singlePorts)+len(rule.portNames) > 0 {
-			b.setSuffixes[ruleset.SetPort] = struct{}{}
+			b.setSuffixes[ruleset.SuffixPort] = struct{}{}
 		}
 		if b.action == policy.Deny && !r.all && len(rule.portNames) > 0 {
 			g := findOrAddClass(groups, allPortsOfProtocols(rule.portNames))
@@ -125,7 +125,7 @@ func (b *groupBuilder) classSetSuffix(g *pendingClass) string {
 		return g.identitySetSuffix
 	}
 	for n := 0; ; n++ {
-		set := ruleset.SetAny + "." + b.compiler.hash(fmt.Sprintf("%d\n%s", n, g.key))
+		set := ruleset.SuffixAnyPort + "." + b.compiler.hash(fmt.Sprintf("%d\n%s", n, g.key))
 		if _, taken := b.setSuffixes[set]; !taken {
 			return set
 		}

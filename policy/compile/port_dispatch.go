@@ -109,7 +109,7 @@ func (b *groupBuilder) buildPortDispatch() *portDispatch {
 		keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(segment.first, segment.last), ruleset.ProtocolPart(segment.protocol)))
 		values = append(values, ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: names[which]}})
 	}
-	w.mapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
+	w.mapName = b.compiler.lists.acquire(ruleset.ListPortDispatch, keys, values)
 	b.acquiredLists = append(b.acquiredLists, w.mapName)
 	if b.chain.hasUntrackedVariant() {
 		w.addUntrackedVariant(b, keys, values)

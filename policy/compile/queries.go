@@ -12,37 +12,37 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Opened reports whether the ruleset of the last Commit lets new connections pass on the named pod interface.
-func (c *Compiler) Opened(name string) bool {
-	_, ok := c.desired.ruleset.Sets[ruleset.SetOpened].Elements[ruleset.InterfaceKey(name)]
+// IsUnblocked reports whether the ruleset of the last Commit lets new connections pass on the named pod interface.
+func (c *Compiler) IsUnblocked(name string) bool {
+	_, ok := c.desired.ruleset.Sets[ruleset.SetUnblocked].Elements[ruleset.InterfaceKey(name)]
 	a := c.attachments.byInterface[name]
 	return ok && (a == nil || !a.closing.isClosing())
 }
 
-// Claimed reports whether the API server assigns any of the attachment's IPs to another pod.
-func (c *Compiler) Claimed(a Attachment) bool {
-	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.identities.Claimed(addr, a.Pod) })
+// HasIPConflict reports whether the API server assigns any of the attachment's IPs to another pod.
+func (c *Compiler) HasIPConflict(a Attachment) bool {
+	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.identities.IsUsedByOtherPod(addr, a.Pod) })
 }
 
-// Announced reports whether another node has announced that a pod has the IP. The Compiler may not have that pod yet.
-func (c *Compiler) Announced(a netip.Addr) bool { return c.identities.Announced(a) }
+// IsAnnounced reports whether another node has announced that a pod has the IP. The Compiler may not have that pod yet.
+func (c *Compiler) IsAnnounced(a netip.Addr) bool { return c.identities.IsAnnounced(a) }
 
-// Stranded reports whether a pod has the IP although its Node is deleted, or no longer has the IP in its pod CIDRs.
-func (c *Compiler) Stranded(a netip.Addr) bool {
-	node, hasPod := c.identities.NodeAt(a)
+// IsOutsidePodCIDRs reports whether a pod has the IP although its Node is deleted, or no longer has the IP in its pod CIDRs.
+func (c *Compiler) IsOutsidePodCIDRs(a netip.Addr) bool {
+	node, hasPod := c.identities.NodeOfIP(a)
 	return hasPod && !slices.ContainsFunc(c.network.current.Nodes, func(n policy.Node) bool { return n.Name == node && supernet.AnyContains(n.PodCIDRs, a) })
 }
 
 // Assignments returns a view of which pod has each IP. It must not be used concurrently with the Compiler.
 func (c *Compiler) Assignments() identity.Assignments { return c.identities }
 
-// Unstated returns the attachments that have no IP in their pod's status yet. The status may still list the IPs of the
+// WithoutStatusIP returns the attachments that have no IP in their pod's status yet. The status may still list the IPs of the
 // pod's previous sandbox.
-func (c *Compiler) Unstated() []Attachment {
+func (c *Compiler) WithoutStatusIP() []Attachment {
 	var out []Attachment
 	for _, a := range c.attachments.byInterface {
-		stated := c.identities.StatusIPs(identity.Pin{Pod: a.Pod, UID: a.UID})
-		if !slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return slices.Contains(stated, addr) }) {
+		statusIPs := c.identities.StatusIPs(identity.PodRef{Pod: a.Pod, UID: a.UID})
+		if !slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return slices.Contains(statusIPs, addr) }) {
 			out = append(out, a.Attachment)
 		}
 	}
@@ -51,12 +51,12 @@ func (c *Compiler) Unstated() []Attachment {
 
 // Counts holds the number of objects in a Compiler.
 //   - Audited: policies that are in audit mode or outside their enforcement window.
-//   - Opened: attachments whose interface is unblocked.
+//   - Unblocked: attachments whose interface is unblocked.
 //   - Subjects: attachments that a policy selects.
 //   - Elements: elements of all sets except dynamic sets.
 type Counts struct {
-	Pods, Namespaces, Identities, Policies, Audited int
-	Attachments, Opened, Subjects, Chains, Elements int
+	Pods, Namespaces, Identities, Policies, Audited    int
+	Attachments, Unblocked, Subjects, Chains, Elements int
 }
 
 // Counts returns the object counts as of the last Commit.
@@ -69,7 +69,7 @@ func (c *Compiler) Counts() Counts {
 		Elements:    c.desired.elementCount,
 	}
 	n.Pods, n.Namespaces, n.Identities = c.identities.Counts()
-	n.Opened = len(c.desired.ruleset.Sets[ruleset.SetOpened].Elements)
+	n.Unblocked = len(c.desired.ruleset.Sets[ruleset.SetUnblocked].Elements)
 	for _, a := range c.attachments.byInterface {
 		if a.ingress.hasPolicy() || a.egress.hasPolicy() {
 			n.Subjects++
@@ -82,21 +82,21 @@ func (c *Compiler) Counts() Counts {
 // none.
 func (c *Compiler) NextSwitchover() (next time.Time) { return c.policies.schedule.nextBoundary() }
 
-// Terms returns the enforcement windows of all policies that have one.
-func (c *Compiler) Terms() map[policy.Name]policy.Term {
+// EnforcementWindows returns the enforcement windows of all policies that have one.
+func (c *Compiler) EnforcementWindows() map[policy.Name]policy.EnforcementWindow {
 	return maps.Clone(c.policies.schedule.windows)
 }
 
-// TermChanges returns a counter that is incremented whenever a policy's enforcement window is added, changed or
+// WindowChangeCount returns a counter that is incremented whenever a policy's enforcement window is added, changed or
 // removed.
-func (c *Compiler) TermChanges() int { return c.policies.schedule.changeCount }
+func (c *Compiler) WindowChangeCount() int { return c.policies.schedule.changeCount }
 
-// Reserved returns a function that reports whether a destination is one of Kith's node-to-node ports on a node IP,
+// ReservedPortMatcher returns a function that reports whether a destination is one of Kith's node-to-node ports on a node IP,
 // which the current ruleset exempts from DNAT. The function is safe for concurrent use.
-func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
+func (c *Compiler) ReservedPortMatcher() func(protocol uint8, destination netip.AddrPort) bool {
 	ports, nodes := c.network.current.Ports.elementKeys(), c.network.current.Nodes
 	return func(protocol uint8, to netip.AddrPort) bool {
 		return slices.Contains(ports, ruleset.ExactKey(ruleset.ProtocolPart(protocol), ruleset.PortPart(to.Port(), to.Port()))) &&
-			slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.Contains(n.All(), to.Addr()) })
+			slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.Contains(n.AllIPs(), to.Addr()) })
 	}
 }

@@ -22,7 +22,7 @@ type rateLimitWriter struct {
 	attachments      *attachmentManager
 	desired          *desiredRuleset
 	perPodRate       uint32 // new connections per second for each local pod; 0 means unlimited
-	perAddressLimits map[Limit]struct{}
+	perAddressLimits map[RateLimit]struct{}
 	installed        limitRules
 	dirty            bool // the installed rules may be out of date
 }
@@ -49,8 +49,8 @@ func (w *rateLimitWriter) setPerPod(perPod uint32) {
 	w.perPodRate = perPod
 }
 
-func (w *rateLimitWriter) setPerAddress(all []Limit) {
-	perAddress := make(map[Limit]struct{}, len(all))
+func (w *rateLimitWriter) setPerAddress(all []RateLimit) {
+	perAddress := make(map[RateLimit]struct{}, len(all))
 	for _, l := range all {
 		perAddress[l] = struct{}{}
 	}
@@ -76,10 +76,10 @@ func (w *rateLimitWriter) update() {
 	w.desired.putChain(rule.RegularChain(base.ChainRateLimits, lookups))
 	for name, rate := range want.rateByChain {
 		if w.installed.rateByChain[name] != rate {
-			w.desired.putChain(rule.RegularChain(name, []ruleset.Rule{rule.Drop(string(Limited), ruleset.Beyond{PerSecond: rate, Burst: rate})}))
+			w.desired.putChain(rule.RegularChain(name, []ruleset.Rule{rule.Drop(string(RateLimited), ruleset.OverRate{PerSecond: rate, Burst: rate})}))
 		}
 	}
-	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {
+	for _, set := range []string{ruleset.MapClientLimits4, ruleset.MapClientLimits6, ruleset.MapServerLimits4, ruleset.MapServerLimits6} {
 		for k := range w.installed.elements[set] {
 			if _, still := want.elements[set][k]; !still {
 				w.desired.deleteElement(set, k)
@@ -105,22 +105,22 @@ func (w *rateLimitWriter) desiredLimitRules() limitRules {
 		for _, a := range w.attachments.byInterface {
 			for _, addr := range a.Addresses {
 				if w.attachments.ownsAddress(a, addr) {
-					out.put(byFamily(addr, ruleset.MapOpens4, ruleset.MapOpens6), addr, podLimitChainPrefix+a.Interface, w.perPodRate)
+					out.put(byFamily(addr, ruleset.MapClientLimits4, ruleset.MapClientLimits6), addr, podLimitChainPrefix+a.Interface, w.perPodRate)
 				}
 			}
 		}
 	}
 	for l := range w.perAddressLimits {
 		name := hex.EncodeToString(l.Address.AsSlice())
-		if l.Side == Answers {
-			out.put(byFamily(l.Address, ruleset.MapAnswers4, ruleset.MapAnswers6), l.Address, serverLimitChainPrefix+name, l.PerSecond)
+		if l.Side == ServerSide {
+			out.put(byFamily(l.Address, ruleset.MapServerLimits4, ruleset.MapServerLimits6), l.Address, serverLimitChainPrefix+name, l.PerSecond)
 			continue
 		}
 		rate := l.PerSecond
 		if w.perPodRate > 0 {
 			rate = min(rate, w.perPodRate)
 		}
-		out.put(byFamily(l.Address, ruleset.MapOpens4, ruleset.MapOpens6), l.Address, clientLimitChainPrefix+name, rate)
+		out.put(byFamily(l.Address, ruleset.MapClientLimits4, ruleset.MapClientLimits6), l.Address, clientLimitChainPrefix+name, rate)
 	}
 	return out
 }

@@ -16,23 +16,23 @@ func TestEachRateLimitHasItsOwnChain(t *testing.T) {
 	in.Attachments = append(in.Attachments, Attachment{Interface: "kith-0000000009", Addresses: mustAddrs("10.244.1.99", "fd00:1::99")})
 	c := CompilerOf(in)
 	c.Commit()
-	c.SetLimits([]Limit{
+	c.SetRateLimits([]RateLimit{
 		{Address: netip.MustParseAddr("10.244.1.99"), PerSecond: 32},
 		{Address: netip.MustParseAddr("10.244.2.10"), PerSecond: 32},
-		{Address: netip.MustParseAddr("fd00:1::99"), Side: Answers, PerSecond: 7},
+		{Address: netip.MustParseAddr("fd00:1::99"), Side: ServerSide, PerSecond: 7},
 	})
 	checkGolden(t, "limits/some.txt", c.Commit().String())
-	c.SetRate(16)
+	c.SetPodRateLimit(16)
 	checkGolden(t, "limits/all.txt", c.Commit().String())
 	c.DeleteAttachment("kith-0000000009")
 	checkGolden(t, "limits/gone.txt", c.Commit().String())
-	c.SetRate(0)
-	c.SetLimits(nil)
+	c.SetPodRateLimit(0)
+	c.SetRateLimits(nil)
 	c.Commit()
 	if left := chainNamesWithPrefix(c, podLimitChainPrefix); len(left) > 0 {
 		t.Errorf("got the chains %v without limits, want none", left)
 	}
-	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {
+	for _, set := range []string{ruleset.MapClientLimits4, ruleset.MapClientLimits6, ruleset.MapServerLimits4, ruleset.MapServerLimits6} {
 		if n := len(c.Ruleset().Sets[set].Elements); n > 0 {
 			t.Errorf("without limits %s has %d elements", set, n)
 		}
@@ -53,19 +53,19 @@ func chainNamesWithPrefix(c *Compiler, prefix string) []string {
 // TestRateLimitsDoNotDependOnCallOrder checks that the order of calls does not affect the rate limits, and that setting
 // the same limits again writes nothing.
 func TestRateLimitsDoNotDependOnCallOrder(t *testing.T) {
-	limits := []Limit{{Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 32}, {Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 3}}
+	limits := []RateLimit{{Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 32}, {Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 3}}
 	first := NewCompiler()
-	first.SetLimits(limits)
-	first.SetRate(100)
+	first.SetRateLimits(limits)
+	first.SetPodRateLimit(100)
 	for _, a := range coffeeCluster().Attachments {
 		first.PutAttachment(a)
 	}
 	second := CompilerOf(coffeeCluster())
-	second.SetRate(100)
+	second.SetPodRateLimit(100)
 	second.Commit()
 	slices.Reverse(limits)
-	second.SetLimits(limits)
-	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6} {
+	second.SetRateLimits(limits)
+	for _, set := range []string{ruleset.MapClientLimits4, ruleset.MapClientLimits6} {
 		a, b := first.Ruleset().Sets[set], second.Ruleset().Sets[set]
 		if tx := ruleset.Diff(ruleset.Ruleset{Sets: map[string]*ruleset.Set{set: a}}, ruleset.Ruleset{Sets: map[string]*ruleset.Set{set: b}}); !tx.Empty() {
 			t.Errorf("%s differs:\n%s", set, tx)
@@ -75,8 +75,8 @@ func TestRateLimitsDoNotDependOnCallOrder(t *testing.T) {
 		t.Errorf("got the chains %v and %v, want the same three", a, b)
 	}
 	second.Commit()
-	second.SetLimits(slices.Clone(limits))
-	second.SetRate(100)
+	second.SetRateLimits(slices.Clone(limits))
+	second.SetPodRateLimit(100)
 	if tx := second.Commit(); !tx.Empty() {
 		t.Errorf("setting the same limits again: want no transaction, got\n%s", tx)
 	}

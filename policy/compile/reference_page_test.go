@@ -141,7 +141,7 @@ func TestDocumentedHooksAndPrioritiesMatchRuleset(t *testing.T) {
 func TestDocumentedDropCausesMatchRuleset(t *testing.T) {
 	chainsByCause := map[string][]string{}
 	for name, chain := range allFeaturesCompiler(t, func(*Input) {}).Ruleset().Chains {
-		_, _, isPolicyChain := ruleset.DeciderOf(name)
+		_, _, isPolicyChain := ruleset.ParseChainName(name)
 		for _, r := range chain.Rules {
 			if dropsOrRejects(r) && !isPolicyChain {
 				chainsByCause[r.Comment] = append(chainsByCause[r.Comment], name)

@@ -29,7 +29,7 @@ func (r *exceptionRules) putRelayRules() {
 	toRelay := ruleset.InPrefix{Field: ruleset.IPDestination, Prefix: relays}
 	var in, out []ruleset.Rule
 	for _, device := range Devices {
-		in = append(in, rule.Accept(rule.InInterface(device), fromRelay, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
+		in = append(in, rule.Accept(rule.InInterface(device), fromRelay, rule.InSet(ruleset.SetWireGuardPorts, ruleset.L4Proto, ruleset.DestinationPort)))
 		out = append(out, rule.Accept(rule.OutInterface(device), fromRelay, ruleset.Protocol{Number: uint8(identity.UDP)}))
 	}
 	dropOthers := rule.Goto(base.ChainFromMesh)

@@ -34,7 +34,7 @@ const firstEphemeralPort = 32768
 //     mistaken for replies to the forged request.
 func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	var fromTunnel, toOtherAddress, requests, reply []ruleset.Rule
-	if g.Labels {
+	if g.HasConntrackLabels {
 		label := func(bit uint8, exprs ...ruleset.Expr) ruleset.Rule {
 			return rule.New(slices.Concat([]ruleset.Expr{ruleset.Unconfirmed{}}, exprs, []ruleset.Expr{ruleset.AddConnLabel{Bit: bit}})...)
 		}
@@ -100,7 +100,7 @@ func underlayReplyRules(underlay ruleset.SetMark) []ruleset.Rule {
 		rule.New(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelCleartextReply}),
 		rule.Accept(ruleset.ConnLabel{Bit: labelCleartextReply}, underlay),
 		rule.Accept(opened, ruleset.ResetFlag{}, underlay), // the server refused the connection with a RST
-		rule.Return(ruleset.Translated{}),
+		rule.Return(ruleset.HasDNAT{}),
 	}
 	// Connections from before these rules existed have no labels, because conntrack allocates labels only for new
 	// entries. If the server of such a connection has an address that peers do not route into the mesh, the connection

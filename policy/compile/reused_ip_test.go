@@ -21,14 +21,14 @@ func TestAnnouncementEndsAccessOfReusedIP(t *testing.T) {
 			in.Network.Egress = gatewayRulesOf(gatewayFor("coffeeshop", "one", "198.51.100.0/24", "::/0"))
 		},
 	} {
-		for _, next := range []identity.Pin{{}, {Pod: identity.PodKey{Namespace: "tea", Name: "stranger"}, UID: "9"}} {
+		for _, next := range []identity.PodRef{{}, {Pod: identity.PodKey{Namespace: "tea", Name: "stranger"}, UID: "9"}} {
 			in := coffeeCluster()
 			in.Pods[0].Node, in.Pods[0].Ports = "two", in.Pods[1].Ports
 			in.Policies = []policy.Policy{{Namespace: "coffee", Name: "shop", Subject: mustSelector(t, "*")}}
 			allow(&in)
 			c := CompilerOf(in)
 			c.Commit()
-			c.Hint(identity.Hint{Pin: next, Node: "two", Addresses: in.Pods[0].Addresses, Sequence: 1})
+			c.PutAnnouncement(identity.Announcement{PodRef: next, Node: "two", Addresses: in.Pods[0].Addresses, Sequence: 1})
 			if c.Commit().Empty() {
 				t.Errorf("%s, next pod %v: the announcement changed nothing", name, next.Pod)
 			}

@@ -26,7 +26,7 @@ func reversePathChains(g NodeGuard) []ruleset.Chain {
 	admit := perFamily(func(f ipFamily) ruleset.Rule {
 		return rule.Return(rule.InSet(f.tunneledSet, f.destination), g.setMark(0))
 	})
-	if tunneled := (ruleset.ConnLabel{Bit: labelTunneled}); g.Labels {
+	if tunneled := (ruleset.ConnLabel{Bit: labelTunneled}); g.HasConntrackLabels {
 		admit = append(admit, rule.Jump(chainNodeExemptIn, tunneled), rule.New(tunneled, g.setMark(0)))
 	} else {
 		admit = append(admit, rule.Jump(chainNodeExemptIn), rule.New(g.setMark(0)))

@@ -13,17 +13,17 @@ import (
 
 // Revocations describes how a Commit may have denied open connections. Pods that only start and stop cause none.
 type Revocations struct {
-	// Rules is true if a policy, a label or a node has changed the ruleset.
-	Rules bool
-	// Limited narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat an IP.
-	Limited  bool
-	Affected []netip.Addr
+	// RulesChanged is true if a policy, a label or a node has changed the ruleset.
+	RulesChanged bool
+	// OnlyAffected narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat an IP.
+	OnlyAffected bool
+	Affected     []netip.Addr
 	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the IPs.
 	Orphaned []netip.Addr
 	// Replaced has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
 	Replaced []netip.Addr
-	// Vacated has the pod CIDRs that were added to Network.Vacated, even if the ruleset did not change.
-	Vacated []netip.Prefix
+	// ReleasedCIDRs has the pod CIDRs that were added to Network.ReleasedCIDRs, even if the ruleset did not change.
+	ReleasedCIDRs []netip.Prefix
 }
 
 // revocationLog holds the revocations of the next Commit, and of the last one.
@@ -31,7 +31,7 @@ type revocationLog struct{ pending, committed Revocations }
 
 func (l *revocationLog) commit(t ruleset.Transaction) {
 	if t.Empty() {
-		l.pending = Revocations{Replaced: l.pending.Replaced, Vacated: l.pending.Vacated}
+		l.pending = Revocations{Replaced: l.pending.Replaced, ReleasedCIDRs: l.pending.ReleasedCIDRs}
 	}
 	l.committed, l.pending = l.pending, Revocations{}
 }
@@ -39,26 +39,26 @@ func (l *revocationLog) commit(t ruleset.Transaction) {
 // Revocations returns the revocations of the last Commit.
 func (c *Compiler) Revocations() Revocations { return c.revocations.committed }
 
-// noteRevocations adds the pending changes to the revocations of the next Commit.
-func (c *Compiler) noteRevocations(changes identity.Changes, oldPolicies map[policy.Name]*policy.Policy) {
+// recordRevocations adds the pending changes to the revocations of the next Commit.
+func (c *Compiler) recordRevocations(changes identity.Changes, oldPolicies map[policy.Name]*policy.Policy) {
 	r := &c.revocations.pending
-	affectsAll := r.Rules && !r.Limited || c.network.dirty || len(oldPolicies) > maxChangedPoliciesToCheck
+	affectsAll := r.RulesChanged && !r.OnlyAffected || c.network.dirty || len(oldPolicies) > maxChangedPoliciesToCheck
 	switch {
 	case affectsAll:
-		r.Rules, r.Limited, r.Affected = true, false, nil
+		r.RulesChanged, r.OnlyAffected, r.Affected = true, false, nil
 	case len(oldPolicies) > 0 || changes.Relabeled:
-		r.Rules, r.Limited = true, true
+		r.RulesChanged, r.OnlyAffected = true, true
 		r.Affected = slices.Concat(r.Affected, c.subjectsOfChanges(oldPolicies, changes), c.relabeledForSelectors(changes))
 	}
 	r.Orphaned = c.appendRemote(r.Orphaned, changes.Orphaned)
 	r.Replaced = c.appendRemote(r.Replaced, changes.Replaced)
 }
 
-// noteVacated records the pod CIDRs that lose their Node with the next network. It omits those of another CNI plugin,
+// recordReleasedCIDRs records the pod CIDRs that lose their Node with the next network. It omits those of another CNI plugin,
 // which may use any of their IPs for the node itself.
-func (c *Compiler) noteVacated(next Network) {
+func (c *Compiler) recordReleasedCIDRs(next Network) {
 	old, isSkipped := c.network.current, map[netip.Prefix]bool{}
-	for _, cidr := range old.Vacated {
+	for _, cidr := range old.ReleasedCIDRs {
 		isSkipped[cidr] = true
 	}
 	for _, n := range old.Nodes {
@@ -66,9 +66,9 @@ func (c *Compiler) noteVacated(next Network) {
 			isSkipped[cidr] = slices.Contains(old.Exceptions.PreviousNodes, n.Name)
 		}
 	}
-	for _, cidr := range next.Vacated {
+	for _, cidr := range next.ReleasedCIDRs {
 		if !isSkipped[cidr] {
-			c.revocations.pending.Vacated = append(c.revocations.pending.Vacated, cidr)
+			c.revocations.pending.ReleasedCIDRs = append(c.revocations.pending.ReleasedCIDRs, cidr)
 		}
 	}
 }
@@ -152,5 +152,5 @@ func (c *Compiler) AttachedIPs() map[netip.Addr]bool {
 	return all
 }
 
-// Released reports whether another node has recently announced that it has freed a pod IP, which is still free.
-func (c *Compiler) Released(a netip.Addr) bool { return c.identities.Released(a) }
+// IsReleased reports whether another node has recently announced that it has freed a pod IP, which is still free.
+func (c *Compiler) IsReleased(a netip.Addr) bool { return c.identities.IsReleased(a) }

@@ -49,7 +49,7 @@ func (b *groupBuilder) acquireCachedLists(key string, build func() familyListNam
 }
 
 // peerRanges returns the IP ranges of a rule's ipBlock and node peers. The rule's action decides which of a node's IPs
-// are included; see [policy.Node.KnownBy].
+// are included; see [policy.Node.IPsForAction].
 func (c *groupCompiler) peerRanges(peers []policy.Peer, action policy.Action) keyedRanges {
 	if len(peers) == 0 {
 		return keyedRanges{}

@@ -16,7 +16,7 @@ const maxExpandedPorts = 4
 
 // groupElement is an element of one of a rule group's sets.
 type groupElement struct {
-	setSuffix string // suffix of the set's name, such as ruleset.SetAny
+	setSuffix string // suffix of the set's name, such as ruleset.SuffixAnyPort
 	key       ruleset.Key
 }
 
@@ -93,14 +93,14 @@ func (r podSelectorRule) selects(id *identity.Identity) bool {
 // elements returns the rule's elements for an identity number, given the ports to which its named ports resolve.
 func (r podSelectorRule) elements(number uint32, named []portRange) []groupElement {
 	if r.allPorts {
-		return []groupElement{{ruleset.SetAny, ruleset.ExactKey(ruleset.NumberPart(number))}}
+		return []groupElement{{ruleset.SuffixAnyPort, ruleset.ExactKey(ruleset.NumberPart(number))}}
 	}
 	var elements []groupElement
 	if r.classSetSuffix != "" {
 		elements = append(elements, groupElement{r.classSetSuffix, ruleset.ExactKey(ruleset.NumberPart(number))})
 	}
 	for _, p := range slices.Concat(r.singlePorts, named) {
-		elements = append(elements, groupElement{ruleset.SetPort, ruleset.ExactKey(ruleset.NumberPart(number), ruleset.ProtocolPart(p.protocol), ruleset.PortPart(p.first, p.first))})
+		elements = append(elements, groupElement{ruleset.SuffixPort, ruleset.ExactKey(ruleset.NumberPart(number), ruleset.ProtocolPart(p.protocol), ruleset.PortPart(p.first, p.first))})
 	}
 	return elements
 }
@@ -114,7 +114,7 @@ func (g *ruleGroup) namedPortElements(p podAddress) []groupElement {
 		}
 		for _, n := range b.names.resolve(p.identity) {
 			k := ruleset.ExactKey(ruleset.AddrPart(p.addr), ruleset.ProtocolPart(n.protocol), ruleset.PortPart(n.first, n.first))
-			elements = append(elements, groupElement{byFamily(p.addr, ruleset.SetName4, ruleset.SetName6), k})
+			elements = append(elements, groupElement{byFamily(p.addr, ruleset.SuffixNamedPort4, ruleset.SuffixNamedPort6), k})
 		}
 	}
 	return elements

@@ -30,11 +30,11 @@ func matchesNothing(r policy.Rule) bool {
 func (rr ruleRun) canonicalText(named []namedPortBlock) string {
 	var b strings.Builder
 	for _, r := range rr.rules {
-		if !r.rule.AllPeers && !slices.ContainsFunc(r.rule.Peers, policy.Peer.OfPods) && len(named) == 0 {
+		if !r.rule.AllPeers && !slices.ContainsFunc(r.rule.Peers, policy.Peer.SelectsPods) && len(named) == 0 {
 			continue
 		}
 		for _, p := range r.rule.Peers {
-			if p.OfPods() {
+			if p.SelectsPods() {
 				fmt.Fprintf(&b, "%t %s\n%s\n", p.OwnNamespace, selectorKey(p.Namespaces), selectorKey(p.Pods))
 			}
 		}
@@ -59,7 +59,7 @@ func (s *policyStore) splitIntoRuns(ch *policyChain) []ruleRun {
 		out = append(out, ruleRun{})
 	}
 	for _, p := range policies {
-		for _, r := range *p.In(ch.direction) {
+		for _, r := range *p.RulesFor(ch.direction) {
 			if ch.tier != policy.NetworkPolicy {
 				if matchesNothing(r) {
 					continue

@@ -16,7 +16,7 @@ import (
 
 // nthCIDRPeer returns a peer for the nth of a series of /24 networks, no two of which are adjacent.
 func nthCIDRPeer(n int) policy.Peer {
-	return policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(n >> 7), byte(n << 1), 0}), 24)}}
+	return policy.Peer{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(n >> 7), byte(n << 1), 0}), 24)}}
 }
 
 func cidrPeers(n int) []policy.Peer {
@@ -88,7 +88,7 @@ func TestElementCountIsLinearInPeersAndPorts(t *testing.T) {
 		"networks and ports":          clusterWithEgressRules(nil, policy.Rule{Peers: cidrPeers(many), Ports: nonAdjacentPorts(many)}),
 		"identities and ports":        clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: nonAdjacentPorts(many)}),
 		"identities and ranges":       clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(1, 9), tcpPorts(20, 29), tcpPorts(40, 49)}}),
-		"CIDR exceptions and ports":   clusterWithEgressRules(nil, policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, Ports: nonAdjacentPorts(many)}),
+		"CIDR exceptions and ports":   clusterWithEgressRules(nil, policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, Ports: nonAdjacentPorts(many)}),
 		"a rule for each port":        clusterWithEgressRules(distinctRemotePods(many), eachPort...),
 		"a rule for each network":     clusterWithEgressRules(nil, eachNetwork...),
 		"a rule per network and port": clusterWithEgressRules(nil, eachPair...),
@@ -177,7 +177,7 @@ func TestPoliciesWithEqualCIDRsShareOneList(t *testing.T) {
 	lists := func() map[string]int {
 		out := map[string]int{}
 		for name := range c.Ruleset().Sets {
-			if kind, _, ok := strings.Cut(name, "_"); ok && (ruleset.ElementChange{Set: name}).Listed() {
+			if kind, _, ok := strings.Cut(name, "_"); ok && (ruleset.ElementChange{Set: name}).InImmutableList() {
 				out[kind]++
 			}
 		}
@@ -250,7 +250,7 @@ func expandedRulesBySubject(r ruleset.Ruleset) map[string]string {
 	out := map[string]string{}
 	for name, s := range r.Sets {
 		for k, v := range s.Elements {
-			if s.Data == ruleset.TypeVerdict && !(ruleset.ElementChange{Set: name}).Listed() {
+			if s.Data == ruleset.TypeVerdict && !(ruleset.ElementChange{Set: name}).InImmutableList() {
 				out[name+" "+s.KeyText(k)] = expandChain(r, v.Verdict.Chain)
 			}
 		}

@@ -23,7 +23,7 @@ func scaledCompiler(b *testing.B, nodes, namespaces, pods, local int) *Compiler 
 		c.PutNamespace(identity.Namespace{Name: fmt.Sprintf("ns%d", i), Labels: map[string]string{"team": fmt.Sprint(i % 10)}})
 	}
 	all := policy.Peer{Namespaces: mustSelector(b, "*"), Pods: mustSelector(b, "*")}
-	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("0.0.0.0/0"), Except: mustPrefixes("172.16.0.0/12")}}
+	block := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("0.0.0.0/0"), Except: mustPrefixes("172.16.0.0/12")}}
 	for i := range min(namespaces, 100) {
 		c.PutPolicy(policy.Policy{Namespace: fmt.Sprintf("ns%d", i), Name: "all", Subject: mustSelector(b, "*"),
 			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(8080, 8080)}}, policy.Rule{Peers: []policy.Peer{block}, AllPorts: true})})
@@ -43,7 +43,7 @@ func scaledNode(i int) policy.Node {
 	prefix := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 0}), 24)
 	return policy.Node{
 		Name: fmt.Sprintf("node%d", i), PodCIDRs: []netip.Prefix{prefix},
-		Addresses: []netip.Addr{netip.AddrFrom4([4]byte{172, 18, byte(i >> 8), byte(i)})}, Mesh: []netip.Addr{prefix.Addr().Next()},
+		Addresses: []netip.Addr{netip.AddrFrom4([4]byte{172, 18, byte(i >> 8), byte(i)})}, MeshIPs: []netip.Addr{prefix.Addr().Next()},
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// A policy may have an enforcement window (policy.Term). The kernel applies the window by the node's clock: the pod's
+// A policy may have an enforcement window (policy.EnforcementWindow). The kernel applies the window by the node's clock: the pod's
 // traffic passes through a timed chain, which checks the current time and continues with the policy chain for that
 // period. A policy therefore expires even if the agent is down or cannot reach the API server. SetTime tells the
 // compiler the time, so that it can delete the chains for past periods.
@@ -19,17 +19,17 @@ import (
 // policySchedule holds the enforcement windows of all policies that have one.
 type policySchedule struct {
 	now         time.Time // the time of the last SetTime call
-	windows     map[policy.Name]policy.Term
+	windows     map[policy.Name]policy.EnforcementWindow
 	changeCount int
 }
 
 func (s *policySchedule) put(p policy.Policy) {
-	if was, had := s.windows[p.Key()]; was == p.Term && had == (p.Term != policy.Term{}) {
+	if was, had := s.windows[p.Key()]; was == p.Window && had == (p.Window != policy.EnforcementWindow{}) {
 		return
 	}
 	s.delete(p.Key())
-	if p.Term != (policy.Term{}) {
-		s.windows[p.Key()] = p.Term
+	if p.Window != (policy.EnforcementWindow{}) {
+		s.windows[p.Key()] = p.Window
 	}
 }
 
@@ -41,7 +41,7 @@ func (s *policySchedule) delete(n policy.Name) {
 // nextBoundary returns the next time at which an enforcement window starts or ends, or the zero time.
 func (s *policySchedule) nextBoundary() (next time.Time) {
 	for _, window := range s.windows {
-		for _, end := range window.Ends() {
+		for _, end := range window.Boundaries() {
 			if end.After(s.now) && (next.IsZero() || end.Before(next)) {
 				next = end
 			}
@@ -58,10 +58,10 @@ func (s *policyStore) setTime(now time.Time) {
 		p, exists := s.enforced[n]
 		switch {
 		case !exists:
-		case t.Lapsed(now):
+		case t.Expired(now):
 			s.storeAudited(p)
-		case !p.Term.From.IsZero() && !now.Before(t.From):
-			p.Term.From = time.Time{}
+		case !p.Window.From.IsZero() && !now.Before(t.From):
+			p.Window.From = time.Time{}
 			s.storeEnforced(p)
 		}
 	}
@@ -78,7 +78,7 @@ func (s *policyStore) switchoverTimes(subject *identity.Identity) []time.Time {
 	for _, namespace := range []string{"", subject.Namespace()} {
 		var next time.Time
 		for p := range s.policiesSelecting(namespace, subject) {
-			for _, end := range p.Term.Ends() {
+			for _, end := range p.Window.Boundaries() {
 				if end.After(s.schedule.now) && (next.IsZero() || end.Before(next)) {
 					next = end
 				}
@@ -95,7 +95,7 @@ func (s *policyStore) switchoverTimes(subject *identity.Identity) []time.Time {
 // countOutsideWindow returns the number of enforced policies whose enforcement window does not cover the current time.
 func (s *policyStore) countOutsideWindow() (n int) {
 	for name := range s.schedule.windows {
-		if p, exists := s.enforced[name]; exists && !p.Term.Covers(s.schedule.now) {
+		if p, exists := s.enforced[name]; exists && !p.Window.Contains(s.schedule.now) {
 			n++
 		}
 	}

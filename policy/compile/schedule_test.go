@@ -26,16 +26,16 @@ func TestTimeBasedChainsAreDeletedOnceAllSchedulesHavePassed(t *testing.T) {
 	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		cluster := random.Cluster(r)
-		cluster.Answers = nil
+		cluster.DNSAnswers = nil
 		for i := range cluster.Policies {
 			end := start.Add(time.Duration(1+r.IntN(20)) * time.Minute)
-			cluster.Policies[i].Term = []policy.Term{{}, {From: end}, {Until: end}}[r.IntN(3)]
+			cluster.Policies[i].Window = []policy.EnforcementWindow{{}, {From: end}, {Until: end}}[r.IntN(3)]
 		}
 		in, late := firstNodeInput(cluster), start.Add(time.Hour)
 		if len(in.Policies) == 0 || len(in.Attachments) == 0 {
 			continue
 		}
-		withAudited := cluster.SetAside(late)
+		withAudited := cluster.SeparateUnenforced(late)
 		c := NewCompiler()
 		kernel := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 		now := start
@@ -54,7 +54,7 @@ func TestTimeBasedChainsAreDeletedOnceAllSchedulesHavePassed(t *testing.T) {
 		applyTransaction(t, kernel, c.Commit())
 		enforced := firstNodeInput(withAudited)
 		for i := range enforced.Policies {
-			enforced.Policies[i].Term = policy.Term{}
+			enforced.Policies[i].Window = policy.EnforcementWindow{}
 		}
 		if d := cmp.Diff(strings.Split(Compile(enforced).String(), "\n"), strings.Split(kernel.String(), "\n")); d != "" {
 			t.Fatalf("seed %d: (-unexpired policies only +got):\n%s", seed, d)
@@ -90,10 +90,10 @@ func TestPodHasAtMostTwoScheduledPolicyChanges(t *testing.T) {
 	c.PutPod(identity.Pod{Namespace: "shop", Name: "web", UID: "web", Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}})
 	rules := &policy.Rules{}
 	for i := range 20 {
-		c.PutPolicy(policy.Policy{Namespace: "shop", Name: fmt.Sprint("p", i), Tier: policy.NetworkPolicy, Subject: labels.Everything(), Ingress: rules, Term: policy.Term{Until: in(1 + i)}})
+		c.PutPolicy(policy.Policy{Namespace: "shop", Name: fmt.Sprint("p", i), Tier: policy.NetworkPolicy, Subject: labels.Everything(), Ingress: rules, Window: policy.EnforcementWindow{Until: in(1 + i)}})
 	}
 	named := policy.Rules{{Action: policy.Accept, AllPorts: true, Peers: []policy.Peer{{Domains: []policy.Domain{"api.example.com"}}}}}
-	c.PutPolicy(policy.Policy{Name: "late", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &named, Term: policy.Term{From: in(60)}})
+	c.PutPolicy(policy.Policy{Name: "late", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &named, Window: policy.EnforcementWindow{From: in(60)}})
 	a := Attachment{Interface: "kith-1", Pod: identity.PodKey{Namespace: "shop", Name: "web"}, UID: "web", Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
 	c.PutAttachment(a)
 	c.Commit()
@@ -104,7 +104,7 @@ func TestPodHasAtMostTwoScheduledPolicyChanges(t *testing.T) {
 	if want := []time.Time{in(1), in(60)}; !slices.Equal(got, want) {
 		t.Errorf("switchovers at %v, want %v", got, want)
 	}
-	if l := c.Listeners()[a.Addresses[0]]; !slices.Equal(l.Domains, []policy.Domain{"api.example.com"}) {
+	if l := c.DNSClients()[a.Addresses[0]]; !slices.Equal(l.Domains, []policy.Domain{"api.example.com"}) {
 		t.Errorf("got the domains %v, want api.example.com", l.Domains)
 	}
 }

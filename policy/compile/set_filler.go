@@ -88,18 +88,18 @@ func (f *setFiller) deleteGroupSets(old []*ruleGroup, kept ...*ruleGroup) {
 // recomputeIdentities updates the policy sets for added, deleted and renumbered identities. It removes old elements
 // before it adds new ones, because a number may have moved from one identity to another.
 func (f *setFiller) recomputeIdentities(changes identity.Changes) {
-	for _, ids := range []map[*identity.Identity]struct{}{changes.Gone, changes.Renumbered} {
+	for _, ids := range []map[*identity.Identity]struct{}{changes.Removed, changes.Renumbered} {
 		for id := range ids {
 			f.forEachGroup(id, f.removeIdentity)
 		}
 	}
-	for id := range changes.Gone {
+	for id := range changes.Removed {
 		f.peers.removeIdentity(id)
 	}
-	for id := range changes.Appeared {
+	for id := range changes.Added {
 		f.peers.addIdentity(id)
 	}
-	for _, ids := range []map[*identity.Identity]struct{}{changes.Appeared, changes.Renumbered} {
+	for _, ids := range []map[*identity.Identity]struct{}{changes.Added, changes.Renumbered} {
 		for id := range ids {
 			f.forEachGroup(id, f.addIdentity)
 		}

@@ -14,7 +14,7 @@ import (
 // podSupernet returns a prefix of family f that contains all pod CIDRs and pod ranges and, if possible, no node's
 // address. It returns the zero Prefix if there is none.
 func (n Network) podSupernet(f ipFamily) netip.Prefix {
-	pods := slices.Concat(n.Vacated, n.PodRanges)
+	pods := slices.Concat(n.ReleasedCIDRs, n.PodRanges)
 	nodes := slices.Concat(n.Exceptions.NodeGuard.Addresses, n.Exceptions.NodeGuard.PodTargets, n.Exceptions.NodeAddresses)
 	for _, node := range n.Nodes {
 		pods, nodes = append(pods, node.PodCIDRs...), append(nodes, node.Addresses...)

@@ -25,7 +25,7 @@ func TestSubjectIndexFindsEachPolicyOnce(t *testing.T) {
 			c.DeletePolicy(p.Key())
 		}
 		for _, labels := range []map[string]string{nil, {"app": ""}, {"app": "a"}, {"app": "b", "tier": "x"}, {"app": "i"}, {"tier": "x"}} {
-			id := c.identities.Imagine(identity.Pod{Namespace: "shop", Name: "pod", Labels: labels})
+			id := c.identities.Preview(identity.Pod{Namespace: "shop", Name: "pod", Labels: labels})
 			var got, want []string
 			for p := range c.policies.policiesSelecting("shop", id) {
 				got = append(got, p.Name)

@@ -18,7 +18,7 @@ func tieredPolicies(t *testing.T) []policy.Policy {
 	everyone := mustSelector(t, "*")
 	tea := policy.Peer{Namespaces: mustSelector(t, "team=b"), Pods: everyone}
 	anybody := policy.Peer{Namespaces: everyone, Pods: everyone}
-	outside := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("203.0.113.0/24")}}
+	outside := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("203.0.113.0/24")}}
 	two := policy.Peer{Nodes: mustSelector(t, "zone=b")}
 	dns := []policy.Port{{Protocol: identity.UDP, First: 53, Last: 53}}
 	return []policy.Policy{
@@ -73,20 +73,20 @@ func TestFQDNRulesMatchGoldenAndShareSets(t *testing.T) {
 	}
 }
 
-// TestDNSListenersAreExactlyThePodsWithFQDNRules checks that Listeners returns exactly the pods with FQDN rules, under
-// each of their IPs, and that Lessons converts a DNS answer to the set elements of the matching domains.
-func TestDNSListenersAreExactlyThePodsWithFQDNRules(t *testing.T) {
+// TestDNSClientsAreExactlyThePodsWithFQDNRules checks that DNSClients returns exactly the pods with FQDN rules, under
+// each of their IPs, and that AnswerElements converts a DNS answer to the set elements of the matching domains.
+func TestDNSClientsAreExactlyThePodsWithFQDNRules(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = []policy.Policy{{
 		Tier: policy.Baseline, Name: "named", Namespaces: labels.Everything(), Subject: mustSelector(t, "role=api"),
 		Egress: &policy.Rules{{Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.org", "example.org"}}}, AllPorts: true}},
 	}}
 	pay := in.Attachments[0].Addresses
-	l := Listener{Interface: in.Attachments[0].Interface, Namespace: in.Attachments[0].Pod.Namespace, Addresses: pay, Domains: []policy.Domain{"*.example.org", "example.org"}}
+	l := DNSClient{Interface: in.Attachments[0].Interface, Namespace: in.Attachments[0].Pod.Namespace, Addresses: pay, Domains: []policy.Domain{"*.example.org", "example.org"}}
 	c := CompilerOf(in)
 	c.Commit()
-	got := c.Listeners()
-	if d := cmp.Diff(map[netip.Addr]Listener{pay[0]: l, pay[1]: l}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
+	got := c.DNSClients()
+	if d := cmp.Diff(map[netip.Addr]DNSClient{pay[0]: l, pay[1]: l}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
 	}
 	four, six := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
@@ -99,7 +99,7 @@ func TestDNSListenersAreExactlyThePodsWithFQDNRules(t *testing.T) {
 		{"www.example.org", six, []ruleset.ElementChange{AnswerElement("*.example.org", pay[1], six)}},
 		{"example.com", four, nil},
 	} {
-		if d := cmp.Diff(tt.want, l.Lessons(tt.name, tt.address)); d != "" {
+		if d := cmp.Diff(tt.want, l.AnswerElements(tt.name, tt.address)); d != "" {
 			t.Errorf("%s is %s (-want +got)\n%s", tt.name, tt.address, d)
 		}
 	}
@@ -142,7 +142,7 @@ func TestAddingRuleLeavesExistingSetsUnchanged(t *testing.T) {
 	}
 }
 
-// TestAcceptSetElementsAreNotReportedAsRestrictive checks ElementChange.Restrains, which must be true only for elements
+// TestAcceptSetElementsAreNotReportedAsRestrictive checks ElementChange.InDenyOrPassSet, which must be true only for elements
 // of Deny and Pass sets.
 func TestAcceptSetElementsAreNotReportedAsRestrictive(t *testing.T) {
 	in := clusterWithNodeLabels()
@@ -151,12 +151,12 @@ func TestAcceptSetElementsAreNotReportedAsRestrictive(t *testing.T) {
 	for name, s := range Compile(in).Sets {
 		for k := range s.Elements {
 			c := ruleset.ElementChange{Set: name, Key: k}
-			if c.Restrains() {
+			if c.InDenyOrPassSet() {
 				restrain++
 			}
 			if strings.Contains(name, "_accept_") || strings.HasPrefix(name, "in_") {
 				accept++
-				if c.Restrains() {
+				if c.InDenyOrPassSet() {
 					t.Errorf("Restrains is true for an element of %s, want false", name)
 				}
 			}

@@ -8,9 +8,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Unassigned returns, as sorted prefixes, the addresses that the table treats as pod CIDRs but that belong to no node
+// UnassignedCIDRs returns, as sorted prefixes, the addresses that the table treats as pod CIDRs but that belong to no node
 // in n. The table merges adjacent CIDRs, so the prefixes may differ from the CIDRs that the deleted Nodes had.
-func (n Network) Unassigned(table ruleset.Ruleset) []netip.Prefix {
+func (n Network) UnassignedCIDRs(table ruleset.Ruleset) []netip.Prefix {
 	var unassigned netipx.IPSetBuilder
 	for _, name := range []string{ruleset.SetCluster4, ruleset.SetCluster6} {
 		addIntervals(&unassigned, table, name)
@@ -40,7 +40,7 @@ func GuardedPodRanges(table ruleset.Ruleset) []netip.Prefix {
 			}
 		}
 	}
-	ips, _ := guarded.IPSet() // as in Unassigned
+	ips, _ := guarded.IPSet() // as in UnassignedCIDRs
 	return ips.Prefixes()
 }
 

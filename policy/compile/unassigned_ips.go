@@ -15,30 +15,30 @@ import (
 // a starting pod and a pod of a previous CNI plugin have a route but no element.
 func (r *exceptionRules) addUnassignedIPRules(f ipFamily) {
 	network := r.writer.current
-	if !network.Resets || r.writer.cannotRejectUnroutable {
+	if !network.CanReset || r.writer.cannotRejectUnroutable {
 		return
 	}
 	for _, cidr := range network.LocalNode().PodCIDRs {
 		if f.isInFamily(cidr.Addr()) {
-			reject := rule.New(ruleset.InPrefix{Field: f.destination, Prefix: cidr.Masked()}, notToOpenPod(f), ruleset.SYNFlag{}, ruleset.Unroutable{}, ruleset.Counter{}, ruleset.Reset{})
+			reject := rule.New(ruleset.InPrefix{Field: f.destination, Prefix: cidr.Masked()}, notToUnblockedPod(f), ruleset.SYNFlag{}, ruleset.Unroutable{}, ruleset.Counter{}, ruleset.Reset{})
 			reject.Comment = base.Unassigned
 			r.add(base.ChainReservedPrerouting, reject)
 		}
 	}
 }
 
-// deletedNodeRefusals returns the rules that answer a SYN for a deleted Node's pod CIDR with a RST. The guard drops all
+// deletedNodeRejectRules returns the rules that answer a SYN for a deleted Node's pod CIDR with a RST. The guard drops all
 // other packets, so an open connection survives if the Node registers again in time.
 //
 // The rules test addresses, because after DNAT the output hook still sees the interface of the original destination.
-func (r *exceptionRules) deletedNodeRefusals() (rules []ruleset.Rule) {
+func (r *exceptionRules) deletedNodeRejectRules() (rules []ruleset.Rule) {
 	network := r.writer.current
 	// Without its own Node, this node cannot tell its mesh IP from those of other deleted Nodes.
-	if !network.Resets || len(network.Vacated) == 0 || len(network.LocalNode().PodCIDRs) == 0 {
+	if !network.CanReset || len(network.ReleasedCIDRs) == 0 || len(network.LocalNode().PodCIDRs) == 0 {
 		return nil
 	}
 	var unowned netipx.IPSetBuilder
-	for _, cidr := range network.Vacated {
+	for _, cidr := range network.ReleasedCIDRs {
 		unowned.AddPrefix(cidr)
 	}
 	for _, n := range network.Nodes {
@@ -50,7 +50,7 @@ func (r *exceptionRules) deletedNodeRefusals() (rules []ruleset.Rule) {
 	for _, f := range ipFamilies() {
 		if list, ok := r.acquirePrefixList(f, ips.Prefixes()); ok {
 			// Local pods keep their IPs if this node registers again with another pod CIDR.
-			reject := rule.New(ruleset.State{States: ruleset.StateNew}, ruleset.SYNFlag{}, rule.InSet(list, f.destination), notToOpenPod(f), ruleset.Counter{}, ruleset.Reset{})
+			reject := rule.New(ruleset.State{States: ruleset.StateNew}, ruleset.SYNFlag{}, rule.InSet(list, f.destination), notToUnblockedPod(f), ruleset.Counter{}, ruleset.Reset{})
 			reject.Comment = base.NodeDeleted
 			rules = append(rules, reject)
 		}
@@ -58,8 +58,8 @@ func (r *exceptionRules) deletedNodeRefusals() (rules []ruleset.Rule) {
 	return rules
 }
 
-// notToOpenPod matches a destination that is not the IP of an unblocked local pod.
-func notToOpenPod(f ipFamily) ruleset.Lookup {
-	self := byFamily(f.unspecified(), ruleset.SetSelf4, ruleset.SetSelf6)
+// notToUnblockedPod matches a destination that is not the IP of an unblocked local pod.
+func notToUnblockedPod(f ipFamily) ruleset.Lookup {
+	self := byFamily(f.unspecified(), ruleset.SetSamePod4, ruleset.SetSamePod6)
 	return ruleset.Lookup{Fields: []ruleset.Field{f.destination, f.destination}, Op: ruleset.NotEqual, Set: self}
 }

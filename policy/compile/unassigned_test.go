@@ -14,7 +14,7 @@ import (
 
 func tableWithCIDRs(cidrs []netip.Prefix) ruleset.Ruleset {
 	c := NewCompiler()
-	c.SetNetwork(Network{Node: "n1", Vacated: cidrs})
+	c.SetNetwork(Network{Node: "n1", ReleasedCIDRs: cidrs})
 	return c.Ruleset()
 }
 
@@ -32,7 +32,7 @@ func TestUnassignedCIDRsAreTableCIDRsMinusNodeCIDRs(t *testing.T) {
 	}
 	for range 200 {
 		found, assigned := randomCIDRs(), randomCIDRs()
-		got := Network{Nodes: []policy.Node{{PodCIDRs: assigned}}}.Unassigned(tableWithCIDRs(found))
+		got := Network{Nodes: []policy.Node{{PodCIDRs: assigned}}}.UnassignedCIDRs(tableWithCIDRs(found))
 		for i := range 256 {
 			if a := address(i); covers(got, a) != (covers(found, a) && !covers(assigned, a)) {
 				t.Fatalf("%v without %v is %v, which is wrong for %s", found, assigned, got, a)
@@ -43,13 +43,13 @@ func TestUnassignedCIDRsAreTableCIDRsMinusNodeCIDRs(t *testing.T) {
 
 func TestUnassignedCIDRsKeepFullRangeAndSkipMalformedElements(t *testing.T) {
 	everything := kithtest.Prefixes("0.0.0.0/0", "::/0")
-	if got := (Network{}).Unassigned(tableWithCIDRs(everything)); !slices.Equal(got, everything) {
+	if got := (Network{}).UnassignedCIDRs(tableWithCIDRs(everything)); !slices.Equal(got, everything) {
 		t.Errorf("got %v, want %v", got, everything)
 	}
 	foreign := ruleset.Ruleset{Sets: map[string]*ruleset.Set{ruleset.SetCluster4: {Elements: map[ruleset.Key]ruleset.Value{
 		{Low: "abcd"}: {}, {Low: "ab", High: "cd"}: {}, {Low: "dddd", High: "aaaa"}: {},
 	}}}}
-	if got := (Network{}).Unassigned(foreign); len(got) > 0 {
+	if got := (Network{}).UnassignedCIDRs(foreign); len(got) > 0 {
 		t.Errorf("got %v from elements that are not address ranges", got)
 	}
 }

@@ -12,19 +12,19 @@ import (
 // without a known identity, because they could belong to any pod.
 func (g *ruleGroup) deniesPods() bool { return g.action == policy.Deny && g.selectsPods() }
 
-// unknownPodElements returns the elements that make identity.Unknown match all of the group's pod rules.
+// unknownPodElements returns the elements that make identity.UnknownNumber match all of the group's pod rules.
 func (g *ruleGroup) unknownPodElements() []groupElement {
 	var elements []groupElement
 	for _, r := range g.podRules {
-		elements = append(elements, r.elements(identity.Unknown, nil)...)
+		elements = append(elements, r.elements(identity.UnknownNumber, nil)...)
 		if r.unknownPodSetSuffix != "" {
-			elements = append(elements, groupElement{r.unknownPodSetSuffix, ruleset.ExactKey(ruleset.NumberPart(identity.Unknown))})
+			elements = append(elements, groupElement{r.unknownPodSetSuffix, ruleset.ExactKey(ruleset.NumberPart(identity.UnknownNumber))})
 		}
 	}
 	return elements
 }
 
-// addUnknownPodDenial makes a group that denies pods also deny identity.Unknown. It does nothing for other groups.
+// addUnknownPodDenial makes a group that denies pods also deny identity.UnknownNumber. It does nothing for other groups.
 func (f *setFiller) addUnknownPodDenial(x *ruleGroup) {
 	if !x.deniesPods() {
 		return

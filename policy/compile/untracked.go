@@ -52,7 +52,7 @@ func (d *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, 
 	for i := range values {
 		values[i].Verdict.Chain += base.UntrackedSuffix
 	}
-	d.untrackedMapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
+	d.untrackedMapName = b.compiler.lists.acquire(ruleset.ListPortDispatch, keys, values)
 	b.acquiredLists = append(b.acquiredLists, d.untrackedMapName)
 }
 

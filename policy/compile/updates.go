@@ -19,7 +19,7 @@ func (c *Compiler) DeletePod(k identity.PodKey) { c.identities.DeletePod(k) }
 // ReplacePods replaces all pods with the given ones. A local pod that is missing from them gets no closing period,
 // because its last labels are unknown.
 func (c *Compiler) ReplacePods(pods []identity.Pod) {
-	isGone := func(a *attachmentState) bool { return c.identities.Match(a.Pod, a.UID) == nil }
+	isGone := func(a *attachmentState) bool { return c.identities.LookupPod(a.Pod, a.UID) == nil }
 	existing := slices.DeleteFunc(slices.Collect(maps.Values(c.attachments.byInterface)), isGone)
 	c.identities.ReplacePods(pods)
 	for _, a := range existing {
@@ -29,11 +29,13 @@ func (c *Compiler) ReplacePods(pods []identity.Pod) {
 	}
 }
 
-// Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
-func (c *Compiler) Hint(h identity.Hint) { c.identities.Hint(h) }
+// PutAnnouncement records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
+func (c *Compiler) PutAnnouncement(h identity.Announcement) { c.identities.PutAnnouncement(h) }
 
-// ExpireHints removes the pod IP announcements that have expired. See [identity.Table.ExpireHints].
-func (c *Compiler) ExpireHints(now, podsAsOf time.Time) { c.identities.ExpireHints(now, podsAsOf) }
+// ExpireAnnouncements removes the pod IP announcements that have expired. See [identity.Table.ExpireAnnouncements].
+func (c *Compiler) ExpireAnnouncements(now, podsAsOf time.Time) {
+	c.identities.ExpireAnnouncements(now, podsAsOf)
+}
 
 // PutNamespace adds a namespace, or updates its labels and its audit mode.
 func (c *Compiler) PutNamespace(n identity.Namespace) {
@@ -54,7 +56,7 @@ func (c *Compiler) ReplaceNamespaces(all []identity.Namespace) {
 }
 
 // PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is returned only by
-// [Compiler.Part]. A policy whose enforcement window has ended is moved to audit mode by the next SetTime call, not
+// [Compiler.ClusterSubset]. A policy whose enforcement window has ended is moved to audit mode by the next SetTime call, not
 // here, because the Compiler's stored time may be stale.
 func (c *Compiler) PutPolicy(p policy.Policy) { c.policies.put(p) }
 
@@ -64,13 +66,15 @@ func (c *Compiler) DeletePolicy(n policy.Name) { c.policies.delete(n) }
 // ReplacePolicies replaces all policies with the given ones.
 func (c *Compiler) ReplacePolicies(all []policy.Policy) { c.policies.replace(all) }
 
-// ChangePolicy is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is currently
-// enforced and only the Namespace's mode would put it in audit mode, it stays enforced until SettleNamespace is called,
-// and ChangePolicy returns true.
-func (c *Compiler) ChangePolicy(p policy.Policy) (waits bool) { return c.policies.putDeferringAudit(p) }
+// PutPolicyDeferringAudit is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is currently
+// enforced and only the Namespace's mode would put it in audit mode, it stays enforced until ApplyDeferredAudit is called,
+// and PutPolicyDeferringAudit returns true.
+func (c *Compiler) PutPolicyDeferringAudit(p policy.Policy) (waits bool) {
+	return c.policies.putDeferringAudit(p)
+}
 
-// SettleNamespace applies the namespace's current mode to the policies that ChangePolicy kept enforced.
-func (c *Compiler) SettleNamespace(name string) { c.policies.applyDeferredAudit(name) }
+// ApplyDeferredAudit applies the namespace's current mode to the policies that PutPolicyDeferringAudit kept enforced.
+func (c *Compiler) ApplyDeferredAudit(name string) { c.policies.applyDeferredAudit(name) }
 
 // SetTime sets the current time. A policy whose enforcement window has ended is then treated as audited. It stays so
 // until it is put again, even if the clock goes back.
@@ -87,17 +91,17 @@ func (c *Compiler) ReplaceAttachments(all []Attachment) { c.attachments.replace(
 
 // SetNetwork replaces the node addresses and settings from which the anti-spoofing and NAT chains are built.
 func (c *Compiler) SetNetwork(n Network) {
-	c.noteVacated(n)
+	c.recordReleasedCIDRs(n)
 	c.network.set(n)
 }
 
-// SetRate limits the new connections per second of each local pod. Zero means unlimited.
-func (c *Compiler) SetRate(perPod uint32) { c.limits.setPerPod(perPod) }
+// SetPodRateLimit limits the new connections per second of each local pod. Zero means unlimited.
+func (c *Compiler) SetPodRateLimit(perPod uint32) { c.limits.setPerPod(perPod) }
 
-// SetLimits replaces all rate limits for individual IPs.
-func (c *Compiler) SetLimits(all []Limit) { c.limits.setPerAddress(all) }
+// SetRateLimits replaces all rate limits for individual IPs.
+func (c *Compiler) SetRateLimits(all []RateLimit) { c.limits.setPerAddress(all) }
 
-// SetProved replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are dropped,
+// SetConfirmedMTUs replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are dropped,
 // because the kernel would otherwise fragment the tunnel's packets for ten minutes. Other errors reach the kernel as
 // usual. If an IP occurs twice, the smaller MTU is used.
-func (c *Compiler) SetProved(all []ruleset.Proof) { c.pathMTUs.set(all) }
+func (c *Compiler) SetConfirmedMTUs(all []ruleset.ConfirmedMTU) { c.pathMTUs.set(all) }

@@ -63,8 +63,8 @@ func Find(nodes []Node, name string) Node {
 	return Node{Name: name}
 }
 
-// MostAreLive reports whether more than half of the nodes are live. That holds on at most one side of a partition.
-func MostAreLive(nodes []Node) bool {
+// MajorityIsLive reports whether more than half of the nodes are live. That holds on at most one side of a partition.
+func MajorityIsLive(nodes []Node) bool {
 	live := 0
 	for _, n := range nodes {
 		if n.Live {
@@ -101,16 +101,16 @@ func (r *Rollout) Add(n Node, have, want string) {
 	}
 }
 
-// Wording holds one kind's reasons for the Enforced condition. Each effect tells the user what the state means for
+// Reasons holds one kind's reasons for the Enforced condition. Each effect tells the user what the state means for
 // traffic on the named nodes.
-type Wording struct {
+type Reasons struct {
 	BehindReason, BehindEffect             string
 	UnresponsiveReason, UnresponsiveEffect string
 }
 
 // Enforced returns the Enforced condition, without generation and transition time. It is False if a node is behind or
 // there is no node, and otherwise Unknown if an agent does not respond.
-func (r *Rollout) Enforced(w Wording) metav1.Condition {
+func (r *Rollout) Enforced(w Reasons) metav1.Condition {
 	c := metav1.Condition{
 		Type: "Enforced", Status: metav1.ConditionTrue, Reason: "Enforced",
 		Message: fmt.Sprintf("enforced on %d of %d nodes", r.Applied, r.Total),

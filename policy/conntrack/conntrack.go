@@ -1,17 +1,17 @@
 // Package conntrack decides which pods use more than their fair share of the conntrack table. A node and its pods share
 // the table, and when it is full none of them can open a connection.
 //
-// The caller provides the table's usage and capacity, and the pod and node IPs (Addresses). Watch.Due says when to scan
-// the table. A scan feeds each entry to a Census, and Census.Judge says which pods to rate-limit and how many of their
-// entries to evict. A second scan feeds each entry to a Selection, which picks the entries to evict.
+// The caller provides the table's usage and capacity, and the pod and node IPs (Addresses). LimiterState.NextAction says when to scan
+// the table. A scan feeds each entry to a EntryCounter, and EntryCounter.Evaluate says which pods to rate-limit and how many of their
+// entries to evict. A second scan feeds each entry to a EvictionSelector, which picks the entries to evict.
 //
 // Invariants:
-//   - While usage is below HighWater and no pod is limited, nothing is scanned, limited or evicted.
+//   - While usage is below ScanThreshold and no pod is limited, nothing is scanned, limited or evicted.
 //   - Only a pod above its share is limited or loses entries, and it keeps its share. The share is the per-pod cap that
-//     brings usage down to LowWater, and is at least 1/256 of the table.
+//     brings usage down to TargetUsage, and is at least 1/256 of the table.
 //   - Connections that this node opened, or that involve no pod, are never attributed, limited or evicted.
 //   - A pod's unanswered and closing connections are evicted first, then those that have been idle longest.
-//   - Memory use is bounded by the number of pod IPs and by MostEnds, the maximum number of evictions per scan.
+//   - Memory use is bounded by the number of pod IPs and by MaxEvictions, the maximum number of evictions per scan.
 //
 // Out of scope: reading and deleting entries (package kernel), and enforcing rate limits (policy/compile).
 package conntrack
@@ -22,24 +22,24 @@ import (
 	"time"
 )
 
-// ErrAbsent means that conntrack is not loaded yet, or that the kernel does not expose its table.
-var ErrAbsent = errors.New("the conntrack table is not readable (kernel option CONFIG_NF_CT_NETLINK)")
+// ErrUnavailable means that conntrack is not loaded yet, or that the kernel does not expose its table.
+var ErrUnavailable = errors.New("the conntrack table is not readable (kernel option CONFIG_NF_CT_NETLINK)")
 
-// Name is an opaque key that identifies a conntrack entry. Only package kernel creates and interprets it.
-type Name struct {
+// EntryKey is an opaque key that identifies a conntrack entry. Only package kernel creates and interprets it.
+type EntryKey struct {
 	Family     uint8
 	Attributes string // raw netlink attributes of the original tuple, zone and entry ID
 }
 
 // Connection holds the fields of a conntrack entry that eviction and resets depend on.
 type Connection struct {
-	// Opener is the client: the original source IP. Answerer is the server after DNAT: the reply source IP.
-	Opener, Answerer netip.Addr
-	Class            Class
-	// Answered is true if conntrack has seen packets in both directions.
-	Answered bool
-	// Rest is the remaining timeout: the time until the entry expires if no packet arrives.
-	Rest time.Duration
+	// ClientIP is the client: the original source IP. ServerIP is the server after DNAT: the reply source IP.
+	ClientIP, ServerIP netip.Addr
+	Class              TimeoutClass
+	// SeenReply is true if conntrack has seen packets in both directions.
+	SeenReply bool
+	// Timeout is the remaining timeout: the time until the entry expires if no packet arrives.
+	Timeout time.Duration
 	// Offloaded is true if a flowtable forwards the connection's packets. An offloaded connection was active within the
 	// flowtable's timeout, and its Rest value is meaningless.
 	Offloaded bool
@@ -49,20 +49,20 @@ type Connection struct {
 	TranslatedSource netip.Addr
 	// Client and Dialed are the two ends as the client sees them.
 	Client, Dialed netip.AddrPort
-	// Server and SeenClient are the two ends as the server sees them.
-	Server, SeenClient netip.AddrPort
+	// Server and TranslatedClient are the two ends as the server sees them.
+	Server, TranslatedClient netip.AddrPort
 	// ClientClosedFirst and ServerClosedFirst tell which end of a TCP connection sent the first FIN.
 	ClientClosedFirst, ServerClosedFirst bool
 	// Unacknowledged is true if either end has sent TCP data or a FIN that the other end has not acknowledged.
 	Unacknowledged bool
 }
 
-// Class identifies a group of connections that have the same conntrack timeout.
-type Class struct {
+// TimeoutClass identifies a group of connections that have the same conntrack timeout.
+type TimeoutClass struct {
 	Protocol uint8
 	// State is the kernel's TCP conntrack state (enum tcp_conntrack), or 0 for other protocols.
-	State    uint8
-	Answered bool
+	State     uint8
+	SeenReply bool
 }
 
 // The TCP protocol number, and the range of conntrack states in which a TCP connection is closing.
@@ -75,27 +75,27 @@ const (
 // isExpendable reports whether the connection is closing or unanswered, so that evicting it does little harm.
 func (c Connection) isExpendable() bool {
 	closing := c.Class.Protocol == protocolTCP && firstClosingState <= c.Class.State && c.Class.State <= lastClosingState
-	return !c.Answered || closing
+	return !c.SeenReply || closing
 }
 
 // Side is a pod's role in a connection: client or server.
 type Side uint8
 
-// Opens is the client side of a connection, and Answers is the server side.
+// ClientSide is the client side of a connection, and ServerSide is the server side.
 const (
-	Opens Side = iota
-	Answers
+	ClientSide Side = iota
+	ServerSide
 )
 
-// Holder is the owner to which conntrack entries are charged: a pod IP and the pod's role. A connection is charged to
+// Owner is the owner to which conntrack entries are charged: a pod IP and the pod's role. A connection is charged to
 // the client if the client is a pod, and otherwise to the server pod.
-type Holder struct {
+type Owner struct {
 	Address netip.Addr
 	Side    Side
 }
 
-// Addresses classifies IPs as pod IPs, node IPs or neither.
-type Addresses struct {
+// IPClassifier classifies IPs as pod IPs, node IPs or neither.
+type IPClassifier struct {
 	podCIDRs    map[netip.Prefix]struct{}
 	prefixLens4 []int // distinct prefix lengths of the IPv4 pod CIDRs
 	prefixLens6 []int
@@ -103,10 +103,10 @@ type Addresses struct {
 	localIPs    map[netip.Addr]struct{} // IPs of this node
 }
 
-// NewAddresses returns a classifier for the cluster's pod CIDRs, the IPs of all nodes (including mesh IPs), and this
+// NewIPClassifier returns a classifier for the cluster's pod CIDRs, the IPs of all nodes (including mesh IPs), and this
 // node's IPs.
-func NewAddresses(pods []netip.Prefix, nodes, local []netip.Addr) Addresses {
-	a := Addresses{podCIDRs: map[netip.Prefix]struct{}{}, nodeIPs: addressSet(nodes), localIPs: addressSet(local)}
+func NewIPClassifier(pods []netip.Prefix, nodes, local []netip.Addr) IPClassifier {
+	a := IPClassifier{podCIDRs: map[netip.Prefix]struct{}{}, nodeIPs: addressSet(nodes), localIPs: addressSet(local)}
 	lengths := map[[2]int]struct{}{}
 	for _, p := range pods {
 		a.podCIDRs[p.Masked()] = struct{}{}
@@ -131,7 +131,7 @@ func addressSet(all []netip.Addr) map[netip.Addr]struct{} {
 }
 
 // isPod reports whether addr is in a pod CIDR and is not a node IP.
-func (a Addresses) isPod(addr netip.Addr) bool {
+func (a IPClassifier) isPod(addr netip.Addr) bool {
 	if _, node := a.nodeIPs[addr]; node {
 		return false
 	}
@@ -148,16 +148,16 @@ func (a Addresses) isPod(addr netip.Addr) bool {
 	return false
 }
 
-// Holder returns the owner of c. It returns false if this node opened the connection or if no pod is involved.
-func (a Addresses) Holder(c Connection) (Holder, bool) {
-	if _, own := a.localIPs[c.Opener]; own || c.Opener.IsLoopback() {
-		return Holder{}, false
+// OwnerOf returns the owner of c. It returns false if this node opened the connection or if no pod is involved.
+func (a IPClassifier) OwnerOf(c Connection) (Owner, bool) {
+	if _, own := a.localIPs[c.ClientIP]; own || c.ClientIP.IsLoopback() {
+		return Owner{}, false
 	}
-	if a.isPod(c.Opener) {
-		return Holder{c.Opener, Opens}, true
+	if a.isPod(c.ClientIP) {
+		return Owner{c.ClientIP, ClientSide}, true
 	}
-	if a.isPod(c.Answerer) {
-		return Holder{c.Answerer, Answers}, true
+	if a.isPod(c.ServerIP) {
+		return Owner{c.ServerIP, ServerSide}, true
 	}
-	return Holder{}, false
+	return Owner{}, false
 }

@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// Selection chooses the entries to evict during a scan of the conntrack table. For each owner (a pod IP and its role),
-// it picks at most the number of entries that a Judgement specifies. T is the type of the caller's key for an entry.
-type Selection[T any] struct {
-	census *Census
-	heaps  map[Holder]*candidateHeap[T]
+// EvictionSelector chooses the entries to evict during a scan of the conntrack table. For each owner (a pod IP and its role),
+// it picks at most the number of entries that a ScanResult specifies. T is the type of the caller's key for an entry.
+type EvictionSelector[T any] struct {
+	counter *EntryCounter
+	heaps   map[Owner]*candidateHeap[T]
 }
 
-// Select returns an empty Selection, which picks the conntrack entries to evict from those passed to Offer. j.End
+// NewEvictionSelector returns an empty EvictionSelector, which picks the conntrack entries to evict from those passed to Offer. j.End
 // specifies how many entries to pick for each owner. j must be the result of c.Judge.
-func Select[T any](c *Census, j Judgement) *Selection[T] {
-	s := &Selection[T]{census: c, heaps: make(map[Holder]*candidateHeap[T], len(j.End))}
-	for h, n := range j.End {
+func NewEvictionSelector[T any](c *EntryCounter, result ScanResult) *EvictionSelector[T] {
+	s := &EvictionSelector[T]{counter: c, heaps: make(map[Owner]*candidateHeap[T], len(result.Evictions))}
+	for h, n := range result.Evictions {
 		if n > 0 {
 			s.heaps[h] = &candidateHeap[T]{maxLen: n}
 		}
@@ -26,8 +26,8 @@ func Select[T any](c *Census, j Judgement) *Selection[T] {
 
 // Offer considers c for eviction. The callback name builds the entry's key, and is called only if c is among the best
 // candidates so far.
-func (s *Selection[T]) Offer(c Connection, name func() T) {
-	h, ok := s.census.addresses.Holder(c)
+func (s *EvictionSelector[T]) Offer(c Connection, key func() T) {
+	h, ok := s.counter.addresses.OwnerOf(c)
 	if !ok {
 		return
 	}
@@ -35,22 +35,22 @@ func (s *Selection[T]) Offer(c Connection, name func() T) {
 	if r == nil {
 		return
 	}
-	rank := evictionRank{c.isExpendable(), s.census.maxTimeout[c.Class] - c.Rest}
+	rank := evictionRank{c.isExpendable(), s.counter.maxTimeout[c.Class] - c.Timeout}
 	if c.Offloaded {
 		rank.idleTime = 0
 	}
 	if len(r.candidates) < r.maxLen {
-		heap.Push(r, evictionCandidate[T]{rank, name()})
+		heap.Push(r, evictionCandidate[T]{rank, key()})
 		return
 	}
 	if r.candidates[0].rank.less(rank) {
-		r.candidates[0] = evictionCandidate[T]{rank, name()}
+		r.candidates[0] = evictionCandidate[T]{rank, key()}
 		heap.Fix(r, 0)
 	}
 }
 
-// Picked returns the keys of the entries to evict.
-func (s *Selection[T]) Picked() []T {
+// Selected returns the keys of the entries to evict.
+func (s *EvictionSelector[T]) Selected() []T {
 	var out []T
 	for _, r := range s.heaps {
 		for _, x := range r.candidates {
@@ -88,11 +88,11 @@ type candidateHeap[T any] struct {
 }
 
 func (h *candidateHeap[T]) Len() int { return len(h.candidates) }
-func (h *candidateHeap[T]) Less(i, j int) bool {
-	return h.candidates[i].rank.less(h.candidates[j].rank)
+func (h *candidateHeap[T]) Less(i, result int) bool {
+	return h.candidates[i].rank.less(h.candidates[result].rank)
 }
-func (h *candidateHeap[T]) Swap(i, j int) {
-	h.candidates[i], h.candidates[j] = h.candidates[j], h.candidates[i]
+func (h *candidateHeap[T]) Swap(i, result int) {
+	h.candidates[i], h.candidates[result] = h.candidates[result], h.candidates[i]
 }
 func (h *candidateHeap[T]) Push(x any) { h.candidates = append(h.candidates, x.(evictionCandidate[T])) }
 

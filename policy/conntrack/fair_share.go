@@ -10,14 +10,14 @@ import (
 
 // Usage thresholds, in percent of the conntrack table's capacity.
 const (
-	// HighWater is the usage above which the table is scanned for pods that exceed their share.
-	HighWater = 80
-	// LowWater is the target usage after eviction.
-	LowWater = 70
-	// AgainWater replaces HighWater as the scan threshold while any pod is limited.
-	AgainWater = 75
-	// CalmWater is the usage below which all rate limits are removed.
-	CalmWater = 60
+	// ScanThreshold is the usage above which the table is scanned for pods that exceed their share.
+	ScanThreshold = 80
+	// TargetUsage is the target usage after eviction.
+	TargetUsage = 70
+	// RescanThreshold replaces ScanThreshold as the scan threshold while any pod is limited.
+	RescanThreshold = 75
+	// ReleaseThreshold is the usage below which all rate limits are removed.
+	ReleaseThreshold = 60
 )
 
 const (
@@ -27,10 +27,10 @@ const (
 	// rateLimitDivisor sets the total rate limit: all limited pods together may open capacity/512 new connections per
 	// second.
 	rateLimitDivisor = 512
-	// MostEnds is the maximum number of entries evicted after one scan.
-	MostEnds = 1 << 15
-	// maxHolders limits the number of owners that a Census counts individually.
-	maxHolders = 1 << 16
+	// MaxEvictions is the maximum number of entries evicted after one scan.
+	MaxEvictions = 1 << 15
+	// maxOwners limits the number of owners that a EntryCounter counts individually.
+	maxOwners = 1 << 16
 )
 
 // Minimum intervals between scans of the table. Scans are spaced out because their CPU cost grows with the table's
@@ -43,35 +43,35 @@ const (
 	repeatExcessWindow = 10 * time.Second
 )
 
-// Census counts the entries of a conntrack table by owner (Holder), which is a pod IP and its role as client or server.
-type Census struct {
-	addresses Addresses
+// EntryCounter counts the entries of a conntrack table by owner (Holder), which is a pod IP and its role as client or server.
+type EntryCounter struct {
+	addresses IPClassifier
 	total     int
-	counts    map[Holder]entryCounts
+	counts    map[Owner]entryCounts
 	// longest remaining timeout seen in each class, used as an estimate of the class's full timeout
-	maxTimeout map[Class]time.Duration
+	maxTimeout map[TimeoutClass]time.Duration
 }
 
 // entryCounts is the number of an owner's entries, and how many of them are closing or unanswered.
 type entryCounts struct{ total, expendable int }
 
-// NewCensus returns an empty Census that attributes connections using a.
-func NewCensus(a Addresses) *Census {
-	return &Census{addresses: a, counts: map[Holder]entryCounts{}, maxTimeout: map[Class]time.Duration{}}
+// NewEntryCounter returns an empty EntryCounter that attributes connections using a.
+func NewEntryCounter(a IPClassifier) *EntryCounter {
+	return &EntryCounter{addresses: a, counts: map[Owner]entryCounts{}, maxTimeout: map[TimeoutClass]time.Duration{}}
 }
 
 // Count adds x to the total and to its owner's count.
-func (c *Census) Count(x Connection) {
+func (c *EntryCounter) Count(x Connection) {
 	c.total++
 	if !x.Offloaded {
-		c.maxTimeout[x.Class] = max(c.maxTimeout[x.Class], x.Rest)
+		c.maxTimeout[x.Class] = max(c.maxTimeout[x.Class], x.Timeout)
 	}
-	h, ok := c.addresses.Holder(x)
+	h, ok := c.addresses.OwnerOf(x)
 	if !ok {
 		return
 	}
 	n, known := c.counts[h]
-	if !known && len(c.counts) == maxHolders {
+	if !known && len(c.counts) == maxOwners {
 		return
 	}
 	if n.total++; x.isExpendable() {
@@ -80,69 +80,69 @@ func (c *Census) Count(x Connection) {
 	c.counts[h] = n
 }
 
-// Excess describes an owner that is rate-limited for exceeding its share.
-type Excess struct {
-	Holder
-	Held  int // number of entries that the owner had at the last scan
-	Share int // number of entries that the owner may keep
+// LimitedOwner describes an owner that is rate-limited for exceeding its share.
+type LimitedOwner struct {
+	Owner
+	Entries int // number of entries that the owner had at the last scan
+	Share   int // number of entries that the owner may keep
 }
 
-// Judgement is the result of a scan: the owners to rate-limit (Limited), and the number of entries to evict for each
-// owner (End).
-type Judgement struct {
-	Limited []Excess // sorted by number of entries, largest first
-	End     map[Holder]int
+// ScanResult is the result of a scan: the owners to rate-limit (Limited), and the number of entries to evict for each
+// owner (Evictions).
+type ScanResult struct {
+	Limited   []LimitedOwner // sorted by number of entries, largest first
+	Evictions map[Owner]int
 }
 
-// Judge decides which owners to rate-limit and how many entries to evict from a table of the given capacity.
+// Evaluate decides which owners to rate-limit and how many entries to evict from a table of the given capacity.
 //
 // If an owner exceeds its share only because of closing or unanswered connections, the excess entries are evicted, but
 // the owner is rate-limited only if it exceeds its share again soon. A busy server normally has many closing entries
 // and does not need them. A limited owner stays limited until it has less than half its share, because it would
 // otherwise fill the table again.
-func (c *Census) Judge(capacity int, w Watch, now time.Time) Judgement {
-	share := max(c.fairShare(capacity*LowWater/100), capacity/minShareDivisor, 1)
-	j := Judgement{End: map[Holder]int{}}
+func (c *EntryCounter) Evaluate(capacity int, w LimiterState, now time.Time) ScanResult {
+	share := max(c.fairShare(capacity*TargetUsage/100), capacity/minShareDivisor, 1)
+	result := ScanResult{Evictions: map[Owner]int{}}
 	for h, n := range c.counts {
 		if n.total <= share {
 			continue
 		}
-		j.End[h] = n.total - share
+		result.Evictions[h] = n.total - share
 		if n.total-n.expendable > share || w.isRepeatOffender(h, now) {
-			j.Limited = append(j.Limited, Excess{h, n.total, share})
+			result.Limited = append(result.Limited, LimitedOwner{h, n.total, share})
 		}
 	}
 	for _, was := range w.Limited {
-		held := c.counts[was.Holder].total
-		if was.Share = min(was.Share, share); held <= share && 2*held >= was.Share {
-			j.Limited = append(j.Limited, Excess{was.Holder, held, was.Share})
+		entries := c.counts[was.Owner].total
+		if was.Share = min(was.Share, share); entries <= share && 2*entries >= was.Share {
+			result.Limited = append(result.Limited, LimitedOwner{was.Owner, entries, was.Share})
 		}
 	}
-	slices.SortFunc(j.Limited, func(a, b Excess) int {
-		return cmp.Or(b.Held-a.Held, a.Address.Compare(b.Address), cmp.Compare(a.Side, b.Side))
+	slices.SortFunc(result.Limited, func(a, b LimitedOwner) int {
+		return cmp.Or(b.Entries-a.Entries, a.Address.Compare(b.Address), cmp.Compare(a.Side, b.Side))
 	})
-	j.capEvictions()
-	return j
+	result.capEvictions()
+	return result
 }
 
-// capEvictions scales down the evictions of all owners proportionally, so that their sum is at most MostEnds.
-func (j *Judgement) capEvictions() {
+// capEvictions scales down the evictions of all owners proportionally, so that their sum is at most MaxEvictions.
+func (result *ScanResult) capEvictions() {
 	sum := 0
-	for _, n := range j.End {
+	for _, n := range result.Evictions {
 		sum += n
 	}
-	if sum <= MostEnds {
+	if sum <= MaxEvictions {
 		return
 	}
-	for h, n := range j.End {
-		j.End[h] = n * MostEnds / sum
+	for h, n := range result.Evictions {
+		result.Evictions[h] = n * MaxEvictions / sum
 	}
-	maps.DeleteFunc(j.End, func(_ Holder, n int) bool { return n == 0 })
+	maps.DeleteFunc(result.Evictions, func(_ Owner, n int) bool { return n == 0 })
 }
 
 // fairShare returns the largest per-owner cap with which all entries fit within target (max-min fairness). If they fit
 // without a cap, it returns the largest owner's count.
-func (c *Census) fairShare(target int) int {
+func (c *EntryCounter) fairShare(target int) int {
 	var counts []int
 	sum := 0
 	for _, n := range c.counts {
@@ -163,74 +163,76 @@ func (c *Census) fairShare(target int) int {
 	return slices.Max(append(counts, 0))
 }
 
-// PerSecond returns the rate of new connections allowed to each limited owner, given the number of limited owners.
-func PerSecond(capacity, limited int) int { return max(capacity/rateLimitDivisor/max(limited, 1), 1) }
-
-// Step is the action that the limiter should take next.
-type Step uint8
-
-// The limiter's actions. Rest means that there is nothing to do.
-const (
-	Rest    Step = iota
-	Look         // scan the table and call Census.Judge
-	Release      // remove all rate limits
-)
-
-// Watch is the limiter's state between steps: the limited owners and the result of the last scan.
-type Watch struct {
-	Limited  []Excess
-	lastScan time.Time
-	evicted  map[Holder]int // entries evicted per owner after the last scan
+// RatePerOwner returns the rate of new connections allowed to each limited owner, given the number of limited owners.
+func RatePerOwner(capacity, limited int) int {
+	return max(capacity/rateLimitDivisor/max(limited, 1), 1)
 }
 
-// Due returns the action to take at now, when the table has count entries.
-func (w Watch) Due(count, capacity int, now time.Time) Step {
+// Action is the action that the limiter should take next.
+type Action uint8
+
+// The limiter's actions. ActionNone means that there is nothing to do.
+const (
+	ActionNone    Action = iota
+	ActionScan           // scan the table and call EntryCounter.Evaluate
+	ActionRelease        // remove all rate limits
+)
+
+// LimiterState is the limiter's state between steps: the limited owners and the result of the last scan.
+type LimiterState struct {
+	Limited  []LimitedOwner
+	lastScan time.Time
+	evicted  map[Owner]int // entries evicted per owner after the last scan
+}
+
+// NextAction returns the action to take at now, when the table has count entries.
+func (w LimiterState) NextAction(count, capacity int, now time.Time) Action {
 	used, limiting := count*100, len(w.Limited) > 0
 	switch {
 	case capacity <= 0:
-		return Rest
-	case limiting && used < CalmWater*capacity:
-		return Release
-	case used > HighWater*capacity || limiting && used > AgainWater*capacity:
+		return ActionNone
+	case limiting && used < ReleaseThreshold*capacity:
+		return ActionRelease
+	case used > ScanThreshold*capacity || limiting && used > RescanThreshold*capacity:
 		return w.scanIfDue(now)
 	}
-	return Rest
+	return ActionNone
 }
 
-func (w Watch) scanIfDue(now time.Time) Step {
+func (w LimiterState) scanIfDue(now time.Time) Action {
 	interval := scanInterval
 	if len(w.evicted) == 0 {
 		interval = idleScanInterval
 	}
 	if now.Sub(w.lastScan) < interval {
-		return Rest
+		return ActionNone
 	}
-	return Look
+	return ActionScan
 }
 
-// Looked returns the new limiter state after a table scan at time now that produced j.
-func (w Watch) Looked(j Judgement, now time.Time) Watch {
-	return Watch{Limited: j.Limited, lastScan: now, evicted: j.End}
+// AfterScan returns the new limiter state after a table scan at time now that produced j.
+func (w LimiterState) AfterScan(result ScanResult, now time.Time) LimiterState {
+	return LimiterState{Limited: result.Limited, lastScan: now, evicted: result.Evictions}
 }
 
-// Without returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does not
+// WithoutIPs returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does not
 // inherit a rate limit.
-func (w Watch) Without(deletedIPs []netip.Addr) Watch {
-	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x Excess) bool { return slices.Contains(deletedIPs, x.Address) })
+func (w LimiterState) WithoutIPs(deletedIPs []netip.Addr) LimiterState {
+	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x LimitedOwner) bool { return slices.Contains(deletedIPs, x.Address) })
 	w.evicted = maps.Clone(w.evicted)
-	maps.DeleteFunc(w.evicted, func(h Holder, _ int) bool { return slices.Contains(deletedIPs, h.Address) })
+	maps.DeleteFunc(w.evicted, func(h Owner, _ int) bool { return slices.Contains(deletedIPs, h.Address) })
 	return w
 }
 
 // isRepeatOffender reports whether h is already limited, or had entries evicted within repeatExcessWindow.
-func (w Watch) isRepeatOffender(h Holder, now time.Time) bool {
+func (w LimiterState) isRepeatOffender(h Owner, now time.Time) bool {
 	_, evicted := w.evicted[h]
-	limited := slices.ContainsFunc(w.Limited, func(x Excess) bool { return x.Holder == h })
+	limited := slices.ContainsFunc(w.Limited, func(x LimitedOwner) bool { return x.Owner == h })
 	return limited || evicted && now.Sub(w.lastScan) <= repeatExcessWindow
 }
 
-// Released returns the state with all rate limits removed.
-func (w Watch) Released() Watch {
+// WithoutLimits returns the state with all rate limits removed.
+func (w LimiterState) WithoutLimits() LimiterState {
 	w.Limited = nil
 	return w
 }

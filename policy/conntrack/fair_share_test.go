@@ -17,19 +17,19 @@ import (
 func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
 // testAddresses returns the IPs of a two-node cluster, as seen from the first node.
-func testAddresses() Addresses {
+func testAddresses() IPClassifier {
 	own := []netip.Addr{addr("192.0.2.1"), addr("10.244.1.1"), addr("fd00:1::1")}
-	return NewAddresses(
+	return NewIPClassifier(
 		[]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("10.244.2.0/25"), netip.MustParsePrefix("fd00:1::/64")},
 		append(own, addr("192.0.2.2"), addr("10.244.2.1")), own)
 }
 
 func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
-	opens := func(s string) Holder { return Holder{addr(s), Opens} }
-	answers := func(s string) Holder { return Holder{addr(s), Answers} }
+	opens := func(s string) Owner { return Owner{addr(s), ClientSide} }
+	answers := func(s string) Owner { return Owner{addr(s), ServerSide} }
 	for _, tt := range []struct {
 		name, from, to string
-		want           Holder
+		want           Owner
 	}{
 		{"local pod to an external host", "10.244.1.5", "203.0.113.1", opens("10.244.1.5")},
 		{"pod to pod", "10.244.1.5", "10.244.1.6", opens("10.244.1.5")},
@@ -40,14 +40,14 @@ func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
 		{"a client from outside, to a pod of another node", "203.0.113.1", "10.244.2.6", answers("10.244.2.6")},
 		{"another node", "192.0.2.2", "10.244.1.6", answers("10.244.1.6")},
 		{"another node, by the mesh", "10.244.2.1", "10.244.1.6", answers("10.244.1.6")},
-		{"this node", "192.0.2.1", "10.244.1.6", Holder{}},
-		{"this node, by the mesh", "10.244.1.1", "10.244.2.6", Holder{}},
-		{"this node to itself", "127.0.0.1", "127.0.0.1", Holder{}},
-		{"a client of this node", "203.0.113.1", "192.0.2.1", Holder{}},
-		{"IP just outside a pod CIDR", "10.244.2.200", "203.0.113.1", Holder{}},
+		{"this node", "192.0.2.1", "10.244.1.6", Owner{}},
+		{"this node, by the mesh", "10.244.1.1", "10.244.2.6", Owner{}},
+		{"this node to itself", "127.0.0.1", "127.0.0.1", Owner{}},
+		{"a client of this node", "203.0.113.1", "192.0.2.1", Owner{}},
+		{"IP just outside a pod CIDR", "10.244.2.200", "203.0.113.1", Owner{}},
 	} {
-		got, ok := testAddresses().Holder(Connection{Opener: addr(tt.from), Answerer: addr(tt.to)})
-		if got != tt.want || ok != (tt.want != Holder{}) {
+		got, ok := testAddresses().OwnerOf(Connection{ClientIP: addr(tt.from), ServerIP: addr(tt.to)})
+		if got != tt.want || ok != (tt.want != Owner{}) {
 			t.Errorf("%s: got owner %v, want %v", tt.name, got, tt.want)
 		}
 	}
@@ -56,63 +56,63 @@ func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
 // podIP returns the IP of the nth pod on the local node.
 func podIP(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(n + 2)}) }
 
-// clientHolder returns the owner of the connections that the nth local pod opens as a client.
-func clientHolder(n int) Holder { return Holder{podIP(n), Opens} }
+// clientOwner returns the owner of the connections that the nth local pod opens as a client.
+func clientOwner(n int) Owner { return Owner{podIP(n), ClientSide} }
 
 var (
-	tcpEstablished = Class{Protocol: 6, State: 3, Answered: true}
-	tcpTimeWait    = Class{Protocol: 6, State: 7, Answered: true} // TIME_WAIT
+	tcpEstablished = TimeoutClass{Protocol: 6, State: 3, SeenReply: true}
+	tcpTimeWait    = TimeoutClass{Protocol: 6, State: 7, SeenReply: true} // TIME_WAIT
 )
 
-// newTestCensus returns a Census in which pod n has opened counts[n] connections of the given class.
-func newTestCensus(class Class, counts ...int) *Census {
-	c := NewCensus(testAddresses())
+// newTestCounter returns a EntryCounter in which pod n has opened counts[n] connections of the given class.
+func newTestCounter(class TimeoutClass, counts ...int) *EntryCounter {
+	c := NewEntryCounter(testAddresses())
 	for n, count := range counts {
 		c.addConnections(podIP(n), class, count)
 	}
 	return c
 }
 
-func (c *Census) addConnections(from netip.Addr, class Class, count int) {
+func (c *EntryCounter) addConnections(from netip.Addr, class TimeoutClass, count int) {
 	for range count {
-		c.Count(Connection{Opener: from, Answerer: addr("203.0.113.1"), Class: class, Answered: class.Answered})
+		c.Count(Connection{ClientIP: from, ServerIP: addr("203.0.113.1"), Class: class, SeenReply: class.SeenReply})
 	}
 }
 
 var testNow = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
 func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
-	limited := func(n, held, share int) Excess { return Excess{clientHolder(n), held, share} }
+	limited := func(n, entries, share int) LimitedOwner { return LimitedOwner{clientOwner(n), entries, share} }
 	for _, tt := range []struct {
 		name        string
-		census      *Census
-		before      Watch
-		wantLimited []Excess
-		wantEvicted map[Holder]int
+		census      *EntryCounter
+		before      LimiterState
+		wantLimited []LimitedOwner
+		wantEvicted map[Owner]int
 	}{
-		{"one pod has nearly all entries", newTestCensus(tcpEstablished, 900, 30, 20), Watch{}, []Excess{limited(0, 900, 650)}, map[Holder]int{clientHolder(0): 250}},
-		{"two pods have nearly all entries", newTestCensus(tcpEstablished, 450, 20, 480), Watch{},
-			[]Excess{limited(2, 480, 340), limited(0, 450, 340)}, map[Holder]int{clientHolder(0): 110, clientHolder(2): 140}},
-		{"equal usage", newTestCensus(tcpEstablished, 200, 200, 200, 200), Watch{},
-			[]Excess{limited(0, 200, 175), limited(1, 200, 175), limited(2, 200, 175), limited(3, 200, 175)},
-			map[Holder]int{clientHolder(0): 25, clientHolder(1): 25, clientHolder(2): 25, clientHolder(3): 25}},
-		{"all fit", newTestCensus(tcpEstablished, 500, 100), Watch{}, nil, map[Holder]int{}},
-		{"empty table", newTestCensus(tcpEstablished), Watch{}, nil, map[Holder]int{}},
-		{"closing connections are evicted without a limit", newTestCensus(tcpTimeWait, 900, 30), Watch{}, nil, map[Holder]int{clientHolder(0): 230}},
-		{"closing connections, repeated soon", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow), evicted: map[Holder]int{clientHolder(0): 9}},
-			[]Excess{limited(0, 900, 670)}, map[Holder]int{clientHolder(0): 230}},
-		{"closing connections, repeated much later", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow - 1), evicted: map[Holder]int{clientHolder(0): 9}},
-			nil, map[Holder]int{clientHolder(0): 230}},
-		{"limited, and at its share", newTestCensus(tcpEstablished, 650, 30), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 650, 650)}, map[Holder]int{}},
-		{"limited, and at half its share", newTestCensus(tcpEstablished, 325, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 325, 330)}, map[Holder]int{}},
-		{"limited, and below half its share", newTestCensus(tcpEstablished, 100, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
-		{"limited, and without entries", newTestCensus(tcpEstablished, 0, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
-		{"limited, and its excess is closing connections", newTestCensus(tcpTimeWait, 900), Watch{Limited: []Excess{limited(0, 900, 650)}},
-			[]Excess{limited(0, 900, 700)}, map[Holder]int{clientHolder(0): 200}},
+		{"one pod has nearly all entries", newTestCounter(tcpEstablished, 900, 30, 20), LimiterState{}, []LimitedOwner{limited(0, 900, 650)}, map[Owner]int{clientOwner(0): 250}},
+		{"two pods have nearly all entries", newTestCounter(tcpEstablished, 450, 20, 480), LimiterState{},
+			[]LimitedOwner{limited(2, 480, 340), limited(0, 450, 340)}, map[Owner]int{clientOwner(0): 110, clientOwner(2): 140}},
+		{"equal usage", newTestCounter(tcpEstablished, 200, 200, 200, 200), LimiterState{},
+			[]LimitedOwner{limited(0, 200, 175), limited(1, 200, 175), limited(2, 200, 175), limited(3, 200, 175)},
+			map[Owner]int{clientOwner(0): 25, clientOwner(1): 25, clientOwner(2): 25, clientOwner(3): 25}},
+		{"all fit", newTestCounter(tcpEstablished, 500, 100), LimiterState{}, nil, map[Owner]int{}},
+		{"empty table", newTestCounter(tcpEstablished), LimiterState{}, nil, map[Owner]int{}},
+		{"closing connections are evicted without a limit", newTestCounter(tcpTimeWait, 900, 30), LimiterState{}, nil, map[Owner]int{clientOwner(0): 230}},
+		{"closing connections, repeated soon", newTestCounter(tcpTimeWait, 900, 30), LimiterState{lastScan: testNow.Add(-repeatExcessWindow), evicted: map[Owner]int{clientOwner(0): 9}},
+			[]LimitedOwner{limited(0, 900, 670)}, map[Owner]int{clientOwner(0): 230}},
+		{"closing connections, repeated much later", newTestCounter(tcpTimeWait, 900, 30), LimiterState{lastScan: testNow.Add(-repeatExcessWindow - 1), evicted: map[Owner]int{clientOwner(0): 9}},
+			nil, map[Owner]int{clientOwner(0): 230}},
+		{"limited, and at its share", newTestCounter(tcpEstablished, 650, 30), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, []LimitedOwner{limited(0, 650, 650)}, map[Owner]int{}},
+		{"limited, and at half its share", newTestCounter(tcpEstablished, 325, 330), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, []LimitedOwner{limited(0, 325, 330)}, map[Owner]int{}},
+		{"limited, and below half its share", newTestCounter(tcpEstablished, 100, 330), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, nil, map[Owner]int{}},
+		{"limited, and without entries", newTestCounter(tcpEstablished, 0, 330), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, nil, map[Owner]int{}},
+		{"limited, and its excess is closing connections", newTestCounter(tcpTimeWait, 900), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}},
+			[]LimitedOwner{limited(0, 900, 700)}, map[Owner]int{clientOwner(0): 200}},
 	} {
-		j := tt.census.Judge(1000, tt.before, testNow)
+		j := tt.census.Evaluate(1000, tt.before, testNow)
 		same := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
-		if d := cmp.Diff(Judgement{tt.wantLimited, tt.wantEvicted}, j, same); d != "" {
+		if d := cmp.Diff(ScanResult{tt.wantLimited, tt.wantEvicted}, j, same); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, d)
 		}
 	}
@@ -121,16 +121,16 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 // TestNodeConnectionsDoNotEvictPods checks that pods may still use half of the target table usage when the node's own
 // connections fill the table.
 func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
-	c := newTestCensus(tcpEstablished, 100, 50)
+	c := newTestCounter(tcpEstablished, 100, 50)
 	c.addConnections(addr("192.0.2.1"), tcpEstablished, 700)
-	if j := c.Judge(1000, Watch{}, testNow); len(j.Limited)+len(j.End) > 0 {
-		t.Errorf("got limits %v and evictions %v, want none", j.Limited, j.End)
+	if j := c.Evaluate(1000, LimiterState{}, testNow); len(j.Limited)+len(j.Evictions) > 0 {
+		t.Errorf("got limits %v and evictions %v, want none", j.Limited, j.Evictions)
 	}
 }
 
 // TestEvictionKeepsMinimumShareAndReachesTarget checks on random usage that every pod keeps the minimum share, that the
-// remaining entries fit within LowWater percent of the table or within the minimum shares, and that one scan evicts at
-// most MostEnds entries.
+// remaining entries fit within TargetUsage percent of the table or within the minimum shares, and that one scan evicts at
+// most MaxEvictions entries.
 func TestEvictionKeepsMinimumShareAndReachesTarget(t *testing.T) {
 	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 1))
 	for range 300 {
@@ -140,57 +140,57 @@ func TestEvictionKeepsMinimumShareAndReachesTarget(t *testing.T) {
 			counts[i] = int(float64(r.IntN(capacity+1)) * r.Float64() * r.Float64())
 			total += counts[i]
 		}
-		j := newTestCensus(tcpEstablished, counts...).Judge(capacity, Watch{}, testNow)
+		j := newTestCounter(tcpEstablished, counts...).Evaluate(capacity, LimiterState{}, testNow)
 		remaining := total
-		for h, n := range j.End {
+		for h, n := range j.Evictions {
 			remaining -= n
-			held := counts[int(h.Address.As4()[3])-2]
-			if n <= 0 || held-n < capacity/minShareDivisor {
-				t.Fatalf("capacity %d, counts %v: %v has %d entries and loses %d, want it to keep the minimum share", capacity, counts, h, held, n)
+			entries := counts[int(h.Address.As4()[3])-2]
+			if n <= 0 || entries-n < capacity/minShareDivisor {
+				t.Fatalf("capacity %d, counts %v: %v has %d entries and loses %d, want it to keep the minimum share", capacity, counts, h, entries, n)
 			}
 		}
-		if room := capacity * LowWater / 100; total-remaining < MostEnds-len(counts) && remaining > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
+		if room := capacity * TargetUsage / 100; total-remaining < MaxEvictions-len(counts) && remaining > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
 			t.Fatalf("capacity %d, counts %v: %d entries remain, which is above the target", capacity, counts, remaining)
 		}
-		if len(j.Limited) < len(j.End) {
-			t.Fatalf("got limits %v and evictions %v, want a limit for each evicted pod", j.Limited, j.End)
+		if len(j.Limited) < len(j.Evictions) {
+			t.Fatalf("got limits %v and evictions %v, want a limit for each evicted pod", j.Limited, j.Evictions)
 		}
 	}
-	j := newTestCensus(tcpEstablished, 60000, 90000).Judge(100000, Watch{}, testNow)
-	if sum := j.End[clientHolder(0)] + j.End[clientHolder(1)]; sum > MostEnds || sum < MostEnds-2 {
-		t.Errorf("got %d evictions at once, want about %d", sum, MostEnds)
+	j := newTestCounter(tcpEstablished, 60000, 90000).Evaluate(100000, LimiterState{}, testNow)
+	if sum := j.Evictions[clientOwner(0)] + j.Evictions[clientOwner(1)]; sum > MaxEvictions || sum < MaxEvictions-2 {
+		t.Errorf("got %d evictions at once, want about %d", sum, MaxEvictions)
 	}
 }
 
 func TestScanIsScheduledByUsageThresholdsAndIntervals(t *testing.T) {
-	oneLimited, late := []Excess{{Holder: clientHolder(0)}}, testNow.Add(time.Hour)
+	oneLimited, late := []LimitedOwner{{Owner: clientOwner(0)}}, testNow.Add(time.Hour)
 	for _, tt := range []struct {
 		name  string
-		watch Watch
+		watch LimiterState
 		count int
-		want  Step
+		want  Action
 	}{
-		{"empty", Watch{}, 0, Rest},
-		{"at HighWater", Watch{}, 800, Rest},
-		{"above HighWater", Watch{}, 801, Look},
-		{"full", Watch{}, 1000, Look},
-		{"just scanned", Watch{lastScan: late.Add(-scanInterval + 1), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Rest},
-		{"scan interval elapsed", Watch{lastScan: late.Add(-scanInterval), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Look},
-		{"last scan evicted nothing", Watch{lastScan: late.Add(-scanInterval)}, 1000, Rest},
-		{"idle scan interval elapsed", Watch{lastScan: late.Add(-idleScanInterval)}, 1000, Look},
-		{"limited", Watch{Limited: oneLimited}, 750, Rest},
-		{"limited, above AgainWater", Watch{Limited: oneLimited}, 751, Look},
-		{"limited, at CalmWater", Watch{Limited: oneLimited}, 600, Rest},
-		{"limited, below CalmWater", Watch{Limited: oneLimited}, 599, Release},
+		{"empty", LimiterState{}, 0, ActionNone},
+		{"at HighWater", LimiterState{}, 800, ActionNone},
+		{"above HighWater", LimiterState{}, 801, ActionScan},
+		{"full", LimiterState{}, 1000, ActionScan},
+		{"just scanned", LimiterState{lastScan: late.Add(-scanInterval + 1), evicted: map[Owner]int{clientOwner(0): 1}}, 1000, ActionNone},
+		{"scan interval elapsed", LimiterState{lastScan: late.Add(-scanInterval), evicted: map[Owner]int{clientOwner(0): 1}}, 1000, ActionScan},
+		{"last scan evicted nothing", LimiterState{lastScan: late.Add(-scanInterval)}, 1000, ActionNone},
+		{"idle scan interval elapsed", LimiterState{lastScan: late.Add(-idleScanInterval)}, 1000, ActionScan},
+		{"limited", LimiterState{Limited: oneLimited}, 750, ActionNone},
+		{"limited, above AgainWater", LimiterState{Limited: oneLimited}, 751, ActionScan},
+		{"limited, at CalmWater", LimiterState{Limited: oneLimited}, 600, ActionNone},
+		{"limited, below CalmWater", LimiterState{Limited: oneLimited}, 599, ActionRelease},
 	} {
-		if got := tt.watch.Due(tt.count, 1000, late); got != tt.want {
+		if got := tt.watch.NextAction(tt.count, 1000, late); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}
-	if got := (Watch{}).Due(5, 0, late); got != Rest {
+	if got := (LimiterState{}).NextAction(5, 0, late); got != ActionNone {
 		t.Errorf("zero capacity: got %v, want Rest", got)
 	}
-	if got := (Watch{Limited: oneLimited}).Released(); got.Limited != nil {
+	if got := (LimiterState{Limited: oneLimited}).WithoutLimits(); got.Limited != nil {
 		t.Errorf("Released = %v, want no limits", got)
 	}
 }
@@ -199,12 +199,12 @@ func TestScanIsScheduledByUsageThresholdsAndIntervals(t *testing.T) {
 // are evicted.
 func TestEvictionPrefersClosingOrUnansweredThenLongestIdle(t *testing.T) {
 	day := 24 * time.Hour
-	unanswered := Class{Protocol: 6, State: 1}
-	stream := Class{Protocol: 17, Answered: true}
+	unanswered := TimeoutClass{Protocol: 6, State: 1}
+	stream := TimeoutClass{Protocol: 17, SeenReply: true}
 	all := []struct {
 		name    string
 		from    netip.Addr
-		class   Class
+		class   TimeoutClass
 		timeout time.Duration
 	}{
 		{"fresh", podIP(0), tcpEstablished, day},
@@ -217,20 +217,20 @@ func TestEvictionPrefersClosingOrUnansweredThenLongestIdle(t *testing.T) {
 		{"idle, of another pod", podIP(1), tcpEstablished, time.Hour},
 		{"of the node", addr("192.0.2.1"), tcpEstablished, time.Hour},
 	}
-	c := NewCensus(testAddresses())
-	connection := func(from netip.Addr, class Class, rest time.Duration) Connection {
-		return Connection{Opener: from, Answerer: podIP(3), Class: class, Answered: class.Answered, Rest: rest}
+	c := NewEntryCounter(testAddresses())
+	connection := func(from netip.Addr, class TimeoutClass, rest time.Duration) Connection {
+		return Connection{ClientIP: from, ServerIP: podIP(3), Class: class, SeenReply: class.SeenReply, Timeout: rest}
 	}
 	for _, x := range all {
 		c.Count(connection(x.from, x.class, x.timeout))
 	}
 	order := []string{"unanswered", "TIME_WAIT", "idle for an hour", "datagrams of a minute ago", "idle for a minute", "fresh", "fresh datagrams"}
 	for n := range len(order) + 2 {
-		s := Select[string](c, Judgement{End: map[Holder]int{clientHolder(0): n, clientHolder(9): 5}})
+		s := NewEvictionSelector[string](c, ScanResult{Evictions: map[Owner]int{clientOwner(0): n, clientOwner(9): 5}})
 		for _, x := range all {
 			s.Offer(connection(x.from, x.class, x.timeout), func() string { return x.name })
 		}
-		want, got := slices.Clone(order[:min(n, len(order))]), s.Picked()
+		want, got := slices.Clone(order[:min(n, len(order))]), s.Selected()
 		// skip: the last evicted and the first kept connection have equal rank, so either may be picked
 		if n == 1 || n == 6 {
 			continue
@@ -243,43 +243,43 @@ func TestEvictionPrefersClosingOrUnansweredThenLongestIdle(t *testing.T) {
 	}
 }
 
-// TestCountingAndEvictionUseBoundedMemory checks that a Census tracks at most maxHolders pod IPs, and that a Selection
+// TestCountingAndEvictionUseBoundedMemory checks that a EntryCounter tracks at most maxOwners pod IPs, and that a EvictionSelector
 // stores only the entries to evict.
 func TestCountingAndEvictionUseBoundedMemory(t *testing.T) {
-	own := NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
-	c, from := NewCensus(own), addr("10.0.0.0")
-	for range maxHolders + 1000 {
-		c.Count(Connection{Opener: from, Answerer: from})
+	own := NewIPClassifier([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
+	c, from := NewEntryCounter(own), addr("10.0.0.0")
+	for range maxOwners + 1000 {
+		c.Count(Connection{ClientIP: from, ServerIP: from})
 		from = from.Next()
 	}
-	c.Count(Connection{Opener: addr("10.0.0.7"), Answerer: from})
-	if len(c.counts) != maxHolders || c.total != maxHolders+1001 || c.counts[Holder{addr("10.0.0.7"), Opens}].total != 2 {
-		t.Errorf("got %d owners and %d connections, want %d and %d", len(c.counts), c.total, maxHolders, maxHolders+1001)
+	c.Count(Connection{ClientIP: addr("10.0.0.7"), ServerIP: from})
+	if len(c.counts) != maxOwners || c.total != maxOwners+1001 || c.counts[Owner{addr("10.0.0.7"), ClientSide}].total != 2 {
+		t.Errorf("got %d owners and %d connections, want %d and %d", len(c.counts), c.total, maxOwners, maxOwners+1001)
 	}
-	s := Select[string](c, Judgement{End: map[Holder]int{{addr("10.0.0.7"), Opens}: 5}})
+	s := NewEvictionSelector[string](c, ScanResult{Evictions: map[Owner]int{{addr("10.0.0.7"), ClientSide}: 5}})
 	names := 0
 	for range 1000 {
-		s.Offer(Connection{Opener: addr("10.0.0.7")}, func() string { names++; return fmt.Sprint(names) })
+		s.Offer(Connection{ClientIP: addr("10.0.0.7")}, func() string { names++; return fmt.Sprint(names) })
 	}
-	if len(s.Picked()) != 5 || names != 5 {
-		t.Errorf("got %d selected entries and %d keys built, want 5 of each", len(s.Picked()), names)
+	if len(s.Selected()) != 5 || names != 5 {
+		t.Errorf("got %d selected entries and %d keys built, want 5 of each", len(s.Selected()), names)
 	}
 }
 
 func TestLimitsAndEvictionsDoNotDependOnEntryOrder(t *testing.T) {
-	forth, back := newTestCensus(tcpEstablished, 300, 500, 500, 40), NewCensus(testAddresses())
+	forth, back := newTestCounter(tcpEstablished, 300, 500, 500, 40), NewEntryCounter(testAddresses())
 	for n, count := range []int{40, 500, 500, 300} {
 		back.addConnections(podIP(3-n), tcpEstablished, count)
 	}
-	a, b := forth.Judge(1000, Watch{}, testNow), back.Judge(1000, Watch{}, testNow)
-	if !slices.Equal(a.Limited, b.Limited) || !maps.Equal(a.End, b.End) {
+	a, b := forth.Evaluate(1000, LimiterState{}, testNow), back.Evaluate(1000, LimiterState{}, testNow)
+	if !slices.Equal(a.Limited, b.Limited) || !maps.Equal(a.Evictions, b.Evictions) {
 		t.Errorf("got %v and %v for different orders, want equal results", a, b)
 	}
 }
 
 func TestConnectionRateIsSplitAmongLimitedPods(t *testing.T) {
 	for _, tt := range []struct{ capacity, limited, want int }{{262144, 0, 512}, {262144, 1, 512}, {262144, 4, 128}, {262144, 1000, 1}, {100, 1, 1}} {
-		if got := PerSecond(tt.capacity, tt.limited); got != tt.want {
+		if got := RatePerOwner(tt.capacity, tt.limited); got != tt.want {
 			t.Errorf("%d limited pods, capacity %d: got %d per second, want %d", tt.limited, tt.capacity, got, tt.want)
 		}
 	}
@@ -288,27 +288,27 @@ func TestConnectionRateIsSplitAmongLimitedPods(t *testing.T) {
 // TestEvictionTreatsOffloadedConnectionsAsActive checks that the remaining timeout of a connection in a flowtable is
 // ignored. For offloaded connections the kernel reports either no timeout or one day.
 func TestEvictionTreatsOffloadedConnectionsAsActive(t *testing.T) {
-	udp := Class{Protocol: 17, Answered: true}
+	udp := TimeoutClass{Protocol: 17, SeenReply: true}
 	all := map[string]Connection{
 		"offloaded":           {Class: udp, Offloaded: true},
-		"offloaded for a day": {Class: udp, Offloaded: true, Rest: 24 * time.Hour},
-		"active UDP":          {Class: udp, Rest: 2 * time.Minute},
-		"active TCP":          {Class: tcpEstablished, Rest: time.Hour},
-		"idle TCP":            {Class: tcpEstablished, Rest: time.Hour - time.Minute},
+		"offloaded for a day": {Class: udp, Offloaded: true, Timeout: 24 * time.Hour},
+		"active UDP":          {Class: udp, Timeout: 2 * time.Minute},
+		"active TCP":          {Class: tcpEstablished, Timeout: time.Hour},
+		"idle TCP":            {Class: tcpEstablished, Timeout: time.Hour - time.Minute},
 	}
-	census := NewCensus(testAddresses())
+	counter := NewEntryCounter(testAddresses())
 	for name, c := range all {
-		c.Opener = podIP(0)
-		c.Answerer = podIP(1)
-		c.Answered = true
+		c.ClientIP = podIP(0)
+		c.ServerIP = podIP(1)
+		c.SeenReply = true
 		all[name] = c
-		census.Count(c)
+		counter.Count(c)
 	}
-	s := Select[string](census, Judgement{End: map[Holder]int{clientHolder(0): 1}})
+	s := NewEvictionSelector[string](counter, ScanResult{Evictions: map[Owner]int{clientOwner(0): 1}})
 	for name, c := range all {
 		s.Offer(c, func() string { return name })
 	}
-	if got := s.Picked(); len(got) != 1 || got[0] != "idle TCP" {
+	if got := s.Selected(); len(got) != 1 || got[0] != "idle TCP" {
 		t.Errorf("evicted %q, want the idle connection", got)
 	}
 }

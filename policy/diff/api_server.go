@@ -12,29 +12,29 @@ import (
 // apiServerName is the name of the API server in lists of peers.
 const apiServerName = "the API server"
 
-// collectAPIServer adds an End for each IP of the API server that is outside the cluster, if a policy names the API
-// server. An IP of a node already has an End.
+// collectAPIServer adds an Endpoint for each IP of the API server that is outside the cluster, if a policy names the API
+// server. An IP of a node already has an Endpoint.
 func (d *differ) collectAPIServer() {
 	if !slices.ContainsFunc(d.snapshots[:], func(s *snapshot) bool { return s.refs.namesAPIServer }) {
 		return
 	}
 	for _, endpoint := range slices.Concat(d.snapshots[0].cluster.APIServer, d.snapshots[1].cluster.APIServer) {
 		a, f := endpoint.Addr(), familyIndex(endpoint.Addr())
-		if i := slices.IndexFunc(d.endpoints, func(e *End) bool { return e.Address == a }); i >= 0 {
+		if i := slices.IndexFunc(d.endpoints, func(e *Endpoint) bool { return e.Address == a }); i >= 0 {
 			d.endpoints[i].apiServerPort = endpoint.Port()
 			continue
 		}
-		e := &End{Sort: APIServer, Name: apiServerName, Address: a, apiServerPort: endpoint.Port(), classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
+		e := &Endpoint{Type: APIServer, Name: apiServerName, Address: a, apiServerPort: endpoint.Port(), classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 		e.sampleAddrs[f] = a
-		for v, w := range d.snapshots {
-			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: APIServer, roleFlags: linkLocalFlag(a), address: a})
+		for v, sn := range d.snapshots {
+			e.classIDs[v][f] = sn.internClass(&addrClass{endpointType: APIServer, roleFlags: linkLocalFlag(a), address: a})
 		}
 		d.endpoints = append(d.endpoints, e)
 	}
 }
 
 // isAPIServer reports whether e has the IP of an API server endpoint. It is false if no policy names the API server.
-func (e *End) isAPIServer() bool { return e.apiServerPort != 0 }
+func (e *Endpoint) isAPIServer() bool { return e.apiServerPort != 0 }
 
 // apiServerPortsKey returns a map key for the ports on which the API server listens at a. It is empty if no policy
 // names the API server.
@@ -72,13 +72,13 @@ func (s *connectionSpace) apiServerEgressRegion(r policy.Rule, version int) regi
 	return matched
 }
 
-// apiServerEndFor returns the End that represents the flow endpoint p, if its record marks it as the API server at an
+// apiServerEndpointFor returns the Endpoint that represents the flow endpoint p, if its record marks it as the API server at an
 // IP that is not among the compared endpoints. Otherwise it returns nil.
-func (r Result) apiServerEndFor(p flow.Party) (found *End) {
+func (r Result) apiServerEndpointFor(p flow.Endpoint) (found *Endpoint) {
 	if !p.APIServer {
 		return nil
 	}
-	for _, e := range r.Ends {
+	for _, e := range r.Endpoints {
 		switch {
 		case !e.isAPIServer():
 		case e.Address == p.Address:

@@ -21,8 +21,8 @@ func CompareBackends(before, after policy.Cluster, was, now Backend) Result {
 	clusters := [numVersions]policy.Cluster{was.project(before, port), now.project(after, port)}
 	d := newDiffer(clusters[0], clusters[1])
 	d.collectPods()
-	backend := &End{
-		Sort: Pod, Name: now.Pod.Key().String(), Labels: now.Pod.Labels, isBackend: true,
+	backend := &Endpoint{
+		Type: Pod, Name: now.Pod.Key().String(), Labels: now.Pod.Labels, isBackend: true,
 		classIDs: unsetIndexes(), nodeIDs: unsetIndexes(), pods: [numVersions]*identity.Pod{was.Pod, now.Pod},
 	}
 	for v, sn := range d.snapshots {
@@ -35,10 +35,10 @@ func CompareBackends(before, after policy.Cluster, was, now Backend) Result {
 			d.diffGroups(clients, d.endpointGroups[backend.groupID])
 		}
 	}
-	r := Result{Ends: slices.DeleteFunc(d.endpoints, func(e *End) bool { return e.isBackend })}
+	r := Result{Endpoints: slices.DeleteFunc(d.endpoints, func(e *Endpoint) bool { return e.isBackend })}
 	for _, l := range d.buildLines() {
-		if l.Has(now.Protocol, now.Port) {
-			l.Ports = []Range{{now.Protocol, now.Port, now.Port}}
+		if l.HasPort(now.Protocol, now.Port) {
+			l.Ports = []PortRange{{now.Protocol, now.Port, now.Port}}
 			r.Lines = append(r.Lines, l)
 		}
 	}

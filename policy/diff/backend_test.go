@@ -14,7 +14,7 @@ func TestCompareBackendsAgreesWithReferenceEvaluator(t *testing.T) {
 	for seed := range testscale.Seeds(t, 150) {
 		r := random.New(seed)
 		c := random.Cluster(r)
-		c.Answers = nil
+		c.DNSAnswers = nil
 		owners := newSnapshot(policy.Cluster{Pods: c.Pods}, nil).podByAddr
 		before, after := random.Flow(r, c), random.Flow(r, c)
 		after.Destination = before.Destination

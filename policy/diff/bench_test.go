@@ -24,7 +24,7 @@ func largeCluster() policy.Cluster {
 	for i := range 100 {
 		c.Nodes = append(c.Nodes, policy.Node{
 			Name: fmt.Sprint("node", i), PodCIDRs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 244, byte(i)}), 24)},
-			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})}, Mesh: []netip.Addr{netip.AddrFrom4([4]byte{10, 244, byte(i), 1})},
+			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})}, MeshIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 244, byte(i), 1})},
 		})
 	}
 	for i := range 10_000 {
@@ -41,7 +41,7 @@ func largeCluster() policy.Cluster {
 			{Peers: []policy.Peer{{Namespaces: labels.SelectorFromSet(labels.Set{"team": fmt.Sprint(i % 7)}), Pods: app(i + 1)}}, Ports: port},
 		}}
 		if i%4 == 0 {
-			block := policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(i % 50)}), 24)}
+			block := policy.IPBlock{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(i % 50)}), 24)}
 			p.Egress = &policy.Rules{{Peers: []policy.Peer{{Namespaces: labels.Everything(), Pods: labels.Everything()}, {Block: &block}}, AllPorts: true}}
 		}
 		c.Policies = append(c.Policies, p)
@@ -98,7 +98,7 @@ func TestCIDRsOfOneRuleShareAClass(t *testing.T) {
 func clustersWithCIDRList(n int) (before, after policy.Cluster) {
 	rule := policy.Rule{AllPorts: true}
 	for i := range n {
-		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 7), byte(2 * i)}), 24)}})
+		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 7), byte(2 * i)}), 24)}})
 	}
 	before.Policies = []policy.Policy{
 		{Namespace: "edge", Name: "country", Subject: labels.Everything(), Ingress: &policy.Rules{rule}},

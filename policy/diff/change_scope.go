@@ -32,7 +32,7 @@ func (s *connectionSpace) changeScope(clusters [numVersions]policy.Cluster, d po
 		var isolated [numVersions]region
 		for v, c := range clusters {
 			for _, p := range c.Policies {
-				if p.Namespace == namespace && p.In(d) != nil {
+				if p.Namespace == namespace && p.RulesFor(d) != nil {
 					isolated[v] = s.or(isolated[v], s.subjectRegion(p, v))
 				}
 			}
@@ -53,7 +53,7 @@ func pairPolicies(clusters [numVersions]policy.Cluster, d policy.Direction) (pai
 	indexes := map[policy.Name]int{}
 	for v, c := range clusters {
 		for _, p := range c.Policies {
-			if p.In(d) == nil {
+			if p.RulesFor(d) == nil {
 				continue
 			}
 			if _, known := indexes[p.Key()]; !known {
@@ -68,10 +68,10 @@ func pairPolicies(clusters [numVersions]policy.Cluster, d policy.Direction) (pai
 
 // ruleRegions returns the connections that each rule of p matches.
 func (s *connectionSpace) ruleRegions(p policy.Policy, d policy.Direction, version int) (out []region) {
-	if p.In(d) == nil {
+	if p.RulesFor(d) == nil {
 		return nil
 	}
-	for _, rule := range *p.In(d) {
+	for _, rule := range *p.RulesFor(d) {
 		out = append(out, s.union(s.matchRegions(p, rule, d, version)))
 	}
 	return out

@@ -16,8 +16,8 @@ type changedPod struct {
 	versions [numVersions]*identity.Pod // the first is nil for a new workload
 }
 
-// fixedEnd sets one end of all connections to a changedPod.
-type fixedEnd struct {
+// fixedEndpoint sets one end of all connections to a changedPod.
+type fixedEndpoint struct {
 	changedPod
 	labelVars diagramVar // varSubjectLabels or varPeerLabels
 }
@@ -40,7 +40,7 @@ func (d *differ) changedPods() (out []changedPod) {
 	}
 	seen := map[[3]string]bool{}
 	for _, e := range d.endpoints {
-		if e.Sort != Pod {
+		if e.Type != Pod {
 			continue
 		}
 		before, after := visibleState(e.pods[0]), visibleState(e.pods[1])
@@ -111,7 +111,7 @@ func (s *connectionSpace) linesAsPeer(clusters [numVersions]policy.Cluster, cand
 
 // compareWithFixedPeer returns the changes among the connections in scope whose peer is p.
 func (s *connectionSpace) compareWithFixedPeer(clusters [numVersions]policy.Cluster, p changedPod, scope region) []SelectorLine {
-	s.fixed = &fixedEnd{p, varPeerLabels}
+	s.fixed = &fixedEndpoint{p, varPeerLabels}
 	defer func() { s.fixed = nil }()
 	lines := s.compareDecisions(clusters, s.and(scope, s.wherePeerIs(p.versions[1])))
 	for i := range lines {
@@ -153,7 +153,7 @@ func (s *connectionSpace) linesAsSubject(clusters [numVersions]policy.Cluster, p
 	defer func() { s.fixed = nil }()
 	pod := p.versions[1]
 	clusters = withPoliciesFor(clusters, map[string]bool{pod.Namespace: true})
-	s.fixed = &fixedEnd{p, varSubjectLabels}
+	s.fixed = &fixedEndpoint{p, varSubjectLabels}
 	asSubject := s.and(s.whereValueIn(varSubjectNamespace, pod.Namespace), s.where(varPeerType, span{0, peerSamePod}))
 	compare := s.compareDecisions
 	if p.versions[0] == nil {
@@ -180,8 +180,8 @@ func (s *connectionSpace) newWorkloadLines(clusters [numVersions]policy.Cluster,
 func (s *connectionSpace) wherePeerIs(p *identity.Pod) region {
 	networks := emptyRegion
 	for _, a := range p.Addresses {
-		narrowest := Result{Ends: s.networks}.Outside(a)
-		networks = s.or(networks, s.where(varPeerNetwork, indexSpansOfMatches(s.networks, func(e *End) bool { return e == narrowest })...))
+		narrowest := Result{Endpoints: s.networks}.ExternalEndpoint(a)
+		networks = s.or(networks, s.where(varPeerNetwork, indexSpansOfMatches(s.networks, func(e *Endpoint) bool { return e == narrowest })...))
 	}
 	return s.and(networks, s.and(s.where(varPeerType, singleValueSpan(peerOtherPod)), s.whereValueIn(varPeerNamespace, p.Namespace)))
 }

@@ -72,13 +72,13 @@ type connectionSpace struct {
 	*decisionDiagram
 	// labelKeys numbers the label keys and port names; labelValues numbers the label values
 	labelKeys, labelValues *stringTable
-	networks, domains      []*End
+	networks, domains      []*Endpoint
 	apiServerEndpoints     [numVersions][]netip.AddrPort
 	// declaredLabels holds the namespaces' labels in both versions, indexed by label key and then by namespace name. If
 	// neither version sets a key on a namespace, the analysis assumes that the label may have any value, because the
 	// namespace may also get labels from outside the compared manifests.
 	declaredLabels map[string]map[string][numVersions]labels.Set
-	fixed          *fixedEnd // nil if both ends may be any pod
+	fixed          *fixedEndpoint // nil if both ends may be any pod
 }
 
 func newConnectionSpace(clusters [numVersions]policy.Cluster, options diagramOptions) *connectionSpace {
@@ -178,7 +178,7 @@ func (s *connectionSpace) subjectRegion(p policy.Policy, version int) region {
 // matchRegions returns the connections that a rule of p matches, divided into parts that one line can describe.
 func (s *connectionSpace) matchRegions(p policy.Policy, r policy.Rule, d policy.Direction, version int) (out []region) {
 	subjects := s.subjectRegion(p, version)
-	if d == policy.Egress && r.NamesAPIServer() {
+	if d == policy.Egress && r.HasAPIServerPeer() {
 		out = append(out, s.and(subjects, s.apiServerEgressRegion(r, version)))
 	}
 	r.Ports = s.resolveNamedPorts(r.Ports, d, version)
@@ -199,13 +199,13 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction 
 	}
 	var networks, domains []span
 	if addresses := addressesOf(r); addresses != nil {
-		networks = indexSpansOfMatches(s.networks, func(e *End) bool { return addresses.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())].Unmap()) })
+		networks = indexSpansOfMatches(s.networks, func(e *Endpoint) bool { return addresses.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())].Unmap()) })
 	}
 	for _, peer := range r.Peers {
 		switch {
 		case len(peer.Domains) > 0:
 			for _, d := range peer.Domains {
-				domains = append(domains, indexSpansOfMatches(s.domains, func(e *End) bool { return d.Matches(sampleName(policy.Domain(e.Name))) })...)
+				domains = append(domains, indexSpansOfMatches(s.domains, func(e *Endpoint) bool { return d.Matches(sampleName(policy.Domain(e.Name))) })...)
 			}
 		case peer.APIServer:
 			if direction == policy.Ingress {
@@ -230,8 +230,8 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction 
 }
 
 // indexSpansOfMatches returns the indexes of the endpoints that satisfy matches, each as a one-value span.
-func indexSpansOfMatches(ends []*End, matches func(*End) bool) (out []span) {
-	for i, e := range ends {
+func indexSpansOfMatches(endpoints []*Endpoint, matches func(*Endpoint) bool) (out []span) {
+	for i, e := range endpoints {
 		if matches(e) {
 			out = append(out, singleValueSpan(uint32(i)))
 		}

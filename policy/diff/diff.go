@@ -24,22 +24,22 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Sort is the type of an endpoint (End).
-type Sort uint8
+// EndpointType is the type of an endpoint (End).
+type EndpointType uint8
 
 // The endpoint types.
 const (
-	Pod       Sort = iota
-	Node           // one IP of a node
-	Network        // a CIDR outside the cluster
-	Domain         // the IPs that a domain name resolves to for the source pod
-	APIServer      // one IP of the API server that belongs to no node; only if a policy names the API server
+	Pod       EndpointType = iota
+	Node                   // one IP of a node
+	Network                // a CIDR outside the cluster
+	Domain                 // the IPs that a domain name resolves to for the source pod
+	APIServer              // one IP of the API server that belongs to no node; only if a policy names the API server
 )
 
-// End is a traffic endpoint (pod, node IP, external CIDR, domain name or API server IP) in both versions of the
+// Endpoint is a traffic endpoint (pod, node IP, external CIDR, domain name or API server IP) in both versions of the
 // cluster.
-type End struct {
-	Sort    Sort
+type Endpoint struct {
+	Type    EndpointType
 	Name    string            // pod namespace/name, node name, CIDR or domain name
 	Labels  map[string]string // pod labels after the change
 	Address netip.Addr        // IP of a node or of the API server
@@ -48,11 +48,11 @@ type End struct {
 	sampleAddrs   [2]netip.Addr // for a CIDR or domain name, a representative IP for each IP family
 	// the CIDR of a Network endpoint; the endpoint represents this CIDR minus the CIDRs in subnets
 	prefix       netip.Prefix
-	subnets      []*End // the Network endpoints whose CIDRs lie directly within prefix
-	supernet     *End   // the narrowest other Network endpoint whose CIDR contains prefix
-	unreferenced bool   // no policy mentions this CIDR
-	isNewPod     bool   // the pod exists only after the change, so classIDs[0] is a placeholder
-	isBackend    bool   // the endpoint is the destination in CompareBackends, and may be another pod in each version
+	subnets      []*Endpoint // the Network endpoints whose CIDRs lie directly within prefix
+	supernet     *Endpoint   // the narrowest other Network endpoint whose CIDR contains prefix
+	unreferenced bool        // no policy mentions this CIDR
+	isNewPod     bool        // the pod exists only after the change, so classIDs[0] is a placeholder
+	isBackend    bool        // the endpoint is the destination in CompareBackends, and may be another pod in each version
 	// equivalence class (addrClass) index by version and IP family, or noIndex if the endpoint has no IP of the family
 	classIDs [numVersions][2]int32
 	nodeIDs  [numVersions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
@@ -60,42 +60,42 @@ type End struct {
 	pods     [numVersions]*identity.Pod
 }
 
-// Place describes where a pod runs relative to the other endpoint of a connection, for example on the node that it
+// PeerRelation describes where a pod runs relative to the other endpoint of a connection, for example on the node that it
 // connects to.
-type Place uint8
+type PeerRelation uint8
 
 // The relative locations of a pod and the other endpoint.
 const (
-	Apart      Place = iota // the other endpoint is not the pod's own node
-	OwnNode                 // the other endpoint is the pod's own node in both versions
-	FormerNode              // the other endpoint is the pod's own node only before the change
-	LaterNode               // the other endpoint is the pod's own node only after the change
-	Itself                  // the pod connects to itself through a Service
+	Unrelated     PeerRelation = iota // the other endpoint is not the pod's own node
+	OwnNode                           // the other endpoint is the pod's own node in both versions
+	OwnNodeBefore                     // the other endpoint is the pod's own node only before the change
+	OwnNodeAfter                      // the other endpoint is the pod's own node only after the change
+	SamePod                           // the pod connects to itself through a Service
 )
 
-// Line is one entry of the diff: a verdict change. It applies to every pair of a pod in Subjects and a peer in Others,
-// provided that the two share an IP family and their relative location equals Place.
+// Line is one entry of the diff: a verdict change. It applies to every pair of a pod in Subjects and a peer in Peers,
+// provided that the two share an IP family and their relative location equals PeerRelation.
 type Line struct {
 	// Direction is the direction whose decision changes. Subjects are the pods whose policies make that decision.
-	Direction policy.Direction
-	Subjects  []Group
-	Others    []Group // the peers; empty if Place is Itself
-	Place     Place
-	Family    string // "IPv4" or "IPv6" if the change differs between IP families, otherwise empty
-	Ports     []Range
-	Allowed   bool // the verdict after the change
-	Turns     []Turn
+	Direction       policy.Direction
+	Subjects        []Group
+	Peers           []Group // the peers; empty if PeerRelation is SamePod
+	PeerRelation    PeerRelation
+	Family          string // "IPv4" or "IPv6" if the change differs between IP families, otherwise empty
+	Ports           []PortRange
+	Allowed         bool // the verdict after the change
+	DecisionChanges []DecisionChange
 	// StillAllowed is as in a SelectorLine. It is set if this line replaces the SelectorLine of a first policy.
 	StillAllowed []SelectorLine
 
-	subjectGroupIDs, peerGroupIDs []int32 // sorted endpointGroup indexes of Subjects and Others
+	subjectGroupIDs, peerGroupIDs []int32 // sorted endpointGroup indexes of Subjects and Peers
 }
 
 // Group is a set of endpoints that no policy distinguishes.
-type Group []*End
+type Group []*Endpoint
 
-// Turn is a change in the decision for one direction, with the cause before and after.
-type Turn struct {
+// DecisionChange is a change in the decision for one direction, with the cause before and after.
+type DecisionChange struct {
 	Direction policy.Direction
 	Old, New  Cause
 }
@@ -103,11 +103,11 @@ type Turn struct {
 // Result is the difference between two versions of a cluster.
 type Result struct {
 	Lines []Line
-	// Gone and Fresh list the removed and the added pods and nodes. Their flows are not compared.
-	Gone, Fresh []string
-	Ends        []*End // all endpoints that were compared
+	// Removed and Added list the removed and the added pods and nodes. Their flows are not compared.
+	Removed, Added []string
+	Endpoints      []*Endpoint // all endpoints that were compared
 	// Selectors lists the changes for hypothetical pods (any pod that a selector could match) that Lines does not
-	// cover. TooComplex is true if the selector analysis exceeded its step limit. Compare sets both fields; Between
+	// cover. TooComplex is true if the selector analysis exceeded its step limit. Compare sets both fields; CompareExisting
 	// does not.
 	Selectors  []SelectorLine
 	TooComplex bool
@@ -119,14 +119,14 @@ const numVersions = 2
 // noIndex marks a missing IP, node or IP family in a field that holds an index.
 const noIndex = -1
 
-// Between compares the verdicts of two clusters for the pods and nodes that exist in both.
-func Between(before, after policy.Cluster) Result {
+// CompareExisting compares the verdicts of two clusters for the pods and nodes that exist in both.
+func CompareExisting(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
 	d.collectPods()
 	return d.run()
 }
 
-// Compare is like Between, but for two versions of manifests, which may describe only part of a cluster. It also
+// Compare is like CompareExisting, but for two versions of manifests, which may describe only part of a cluster. It also
 // reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
 func Compare(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
@@ -155,7 +155,7 @@ func (r *Result) addSelectors(lines []SelectorLine) {
 func CompareExternal(before, after policy.Cluster) (lines []SelectorLine, complete bool) {
 	d := newDiffer(before, after)
 	d.collectPods()
-	slices.SortFunc(d.endpoints, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(d.endpoints, func(a, b *Endpoint) int { return strings.Compare(a.Name, b.Name) })
 	lines, complete = d.diffSelectors(singleValueSpan(peerExternal))
 	for _, l := range lines {
 		for i, peer := range l.Peers {
@@ -175,7 +175,7 @@ func newDiffer(before, after policy.Cluster) *differ {
 
 // collectOtherEndpoints adds the endpoints that are not pods, and groups all endpoints.
 func (d *differ) collectOtherEndpoints() {
-	slices.SortFunc(d.endpoints, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(d.endpoints, func(a, b *Endpoint) int { return strings.Compare(a.Name, b.Name) })
 	d.collectNodes()
 	d.collectAPIServer()
 	d.collectNetworks()
@@ -191,7 +191,7 @@ func (d *differ) run() Result {
 		}
 		d.diffHairpin(a)
 	}
-	return Result{Lines: d.buildLines(), Gone: sortInPlace(d.removedNames), Fresh: sortInPlace(d.addedNames), Ends: d.endpoints}
+	return Result{Lines: d.buildLines(), Removed: sortInPlace(d.removedNames), Added: sortInPlace(d.addedNames), Endpoints: d.endpoints}
 }
 
 func sortInPlace(names []string) []string {
@@ -203,7 +203,7 @@ func sortInPlace(names []string) []string {
 type differ struct {
 	profileTable   *profileTable
 	snapshots      [numVersions]*snapshot
-	endpoints      []*End
+	endpoints      []*Endpoint
 	nodeIDs        map[string]int32 // node index by node name
 	endpointGroups []*endpointGroup
 	// cache of compareProfiles results, keyed by the ingress and egress port profile IDs before and after
@@ -224,25 +224,25 @@ func (d *differ) recordAddedOrRemoved(v int, name string) {
 	}
 }
 
-// collectPods adds an End for each pod that has an IP in both versions. It returns Ends for the pods that have an IP
+// collectPods adds an Endpoint for each pod that has an IP in both versions. It returns Endpoints for the pods that have an IP
 // only after the change.
-func (d *differ) collectPods() (added []*End) {
+func (d *differ) collectPods() (added []*Endpoint) {
 	d.nodeIDs = map[string]int32{}
-	for _, w := range d.snapshots {
-		for _, n := range w.cluster.Nodes {
+	for _, sn := range d.snapshots {
+		for _, n := range sn.cluster.Nodes {
 			if _, known := d.nodeIDs[n.Name]; !known {
 				d.nodeIDs[n.Name] = int32(len(d.nodeIDs))
 			}
 		}
 	}
-	var all [numVersions]map[identity.PodKey]*End
-	for v, w := range d.snapshots {
-		all[v] = map[identity.PodKey]*End{}
-		for i := range w.cluster.Pods {
-			p := &w.cluster.Pods[i]
-			e := &End{Sort: Pod, Name: p.Key().String(), Labels: p.Labels, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
+	var all [numVersions]map[identity.PodKey]*Endpoint
+	for v, sn := range d.snapshots {
+		all[v] = map[identity.PodKey]*Endpoint{}
+		for i := range sn.cluster.Pods {
+			p := &sn.cluster.Pods[i]
+			e := &Endpoint{Type: Pod, Name: p.Key().String(), Labels: p.Labels, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 			e.pods[v] = p
-			if w.classifyPod(p, &e.classIDs[v], &e.nodeIDs[v], d.nodeIDs) {
+			if sn.classifyPod(p, &e.classIDs[v], &e.nodeIDs[v], d.nodeIDs) {
 				all[v][p.Key()] = e
 			}
 		}
@@ -267,10 +267,10 @@ func (d *differ) collectPods() (added []*End) {
 	return added
 }
 
-// addNewWorkloads adds an End for each added pod, unless the pod is only another replica of an existing workload.
-func (d *differ) addNewWorkloads(added []*End) {
+// addNewWorkloads adds an Endpoint for each added pod, unless the pod is only another replica of an existing workload.
+func (d *differ) addNewWorkloads(added []*Endpoint) {
 	template := func(p *identity.Pod) string {
-		return fmt.Sprint(workloadOf(&End{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
+		return fmt.Sprint(workloadOf(&Endpoint{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
 	}
 	existing := map[string]bool{}
 	for _, p := range d.snapshots[0].podByAddr {
@@ -300,20 +300,20 @@ func shareIPFamily(a, b [2]int32) bool {
 	return a[0] != noIndex && b[0] != noIndex || a[1] != noIndex && b[1] != noIndex
 }
 
-// collectNodes adds an End for each IP that a node has in both versions.
+// collectNodes adds an Endpoint for each IP that a node has in both versions.
 func (d *differ) collectNodes() {
 	type address struct {
 		node string
 		netip.Addr
 	}
 	var all [numVersions]map[address]int32
-	for v, w := range d.snapshots {
+	for v, sn := range d.snapshots {
 		all[v] = map[address]int32{}
-		for i := range w.cluster.Nodes {
-			n := &w.cluster.Nodes[i]
-			for _, a := range n.All() {
-				if w.podByAddr[a] == nil {
-					all[v][address{n.Name, a}] = w.nodeClass(n, a)
+		for i := range sn.cluster.Nodes {
+			n := &sn.cluster.Nodes[i]
+			for _, a := range n.AllIPs() {
+				if sn.podByAddr[a] == nil {
+					all[v][address{n.Name, a}] = sn.nodeClass(n, a)
 				}
 			}
 			if !slices.ContainsFunc(d.snapshots[1-v].cluster.Nodes, func(m policy.Node) bool { return m.Name == n.Name }) {
@@ -324,14 +324,14 @@ func (d *differ) collectNodes() {
 	from := len(d.endpoints)
 	for a, before := range all[0] {
 		if after, ok := all[1][a]; ok {
-			e := &End{Sort: Node, Name: a.node, Address: a.Addr, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
+			e := &Endpoint{Type: Node, Name: a.node, Address: a.Addr, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 			f := familyIndex(a.Addr)
 			e.classIDs[0][f], e.classIDs[1][f] = before, after
 			e.nodeIDs[0][f], e.nodeIDs[1][f] = d.nodeIDs[a.node], d.nodeIDs[a.node]
 			d.endpoints = append(d.endpoints, e)
 		}
 	}
-	slices.SortFunc(d.endpoints[from:], func(a, b *End) int {
+	slices.SortFunc(d.endpoints[from:], func(a, b *Endpoint) int {
 		if a.Name != b.Name {
 			return strings.Compare(a.Name, b.Name)
 		}

@@ -54,16 +54,16 @@ func randomClusterChange(r *rand.Rand) (before, after policy.Cluster) {
 		after.Nodes = slices.Clone(before.Nodes)
 		after.Nodes[0].Labels = other.Nodes[0].Labels
 	}
-	before.Answers, after.Answers = nil, nil
+	before.DNSAnswers, after.DNSAnswers = nil, nil
 	return before, after
 }
 
 // endpointAddr returns the IP of e in version v and IP family f.
-func (d *diffChecker) endpointAddr(e *End, v, f int) (netip.Addr, bool) {
+func (d *diffChecker) endpointAddr(e *Endpoint, v, f int) (netip.Addr, bool) {
 	if e.classIDs[0][f] == noIndex || e.classIDs[1][f] == noIndex {
 		return netip.Addr{}, false
 	}
-	switch e.Sort {
+	switch e.Type {
 	case Pod:
 		for _, a := range e.pods[v].Addresses {
 			if familyIndex(a) == f && d.newestPodWithIP(v, a) == e.pods[v].Key() {
@@ -79,28 +79,28 @@ func (d *diffChecker) endpointAddr(e *End, v, f int) (netip.Addr, bool) {
 func (d *diffChecker) newestPodWithIP(v int, a netip.Addr) identity.PodKey {
 	var found identity.Pod
 	for _, p := range d.clusters[v].Pods {
-		if slices.Contains(p.Addresses, a) && (found.Name == "" || p.Newer(found)) {
+		if slices.Contains(p.Addresses, a) && (found.Name == "" || p.IsNewerThan(found)) {
 			found = p
 		}
 	}
 	return found.Key()
 }
 
-// diffChecker holds the result of Between and both clusters, in order to verify the result against the reference
+// diffChecker holds the result of CompareExisting and both clusters, in order to verify the result against the reference
 // evaluator, policy.Decide.
 type diffChecker struct {
 	clusters    [numVersions]policy.Cluster
-	endpoints   []*End
-	linesByPair map[[2]*End][]Line
+	endpoints   []*Endpoint
+	linesByPair map[[2]*Endpoint][]Line
 }
 
 func newDiffChecker(before, after policy.Cluster) *diffChecker {
-	d := &diffChecker{clusters: [numVersions]policy.Cluster{before, after}, linesByPair: map[[2]*End][]Line{}}
-	result := Between(before, after)
-	d.endpoints = result.Ends
+	d := &diffChecker{clusters: [numVersions]policy.Cluster{before, after}, linesByPair: map[[2]*Endpoint][]Line{}}
+	result := CompareExisting(before, after)
+	d.endpoints = result.Endpoints
 	for _, l := range result.Lines {
 		for from, to := range l.Pairs() {
-			d.linesByPair[[2]*End{from, to}] = append(d.linesByPair[[2]*End{from, to}], l)
+			d.linesByPair[[2]*Endpoint{from, to}] = append(d.linesByPair[[2]*Endpoint{from, to}], l)
 		}
 	}
 	return d
@@ -108,7 +108,7 @@ func newDiffChecker(before, after policy.Cluster) *diffChecker {
 
 // checkPair compares the diff's lines for two endpoints with policy.Decide on the given ports. It returns the number of
 // flows checked and the number whose verdict changes.
-func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (flowsChecked, changes int, err error) {
+func (d *diffChecker) checkPair(from, to *Endpoint, ports []policy.Flow) (flowsChecked, changes int, err error) {
 	for f, familyName := range []string{"IPv4", "IPv6"} {
 		src, ok := d.endpointAddr(from, 0, f)
 		dst, also := d.endpointAddr(to, 0, f)
@@ -119,20 +119,20 @@ func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (flowsChecke
 		dstNow, _ := d.endpointAddr(to, 1, f)
 		for _, p := range ports {
 			var allowed [numVersions]bool
-			for v, ends := range [numVersions][2]netip.Addr{{src, dst}, {srcNow, dstNow}} {
+			for v, endpoints := range [numVersions][2]netip.Addr{{src, dst}, {srcNow, dstNow}} {
 				c := d.clusters[v]
-				if to.Sort == Domain {
-					c.Answers = []policy.Answer{{Pod: from.pods[v].Key(), Name: sampleName(policy.Domain(to.Name)), Address: ends[1]}}
+				if to.Type == Domain {
+					c.DNSAnswers = []policy.DNSAnswer{{Pod: from.pods[v].Key(), Name: sampleName(policy.Domain(to.Name)), Address: endpoints[1]}}
 				}
-				allowed[v] = policy.Decide(c, policy.Flow{Source: ends[0], Destination: ends[1], Protocol: p.Protocol, Port: p.Port, Hairpin: from == to}).Allowed
+				allowed[v] = policy.Decide(c, policy.Flow{Source: endpoints[0], Destination: endpoints[1], Protocol: p.Protocol, Port: p.Port, Hairpin: from == to}).Allowed
 			}
 			var found []Line
-			for _, l := range d.linesByPair[[2]*End{from, to}] {
-				is := l.Has(p.Protocol, p.Port) && (l.Family == "" || l.Family == familyName)
+			for _, l := range d.linesByPair[[2]*Endpoint{from, to}] {
+				is := l.HasPort(p.Protocol, p.Port) && (l.Family == "" || l.Family == familyName)
 				if is {
 					found = append(found, l)
 				}
-				if holds := l.Holds(Flow{from, to, p.Protocol, p.Port, familyName}); holds != is {
+				if holds := l.Covers(Flow{from, to, p.Protocol, p.Port, familyName}); holds != is {
 					return flowsChecked, changes, fmt.Errorf("Holds = %v for %s to %s, which contradicts Pairs", holds, from.Name, to.Name)
 				}
 			}
@@ -149,9 +149,9 @@ func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (flowsChecke
 	return flowsChecked, changes, nil
 }
 
-func decisionChangesOfLines(lines []Line) (all [][]Turn) {
+func decisionChangesOfLines(lines []Line) (all [][]DecisionChange) {
 	for _, l := range lines {
-		all = append(all, l.Turns)
+		all = append(all, l.DecisionChanges)
 	}
 	return all
 }
@@ -169,17 +169,17 @@ func randomPorts(r *rand.Rand) []policy.Flow {
 
 // sampleEndpoints returns all pods, nodes and domain names, but only a small random sample of the CIDR endpoints,
 // because there may be hundreds.
-func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
+func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*Endpoint {
 	networks := 0
-	return slices.DeleteFunc(slices.Clone(d.endpoints), func(e *End) bool {
-		if e.Sort == Network && r.IntN(4) == 0 {
+	return slices.DeleteFunc(slices.Clone(d.endpoints), func(e *Endpoint) bool {
+		if e.Type == Network && r.IntN(4) == 0 {
 			networks++
 		}
-		return e.Sort == Network && (networks == 0 || networks > 3)
+		return e.Type == Network && (networks == 0 || networks > 3)
 	})
 }
 
-// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares Between with policy.Decide on random policy changes.
+// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares CompareExisting with policy.Decide on random policy changes.
 func TestDiffContainsExactlyTheFlowsWhoseVerdictChanges(t *testing.T) {
 	const parts = 4
 	firstSeed, seeds := testscale.Seed(t, 0), testscale.Count(t, 250)
@@ -206,10 +206,10 @@ func checkRandomChange(t *testing.T, seed uint64) (flowsChecked, changes int) {
 	r := random.New(seed)
 	before, after := randomClusterChange(r)
 	d := newDiffChecker(before, after)
-	ports, ends := randomPorts(r), d.sampleEndpoints(r)
-	for _, from := range ends {
-		for _, to := range ends {
-			if from.Sort != Pod && to.Sort != Pod || from.Sort == Domain {
+	ports, endpoints := randomPorts(r), d.sampleEndpoints(r)
+	for _, from := range endpoints {
+		for _, to := range endpoints {
+			if from.Type != Pod && to.Type != Pod || from.Type == Domain {
 				continue
 			}
 			n, m, err := d.checkPair(from, to, ports)

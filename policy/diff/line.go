@@ -28,15 +28,15 @@ func (l Line) compare(m Line) int {
 	}
 	return cmp.Or(
 		strings.Compare(first(l.Subjects), first(m.Subjects)), cmp.Compare(l.Direction, m.Direction), cmp.Compare(verdict(l), verdict(m)),
-		strings.Compare(first(l.Others), first(m.Others)), cmp.Compare(l.Place, m.Place), strings.Compare(l.Family, m.Family),
-		strings.Compare(fmt.Sprint(l.Ports, l.Turns), fmt.Sprint(m.Ports, m.Turns)), cmp.Compare(len(l.Subjects), len(m.Subjects)),
+		strings.Compare(first(l.Peers), first(m.Peers)), cmp.Compare(l.PeerRelation, m.PeerRelation), strings.Compare(l.Family, m.Family),
+		strings.Compare(fmt.Sprint(l.Ports, l.DecisionChanges), fmt.Sprint(m.Ports, m.DecisionChanges)), cmp.Compare(len(l.Subjects), len(m.Subjects)),
 	)
 }
 
-// Has reports whether the line covers the given protocol and port.
-func (l Line) Has(p identity.Protocol, port uint16) bool {
+// HasPort reports whether the line covers the given protocol and port.
+func (l Line) HasPort(p identity.Protocol, port uint16) bool {
 	slot := protocolSlot(p)
-	return slices.ContainsFunc(l.Ports, func(r Range) bool {
+	return slices.ContainsFunc(l.Ports, func(r PortRange) bool {
 		if r.Protocol == 0 {
 			return slot == numProtocolSlots-1
 		}
@@ -46,37 +46,37 @@ func (l Line) Has(p identity.Protocol, port uint16) bool {
 
 // Flow is a connection between two endpoints of a Result.
 type Flow struct {
-	From, To *End
+	From, To *Endpoint
 	Protocol identity.Protocol
 	Port     uint16
 	Family   string
 }
 
-// Holds reports whether the line covers f.
-func (l Line) Holds(f Flow) bool {
+// Covers reports whether the line covers f.
+func (l Line) Covers(f Flow) bool {
 	subject, other := f.To, f.From
 	if l.Direction == policy.Egress {
 		subject, other = f.From, f.To
 	}
-	if _, ok := slices.BinarySearch(l.subjectGroupIDs, subject.groupID); !ok || l.Family != "" && l.Family != f.Family || !l.Has(f.Protocol, f.Port) {
+	if _, ok := slices.BinarySearch(l.subjectGroupIDs, subject.groupID); !ok || l.Family != "" && l.Family != f.Family || !l.HasPort(f.Protocol, f.Port) {
 		return false
 	}
-	if subject == other || l.Place == Itself {
-		return subject == other && l.Place == Itself
+	if subject == other || l.PeerRelation == SamePod {
+		return subject == other && l.PeerRelation == SamePod
 	}
 	_, ok := slices.BinarySearch(l.peerGroupIDs, other.groupID)
-	return ok && l.matchesPlace(subject, other)
+	return ok && l.matchesRelation(subject, other)
 }
 
-// Outside returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server, it
+// ExternalEndpoint returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server, it
 // returns the endpoint of type APIServer, if there is one.
-func (r Result) Outside(a netip.Addr) *End {
-	var found *End
-	for _, e := range r.Ends {
-		if e.Sort == APIServer && e.Address == a {
+func (r Result) ExternalEndpoint(a netip.Addr) *Endpoint {
+	var found *Endpoint
+	for _, e := range r.Endpoints {
+		if e.Type == APIServer && e.Address == a {
 			return e
 		}
-		if e.Sort == Network && e.prefix.Contains(a) && (found == nil || found.prefix.Bits() < e.prefix.Bits()) {
+		if e.Type == Network && e.prefix.Contains(a) && (found == nil || found.prefix.Bits() < e.prefix.Bits()) {
 			found = e
 		}
 	}
@@ -84,19 +84,19 @@ func (r Result) Outside(a netip.Addr) *End {
 }
 
 // Pairs iterates over the source and destination pairs that the line covers.
-func (l Line) Pairs() iter.Seq2[*End, *End] {
-	return func(yield func(*End, *End) bool) {
+func (l Line) Pairs() iter.Seq2[*Endpoint, *Endpoint] {
+	return func(yield func(*Endpoint, *Endpoint) bool) {
 		for _, subjects := range l.Subjects {
 			for _, subject := range subjects {
-				if l.Place == Itself {
+				if l.PeerRelation == SamePod {
 					if !yield(subject, subject) {
 						return
 					}
 					continue
 				}
-				for _, others := range l.Others {
+				for _, others := range l.Peers {
 					for _, other := range others {
-						if subject == other || !l.matchesPlace(subject, other) {
+						if subject == other || !l.matchesRelation(subject, other) {
 							continue
 						}
 						from, to := other, subject
@@ -113,13 +113,13 @@ func (l Line) Pairs() iter.Seq2[*End, *End] {
 	}
 }
 
-// matchesPlace reports whether the pod subject has the relation to other that l.Place requires, for example that other
+// matchesRelation reports whether the pod subject has the relation to other that l.Place requires, for example that other
 // is the pod's own node. Only node endpoints are restricted.
-func (l Line) matchesPlace(subject, other *End) bool {
-	if other.Sort != Node {
+func (l Line) matchesRelation(subject, other *Endpoint) bool {
+	if other.Type != Node {
 		return true
 	}
 	f := familyIndex(other.Address)
 	onNode := [numVersions]bool{subject.nodeIDs[0][f] == other.nodeIDs[0][f], subject.nodeIDs[1][f] == other.nodeIDs[1][f]}
-	return onNode == [numVersions]bool{l.Place == OwnNode || l.Place == FormerNode, l.Place == OwnNode || l.Place == LaterNode}
+	return onNode == [numVersions]bool{l.PeerRelation == OwnNode || l.PeerRelation == OwnNodeBefore, l.PeerRelation == OwnNode || l.PeerRelation == OwnNodeAfter}
 }

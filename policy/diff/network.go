@@ -31,8 +31,8 @@ func linkLocalFlag(a netip.Addr) uint8 {
 // End per CIDR, which represents that CIDR minus the narrower ones inside it.
 func (d *differ) collectNetworks() {
 	named := map[netip.Prefix]bool{}
-	for _, w := range d.snapshots {
-		for _, b := range w.refs.blocks {
+	for _, sn := range d.snapshots {
+		for _, b := range sn.refs.blocks {
 			named[b.CIDR.Masked()] = true
 			for _, e := range b.Except {
 				named[e.Masked()] = true
@@ -44,15 +44,15 @@ func (d *differ) collectNetworks() {
 			named[p] = false // add the CIDR, marked as not referenced by any policy
 		}
 	}
-	var all []*End
+	var all []*Endpoint
 	for p, byPolicy := range named {
-		all = append(all, &End{Sort: Network, Name: p.String(), prefix: p, unreferenced: !byPolicy && p.Bits() > 0, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()})
+		all = append(all, &Endpoint{Type: Network, Name: p.String(), prefix: p, unreferenced: !byPolicy && p.Bits() > 0, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()})
 	}
-	slices.SortFunc(all, func(a, b *End) int {
+	slices.SortFunc(all, func(a, b *Endpoint) int {
 		return cmp.Or(a.prefix.Addr().Compare(b.prefix.Addr()), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()))
 	})
 	taken := d.collectClusterAddrs()
-	var enclosing []*End // stack of enclosing CIDRs, widest first
+	var enclosing []*Endpoint // stack of enclosing CIDRs, widest first
 	for _, e := range all {
 		for len(enclosing) > 0 && !enclosing[len(enclosing)-1].prefix.Contains(e.prefix.Addr()) {
 			enclosing = enclosing[:len(enclosing)-1]
@@ -70,25 +70,25 @@ func (d *differ) collectNetworks() {
 			continue
 		}
 		e.sampleAddrs[f] = sample
-		for v, w := range d.snapshots {
-			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Network, roleFlags: linkLocalFlag(sample), address: sample})
+		for v, sn := range d.snapshots {
+			e.classIDs[v][f] = sn.internClass(&addrClass{endpointType: Network, roleFlags: linkLocalFlag(sample), address: sample})
 		}
 		d.endpoints = append(d.endpoints, e)
 	}
 }
 
-// collectDomains adds an End for each domain name in a rule. For evaluation, the name is assumed to resolve to an
+// collectDomains adds an Endpoint for each domain name in a rule. For evaluation, the name is assumed to resolve to an
 // external IP that no CIDR rule matches, other than a /0 rule.
 func (d *differ) collectDomains() {
 	var samples [2]netip.Addr
 	for _, e := range d.endpoints {
-		if e.Sort == Network && e.prefix.Bits() == 0 {
+		if e.Type == Network && e.prefix.Bits() == 0 {
 			samples[familyIndex(e.prefix.Addr())] = e.sampleAddrs[familyIndex(e.prefix.Addr())]
 		}
 	}
 	known := map[policy.Domain]bool{}
-	for _, w := range d.snapshots {
-		for _, p := range w.refs.peers {
+	for _, sn := range d.snapshots {
+		for _, p := range sn.refs.peers {
 			for _, name := range p.Domains {
 				known[name] = true
 			}
@@ -96,17 +96,17 @@ func (d *differ) collectDomains() {
 	}
 	from := len(d.endpoints)
 	for name := range known {
-		e := &End{Sort: Domain, Name: string(name), sampleAddrs: samples, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
+		e := &Endpoint{Type: Domain, Name: string(name), sampleAddrs: samples, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 		for f, a := range samples {
-			for v, w := range d.snapshots {
+			for v, sn := range d.snapshots {
 				if a.IsValid() {
-					e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Domain, domain: sampleName(name), address: a})
+					e.classIDs[v][f] = sn.internClass(&addrClass{endpointType: Domain, domain: sampleName(name), address: a})
 				}
 			}
 		}
 		d.endpoints = append(d.endpoints, e)
 	}
-	slices.SortFunc(d.endpoints[from:], func(a, b *End) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(d.endpoints[from:], func(a, b *Endpoint) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // sampleName returns a domain name that matches the pattern d but no more specific pattern. It replaces a wildcard with
@@ -126,16 +126,16 @@ type clusterAddrs struct {
 
 func (d *differ) collectClusterAddrs() clusterAddrs {
 	t := clusterAddrs{addrs: map[netip.Addr]bool{subjectPlaceholderAddr(netip.IPv4Unspecified()): true, subjectPlaceholderAddr(netip.IPv6Unspecified()): true}}
-	for _, w := range d.snapshots {
-		for a := range w.podByAddr {
+	for _, sn := range d.snapshots {
+		for a := range sn.podByAddr {
 			t.addrs[a] = true
 		}
-		for _, endpoint := range w.cluster.APIServer {
-			t.addrs[endpoint.Addr()] = t.addrs[endpoint.Addr()] || w.refs.namesAPIServer
+		for _, endpoint := range sn.cluster.APIServer {
+			t.addrs[endpoint.Addr()] = t.addrs[endpoint.Addr()] || sn.refs.namesAPIServer
 		}
-		for _, n := range w.cluster.Nodes {
+		for _, n := range sn.cluster.Nodes {
 			t.podCIDRs = append(t.podCIDRs, n.PodCIDRs...)
-			for _, a := range n.All() {
+			for _, a := range n.AllIPs() {
 				t.addrs[a] = true
 			}
 		}
@@ -148,11 +148,11 @@ func (d *differ) collectClusterAddrs() clusterAddrs {
 }
 
 // findExternalAddr returns an IP in the CIDR of e that is in none of its subnets and does not belong to the cluster.
-func (c clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
+func (c clusterAddrs) findExternalAddr(e *Endpoint) (netip.Addr, bool) {
 	a := e.prefix.Addr()
 	for a.IsValid() && e.prefix.Contains(a) {
 		contains := func(p netip.Prefix) bool { return p.Contains(a) }
-		if i := slices.IndexFunc(e.subnets, func(in *End) bool { return contains(in.prefix) }); i >= 0 {
+		if i := slices.IndexFunc(e.subnets, func(in *Endpoint) bool { return contains(in.prefix) }); i >= 0 {
 			a = netipx.PrefixLastIP(e.subnets[i].prefix).Next()
 		} else if i := slices.IndexFunc(c.podCIDRs, contains); i >= 0 {
 			a = netipx.PrefixLastIP(c.podCIDRs[i]).Next()
@@ -165,29 +165,29 @@ func (c clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// Blocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
-func Blocks(ends []*End) []policy.Block {
-	included := map[*End]bool{}
-	for _, e := range ends {
-		included[e] = e.Sort == Network
+// IPBlocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
+func IPBlocks(endpoints []*Endpoint) []policy.IPBlock {
+	included := map[*Endpoint]bool{}
+	for _, e := range endpoints {
+		included[e] = e.Type == Network
 	}
 	// A CIDR that no policy mentions, or that lies entirely within the cluster, never becomes an exception: it counts
 	// as included whenever the enclosing CIDR is included.
-	var in func(e *End) bool
-	in = func(e *End) bool {
+	var in func(e *Endpoint) bool
+	in = func(e *Endpoint) bool {
 		if !included[e] && e.supernet != nil && (e.unreferenced || !e.sampleAddrs[familyIndex(e.prefix.Addr())].IsValid()) {
 			return in(e.supernet)
 		}
 		return included[e]
 	}
-	var out []policy.Block
-	for _, e := range ends {
-		if e.Sort != Network || e.supernet != nil && in(e.supernet) {
+	var out []policy.IPBlock
+	for _, e := range endpoints {
+		if e.Type != Network || e.supernet != nil && in(e.supernet) {
 			continue
 		}
-		b := policy.Block{CIDR: e.prefix}
-		var except func(e *End)
-		except = func(e *End) {
+		b := policy.IPBlock{CIDR: e.prefix}
+		var except func(e *Endpoint)
+		except = func(e *Endpoint) {
 			for _, i := range e.subnets {
 				if in(i) {
 					except(i)

@@ -8,7 +8,7 @@ import (
 
 // breaksAfterMove reports whether s comes from a pod's own node, and the change would deny it if the pod ran on
 // another node. No policy applies to such a connection.
-func (s *Seen) breaksAfterMove(evaluators [numVersions]*flowEvaluator) bool {
+func (s *RecordedFlow) breaksAfterMove(evaluators [numVersions]*flowEvaluator) bool {
 	if s.Source.QualifiedPodName() != "" || s.Destination.QualifiedPodName() == "" {
 		return false
 	}
@@ -21,6 +21,6 @@ func (s *Seen) breaksAfterMove(evaluators [numVersions]*flowEvaluator) bool {
 		c.Nodes = append(c.Nodes, elsewhere)
 		return policy.Decide(c, f).Allowed
 	}
-	isNode := s.Source.Who != nil && s.Destination.Who != nil
+	isNode := s.Source.Owner != nil && s.Destination.Owner != nil
 	return isNode && allowedElsewhere(evaluators[0]) && !allowedElsewhere(evaluators[1])
 }

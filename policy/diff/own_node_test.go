@@ -15,18 +15,18 @@ import (
 func TestConnectionWithOwnNodeNeedsARule(t *testing.T) {
 	node := policy.Node{Name: "a", Addresses: kithtest.Addrs("172.18.0.2"), PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}
 	before := policy.Cluster{Namespaces: []identity.Namespace{{Name: "shop"}}, Nodes: []policy.Node{node}}
-	pod := flow.Party{Address: netip.MustParseAddr("10.244.1.2"), Port: 8080, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
-	host := flow.Party{Address: node.Addresses[0], Port: 9100, Who: &flow.Who{Node: "a"}}
-	forNodes := policy.Rules{{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16")}}}, AllPorts: true}}
+	pod := flow.Endpoint{Address: netip.MustParseAddr("10.244.1.2"), Port: 8080, Owner: &flow.Owner{Namespace: "shop", Pod: "web"}}
+	host := flow.Endpoint{Address: node.Addresses[0], Port: 9100, Owner: &flow.Owner{Node: "a"}}
+	forNodes := policy.Rules{{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("172.18.0.0/16")}}}, AllPorts: true}}
 	for _, rules := range []policy.Rules{{}, forNodes} {
 		after := before
 		after.Policies = []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}}
-		for _, s := range Judge(before, after, []flow.Record{
-			{End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Source: pod, Destination: host},
-			{End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: host, Destination: pod},
+		for _, s := range EvaluateRecords(before, after, []flow.Record{
+			{Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Source: pod, Destination: host},
+			{Direction: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: host, Destination: pod},
 		}) {
 			isIngress, hasRule := s.Source.Pod == "", len(rules) > 0
-			if s.After != (hasRule || isIngress) || (s.Doubt != "") != (isIngress && !hasRule) {
+			if s.AllowedAfter != (hasRule || isIngress) || (s.Uncertainty != "") != (isIngress && !hasRule) {
 				t.Errorf("%d rules: got %+v, want a denial of egress and a doubt about ingress, only without a rule", len(rules), s)
 			}
 		}

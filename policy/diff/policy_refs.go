@@ -17,7 +17,7 @@ import (
 type policyRefs struct {
 	labelKeys      []string // pod label keys used in selectors
 	namedPorts     []policy.Port
-	blocks         []policy.Block
+	blocks         []policy.IPBlock
 	peers          []scopedPeer
 	peerIDs        [2][][]int32 // indexes into peers, by direction and policy
 	namesAPIServer bool
@@ -44,9 +44,9 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 	}
 	for i, p := range policies {
 		add(p.Subject)
-		t.namesAPIServer = t.namesAPIServer || p.NamesAPIServer()
+		t.namesAPIServer = t.namesAPIServer || p.HasAPIServerPeer()
 		for d := range t.peerIDs {
-			rules := p.In(policy.Direction(d))
+			rules := p.RulesFor(policy.Direction(d))
 			if rules == nil {
 				continue
 			}

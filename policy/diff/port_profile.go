@@ -140,14 +140,14 @@ type profileRowKey struct {
 // profileRow returns the IDs of the port profiles between the subject pod class and every peer address class, indexed
 // by peer class. Rows are cached, and subjects with the same policies share a row.
 func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) []int32 {
-	l := sn.classes[subject]
-	if l.profileRows[d][r] != nil {
-		return l.profileRows[d][r]
+	ac := sn.classes[subject]
+	if ac.profileRows[d][r] != nil {
+		return ac.profileRows[d][r]
 	}
-	s := sn.policySets[d][l.policySetIDs[d]]
-	key := profileRowKey{direction: d, policySetID: l.policySetIDs[d], relation: r}
+	s := sn.policySets[d][ac.policySetIDs[d]]
+	key := profileRowKey{direction: d, policySetID: ac.policySetIDs[d], relation: r}
 	if d == policy.Ingress && len(s.namedPorts) > 0 {
-		key.namedPorts = l.namedPorts
+		key.namedPorts = ac.namedPorts
 	}
 	row, known := sn.profileRows[key]
 	if !known {
@@ -159,14 +159,14 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 			}
 			profileID, cached := profileByClass[class]
 			if !cached {
-				profileID = sn.evaluatePair(pairQuery{l, sn.classes[i], d, r})
+				profileID = sn.evaluatePair(pairQuery{ac, sn.classes[i], d, r})
 				profileByClass[class] = profileID
 			}
 			row[i] = profileID
 		}
 		sn.profileRows[key] = row
 	}
-	l.profileRows[d][r] = row
+	ac.profileRows[d][r] = row
 	return row
 }
 
@@ -175,16 +175,16 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 func (sn *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
 	out, numbers := make([]int32, len(sn.classes)), map[string]int32{}
 	var key []byte
-	for i, l := range sn.classes {
-		key = append(key[:0], byte(l.endpointType), l.roleFlags)
+	for i, ac := range sn.classes {
+		key = append(key[:0], byte(ac.endpointType), ac.roleFlags)
 		for _, p := range s.peerIDs {
-			key = append(key, l.peerMatches[p])
+			key = append(key, ac.peerMatches[p])
 		}
 		if d == policy.Egress {
-			key = append(append(key, byte(len(l.apiServerPorts))), l.apiServerPorts...)
+			key = append(append(key, byte(len(ac.apiServerPorts))), ac.apiServerPorts...)
 		}
 		if d == policy.Egress && len(s.namedPorts) > 0 {
-			key = append(key, l.namedPorts...)
+			key = append(key, ac.namedPorts...)
 		}
 		n, known := numbers[string(key)]
 		if !known {
@@ -296,7 +296,7 @@ func (q pairQuery) minimalCluster(s *policySet) (policy.Cluster, policy.Flow) {
 		other.Name, other.Addresses = "other", []netip.Addr{q.peer.address}
 		c.Pods = append(c.Pods, other)
 	case Domain:
-		c.Answers = []policy.Answer{{Pod: subject.Key(), Name: q.peer.domain, Address: q.peer.address}}
+		c.DNSAnswers = []policy.DNSAnswer{{Pod: subject.Key(), Name: q.peer.domain, Address: q.peer.address}}
 	case Node:
 		subjectCIDRs, node := []netip.Prefix{netip.PrefixFrom(at, at.BitLen())}, *q.peer.node
 		switch q.relation {

@@ -17,69 +17,69 @@ import (
 	"github.com/kithnet/kith/policy/internal/podip"
 )
 
-// Seen summarizes the recorded connections between two endpoints on one port, and how the policy change affects their
+// RecordedFlow summarizes the recorded connections between two endpoints on one port, and how the policy change affects their
 // verdict.
-type Seen struct {
-	Source, Destination flow.Party
-	Protocol            string
-	Count               uint64
-	Last                time.Time
-	Before, After       bool // whether the policies allow the connection before and after the change
-	Turns               []Turn
-	// Doubt explains why the effect cannot be determined. It is empty if Before and After are certain.
-	Doubt string
-	// Past is true if the namespace of an endpoint no longer exists, so that the connection cannot recur.
-	Past bool
-	// Unaffected is true if Doubt is set, but the change keeps the verdict whatever that is.
+type RecordedFlow struct {
+	Source, Destination         flow.Endpoint
+	Protocol                    string
+	Count                       uint64
+	Last                        time.Time
+	AllowedBefore, AllowedAfter bool // whether the policies allow the connection before and after the change
+	DecisionChanges             []DecisionChange
+	// Uncertainty explains why the effect cannot be determined. It is empty if AllowedBefore and AllowedAfter are certain.
+	Uncertainty string
+	// CannotRecur is true if the namespace of an endpoint no longer exists, so that the connection cannot recur.
+	CannotRecur bool
+	// Unaffected is true if Uncertainty is set, but the change keeps the verdict whatever that is.
 	Unaffected bool
 	// LongLived is true if a connection is open now, or is known to have stayed open for long.
 	LongLived bool
 	// everAllowed has an entry for each recorded direction, which is true if a connection was allowed there.
-	everAllowed map[flow.End]bool
+	everAllowed map[flow.Direction]bool
 	// lastVerdicts is the most recent verdict recorded for each direction.
-	lastVerdicts      map[flow.End]flow.Verdict
-	countByDirection  map[flow.End]uint64
-	hairpin, answered bool
+	lastVerdicts      map[flow.Direction]flow.Verdict
+	countByDirection  map[flow.Direction]uint64
+	hairpin, gotReply bool
 }
 
 // AlwaysDenied reports whether the source's or the destination's node denied every connection that it recorded.
-func (s *Seen) AlwaysDenied() bool {
-	return !s.answered && slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
+func (s *RecordedFlow) AlwaysDenied() bool {
+	return !s.gotReply && slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
 }
 
-// Judge evaluates recorded flows against the cluster before and after the policy change. A pod that no longer exists is
+// EvaluateRecords evaluates recorded flows against the cluster before and after the policy change. A pod that no longer exists is
 // reconstructed from the labels in its flow record. The result is sorted by last occurrence, newest first.
-func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
-	var out []*Seen
-	known := map[string]*Seen{}
-	for r := range flow.Once(flow.SplitByCIDR(records)) {
+func EvaluateRecords(before, after policy.Cluster, records []flow.Record) []*RecordedFlow {
+	var out []*RecordedFlow
+	known := map[string]*RecordedFlow{}
+	for r := range flow.Deduplicate(flow.SplitByCIDR(records)) {
 		hairpin := r.Service.IsValid() && r.Source.Address == r.Destination.Address
 		key := fmt.Sprint(r.Source.QualifiedPodName(), r.Source.Address, r.Destination.QualifiedPodName(), r.Destination.Address, r.Destination.Domains(), r.Destination.DomainExpired,
 			r.Destination.Port, r.Protocol, hairpin, summaryKey(r))
 		s := known[key]
 		if s == nil {
-			s = &Seen{Protocol: r.Protocol, lastVerdicts: map[flow.End]flow.Verdict{}, countByDirection: map[flow.End]uint64{}, everAllowed: map[flow.End]bool{}, hairpin: hairpin}
+			s = &RecordedFlow{Protocol: r.Protocol, lastVerdicts: map[flow.Direction]flow.Verdict{}, countByDirection: map[flow.Direction]uint64{}, everAllowed: map[flow.Direction]bool{}, hairpin: hairpin}
 			known[key] = s
 			out = append(out, s)
 		}
-		s.everAllowed[r.End] = s.everAllowed[r.End] || r.Verdict == flow.Allowed
-		s.answered = s.answered || r.Verdict == flow.Allowed && r.Ending != nil && r.Answered
+		s.everAllowed[r.Direction] = s.everAllowed[r.Direction] || r.Verdict == flow.Allowed
+		s.gotReply = s.gotReply || r.Verdict == flow.Allowed && r.FinalStats != nil && r.Answered
 		s.LongLived = s.LongLived || r.IsLongLived()
-		s.countByDirection[r.End] += max(r.Count, 1)
+		s.countByDirection[r.Direction] += max(r.Count, 1)
 		// a connection is recorded at both egress and ingress, so take the maximum instead of the sum
-		s.Count = max(s.Count, s.countByDirection[r.End])
+		s.Count = max(s.Count, s.countByDirection[r.Direction])
 		if !r.Time.Before(s.Last) {
 			s.Last = r.Time
 			s.Source = r.Source
 			s.Destination = r.Destination
-			s.lastVerdicts[r.End] = r.Verdict
+			s.lastVerdicts[r.Direction] = r.Verdict
 		}
 	}
 	evaluators := [numVersions]*flowEvaluator{newFlowEvaluator(before), newFlowEvaluator(after)}
 	for _, s := range out {
 		s.evaluate(evaluators)
 	}
-	slices.SortStableFunc(out, func(a, b *Seen) int { return b.Last.Compare(a.Last) })
+	slices.SortStableFunc(out, func(a, b *RecordedFlow) int { return b.Last.Compare(a.Last) })
 	return out
 }
 
@@ -106,7 +106,7 @@ func newFlowEvaluator(c policy.Cluster) *flowEvaluator {
 	}
 	for i, p := range c.Pods {
 		o.pods[p.Key()] = &c.Pods[i]
-		if w := flow.Workload(p.Name, p.Labels); w != "" {
+		if w := flow.InferWorkload(p.Name, p.Labels); w != "" {
 			o.podByWorkload[p.Namespace+" "+w] = &c.Pods[i]
 		}
 	}
@@ -124,64 +124,64 @@ type flowGuess struct {
 // evaluate sets s.Before, s.After and s.Turns. It evaluates the flow once for each guess of the details that the record
 // lacks, and keeps the guesses that agree with the recorded verdicts. If the remaining guesses give different results,
 // it sets s.Doubt instead.
-func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
-	s.Past = s.namespaceDeleted(evaluators)
-	if s.Doubt = s.uncertaintyReason(evaluators); s.Doubt != "" || s.Past {
+func (s *RecordedFlow) evaluate(evaluators [numVersions]*flowEvaluator) {
+	s.CannotRecur = s.namespaceDeleted(evaluators)
+	if s.Uncertainty = s.uncertaintyReason(evaluators); s.Uncertainty != "" || s.CannotRecur {
 		return
 	}
 	variants := s.variants(evaluators[:]...)
-	outcomes := fittingOutcomes(variants, evaluators)
+	outcomes := consistentOutcomes(variants, evaluators)
 	if len(outcomes) == 0 || slices.ContainsFunc(outcomes, func(o guessOutcome) bool {
 		return o.before.Allowed != outcomes[0].before.Allowed || o.after.Allowed != outcomes[0].after.Allowed
 	}) {
-		s.Doubt = doubtReason(len(variants))
+		s.Uncertainty = missingDetailReason(len(variants))
 		s.Unaffected = len(outcomes) > 0 && !slices.ContainsFunc(outcomes, func(o guessOutcome) bool { return o.before.Allowed != o.after.Allowed })
 		return
 	}
 	first := outcomes[0]
-	s.Before, s.After = first.before.Allowed, first.after.Allowed
-	if s.Before && s.After && first.variant.breaksAfterMove(evaluators) {
-		s.Doubt = "it is allowed only while the pod runs on that node"
+	s.AllowedBefore, s.AllowedAfter = first.before.Allowed, first.after.Allowed
+	if s.AllowedBefore && s.AllowedAfter && first.variant.breaksAfterMove(evaluators) {
+		s.Uncertainty = "it is allowed only while the pod runs on that node"
 	}
-	if s.Before == s.After {
+	if s.AllowedBefore == s.AllowedAfter {
 		return
 	}
 	old, later := evaluators[0].causes(first.variant, first.before), evaluators[1].causes(first.variant, first.after)
 	for d := range old {
 		if old[d].Allowed != later[d].Allowed {
-			s.Turns = append(s.Turns, Turn{policy.Direction(d), old[d], later[d]})
+			s.DecisionChanges = append(s.DecisionChanges, DecisionChange{policy.Direction(d), old[d], later[d]})
 		}
 	}
 }
 
 // guessOutcome holds the verdicts of one variant of a flow under one guess.
 type guessOutcome struct {
-	variant       *Seen
+	variant       *RecordedFlow
 	before, after policy.Verdict
 }
 
-// fittingOutcomes evaluates each guess for each variant, and returns the outcomes that agree with the recorded
+// consistentOutcomes evaluates each guess for each variant, and returns the outcomes that agree with the recorded
 // verdicts.
-func fittingOutcomes(variants []*Seen, evaluators [numVersions]*flowEvaluator) []guessOutcome {
-	var all, fitting []guessOutcome
+func consistentOutcomes(variants []*RecordedFlow, evaluators [numVersions]*flowEvaluator) []guessOutcome {
+	var all, consistent []guessOutcome
 	for _, s := range variants {
 		for _, g := range s.candidateGuesses(evaluators) {
 			o := guessOutcome{s, evaluators[0].decide(s, g), evaluators[1].decide(s, g)}
 			all = append(all, o)
 			if s.matchesRecord(o.before) {
-				fitting = append(fitting, o)
+				consistent = append(consistent, o)
 			}
 		}
 	}
-	if len(fitting) == 0 {
+	if len(consistent) == 0 {
 		// no guess explains the recorded verdicts, so the policies must have changed since the flow was recorded
 		return all
 	}
-	return fitting
+	return consistent
 }
 
-func (s *Seen) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
-	return slices.ContainsFunc([]flow.Party{s.Source, s.Destination}, func(p flow.Party) bool {
+func (s *RecordedFlow) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
+	return slices.ContainsFunc([]flow.Endpoint{s.Source, s.Destination}, func(p flow.Endpoint) bool {
 		_, before := evaluators[0].namespaces[p.PodNamespace()]
 		_, after := evaluators[1].namespaces[p.PodNamespace()]
 		return p.QualifiedPodName() != "" && !(before && after)
@@ -189,18 +189,18 @@ func (s *Seen) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
 }
 
 // uncertaintyReason returns the reason why the flow cannot be evaluated, or "" if it can.
-func (s *Seen) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string {
+func (s *RecordedFlow) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string {
 	if protocolNumber(s.Protocol) < 0 {
 		return "protocol " + s.Protocol + " is not known"
 	}
-	for _, p := range []flow.Party{s.Source, s.Destination} {
+	for _, p := range []flow.Endpoint{s.Source, s.Destination} {
 		if p.Summary != nil && p.Summary.Unidentified && !s.policiesUnchanged(evaluators) {
 			return "the peer was a pod that its node did not know"
 		}
 		isPodIP := slices.ContainsFunc(evaluators[0].nodesForAddr(p.Address), func(n policy.Node) bool {
-			return podip.IsOn(n, p.Address) && !slices.Contains(n.All(), p.Address)
+			return podip.InPodCIDRs(n, p.Address) && !slices.Contains(n.AllIPs(), p.Address)
 		})
-		if p.Who == nil && p.Summary == nil && isPodIP && !s.policiesUnchanged(evaluators) {
+		if p.Owner == nil && p.Summary == nil && isPodIP && !s.policiesUnchanged(evaluators) {
 			return "no pod is known to have had the IP " + p.Address.String()
 		}
 	}
@@ -208,12 +208,12 @@ func (s *Seen) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string 
 }
 
 // policiesUnchanged reports whether identical policies apply to the flow's known pods in both versions.
-func (s *Seen) policiesUnchanged(evaluators [numVersions]*flowEvaluator) bool {
+func (s *RecordedFlow) policiesUnchanged(evaluators [numVersions]*flowEvaluator) bool {
 	before, after := evaluators[0].cluster, evaluators[1].cluster
 	if len(before.Namespaces) != len(after.Namespaces) || len(before.Namespaces) > 0 && &before.Namespaces[0] != &after.Namespaces[0] {
 		return false // the namespace lists are not the same slice, so their labels may differ
 	}
-	for _, p := range []flow.Party{s.Source, s.Destination} {
+	for _, p := range []flow.Endpoint{s.Source, s.Destination} {
 		if p.QualifiedPodName() != "" && !slices.EqualFunc(evaluators[0].policyIndexes(evaluators[0].reconstructPod(p)), evaluators[1].policyIndexes(evaluators[1].reconstructPod(p)), func(i, j int) bool {
 			p, q := before.Policies[i], after.Policies[j]
 			return p.Key() == q.Key() && p.Tier == q.Tier && p.Priority == q.Priority && p.Ingress == q.Ingress && p.Egress == q.Egress
@@ -226,7 +226,7 @@ func (s *Seen) policiesUnchanged(evaluators [numVersions]*flowEvaluator) bool {
 
 func protocolNumber(name string) int {
 	for n := range 256 {
-		if (flow.Connection{Protocol: uint8(n)}).Name() == name {
+		if (flow.Connection{Protocol: uint8(n)}).ProtocolName() == name {
 			return n
 		}
 	}
@@ -234,7 +234,7 @@ func protocolNumber(name string) int {
 }
 
 // candidateGuesses returns the plausible combinations of domain name and port name for the flow.
-func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGuess {
+func (s *RecordedFlow) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGuess {
 	if s.Destination.DomainExpired {
 		return []flowGuess{{}}
 	}
@@ -264,9 +264,9 @@ func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGu
 }
 
 // matchesRecord reports whether v agrees with the recorded verdict in each direction.
-func (s *Seen) matchesRecord(v policy.Verdict) bool {
-	for end, decision := range map[flow.End]policy.Decision{flow.Egress: v.Egress, flow.Ingress: v.Ingress} {
-		if did, known := s.lastVerdicts[end]; known && (did == flow.Allowed) != decision.Allowed {
+func (s *RecordedFlow) matchesRecord(v policy.Verdict) bool {
+	for end, decision := range map[flow.Direction]policy.Decision{flow.Egress: v.Egress, flow.Ingress: v.Ingress} {
+		if recorded, known := s.lastVerdicts[end]; known && (recorded == flow.Allowed) != decision.Allowed {
 			return false
 		}
 	}
@@ -275,22 +275,22 @@ func (s *Seen) matchesRecord(v policy.Verdict) bool {
 
 // livePod returns the pod that the flow endpoint p refers to. If the pod was deleted, it returns another pod of the
 // same workload, or nil if there is none.
-func (e *flowEvaluator) livePod(p flow.Party) *identity.Pod {
+func (e *flowEvaluator) livePod(p flow.Endpoint) *identity.Pod {
 	if pod := e.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
 		return pod
 	}
-	return e.podByWorkload[p.Namespace+" "+cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels))]
+	return e.podByWorkload[p.Namespace+" "+cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels))]
 }
 
 // reconstructPod builds a pod from a flow record's endpoint. It takes the named ports from a live pod of the workload,
 // and the current labels if the pod still exists.
-func (e *flowEvaluator) reconstructPod(p flow.Party) identity.Pod {
+func (e *flowEvaluator) reconstructPod(p flow.Endpoint) identity.Pod {
 	key := identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
 	pod := identity.Pod{Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Addresses: []netip.Addr{p.Address}, Ports: recordedPorts(p)}
-	if living := e.livePod(p); living != nil {
-		pod.Ports = living.Ports
-		if living.Key() == key {
-			pod.Labels = living.Labels
+	if live := e.livePod(p); live != nil {
+		pod.Ports = live.Ports
+		if live.Key() == key {
+			pod.Labels = live.Labels
 		}
 	}
 	return pod
@@ -301,7 +301,7 @@ func (e *flowEvaluator) nodesForAddr(a netip.Addr) []policy.Node {
 	found, known := e.nodesByAddr[a]
 	if !known {
 		for _, n := range e.cluster.Nodes {
-			if slices.Contains(n.All(), a) || slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
+			if slices.Contains(n.AllIPs(), a) || slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
 				found = append(found, n)
 			}
 		}
@@ -327,7 +327,7 @@ func (e *flowEvaluator) policyIndexes(p identity.Pod) []int {
 }
 
 // egressDomains returns the domain names in the egress rules that apply to the pod of p.
-func (e *flowEvaluator) egressDomains(p flow.Party) (all []policy.Domain) {
+func (e *flowEvaluator) egressDomains(p flow.Endpoint) (all []policy.Domain) {
 	for _, i := range e.policyIndexes(e.reconstructPod(p)) {
 		if rules := e.cluster.Policies[i].Egress; rules != nil {
 			for _, r := range *rules {
@@ -340,29 +340,29 @@ func (e *flowEvaluator) egressDomains(p flow.Party) (all []policy.Domain) {
 	return all
 }
 
-func (e *flowEvaluator) decide(s *Seen, g flowGuess) policy.Verdict {
+func (e *flowEvaluator) decide(s *RecordedFlow, g flowGuess) policy.Verdict {
 	c, f := e.minimalCluster(s, g)
 	return policy.Decide(c, f)
 }
 
 // minimalCluster returns the flow of s, and a cluster with only the objects needed to evaluate it.
-func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, policy.Flow) {
+func (e *flowEvaluator) minimalCluster(s *RecordedFlow, g flowGuess) (policy.Cluster, policy.Flow) {
 	f := policy.Flow{
 		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(protocolNumber(s.Protocol)),
 		Port: s.Destination.Port, Hairpin: s.hairpin,
 	}
 	c := policy.Cluster{APIServer: e.cluster.APIServer}
-	for _, p := range []flow.Party{s.Source, s.Destination} {
+	for _, p := range []flow.Endpoint{s.Source, s.Destination} {
 		if p.APIServer {
 			c = c.WithAPIServerAt(netip.AddrPortFrom(p.Address, p.Port))
 		}
 	}
 	var policyIndexes []int
-	for i, party := range []flow.Party{s.Source, s.Destination} {
-		if party.QualifiedPodName() == "" {
+	for i, endpoint := range []flow.Endpoint{s.Source, s.Destination} {
+		if endpoint.QualifiedPodName() == "" {
 			continue
 		}
-		p := e.reconstructPod(party)
+		p := e.reconstructPod(endpoint)
 		if i == 1 && g.port.Name != "" {
 			p.Ports = []identity.NamedPort{{Name: g.port.Name, Protocol: g.port.Protocol, Number: f.Port}}
 		}
@@ -385,14 +385,14 @@ func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 	}
 	for _, name := range names {
 		if s.Source.QualifiedPodName() != "" {
-			c.Answers = append(c.Answers, policy.Answer{Pod: c.Pods[0].Key(), Name: policy.Domain(name), Address: f.Destination})
+			c.DNSAnswers = append(c.DNSAnswers, policy.DNSAnswer{Pod: c.Pods[0].Key(), Name: policy.Domain(name), Address: f.Destination})
 		}
 	}
 	return c, f
 }
 
 // causes converts both decisions of v to Causes, indexed by direction.
-func (e *flowEvaluator) causes(s *Seen, v policy.Verdict) [2]Cause {
+func (e *flowEvaluator) causes(s *RecordedFlow, v policy.Verdict) [2]Cause {
 	c, f := e.minimalCluster(s, flowGuess{})
 	var out [2]Cause
 	for _, d := range []policy.Decision{v.Ingress, v.Egress} {
@@ -405,7 +405,7 @@ func (e *flowEvaluator) causes(s *Seen, v policy.Verdict) [2]Cause {
 			at = f.Source
 		}
 		var names []string
-		for _, name := range c.Isolating(at, d.Direction) {
+		for _, name := range c.IsolatingPolicies(at, d.Direction) {
 			names = append(names, name.String())
 		}
 		out[d.Direction].IsolatedBy = strings.Join(names, ", ")

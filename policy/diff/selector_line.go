@@ -10,10 +10,10 @@ import (
 // not exist yet. It covers only one direction: a connection that becomes allowed at ingress may still be denied at
 // egress, and vice versa.
 type SelectorLine struct {
-	Turn
+	DecisionChange
 	Subject   string
 	Peers     []string
-	Ports     []Range
+	Ports     []PortRange
 	PortNames []string // if set, the line covers only those Ports that have these names on the destination pod
 	// Partial is true if the change affects only some of the connections that the line describes, because other rules
 	// decide the rest.
@@ -25,10 +25,10 @@ type SelectorLine struct {
 
 	regions                   lineRegions
 	subjectFilter, peerFilter podFilter
-	externalPeers             []*End // the CIDR or domain name endpoints among the peers
-	allNamespaces             bool   // the peers include the pods of any namespace, which a CIDR in a Line does not
-	onlyAPIServer             bool   // the API server is the only peer
-	byPortName                bool   // the line depends on named ports, whose numbers differ between pods
+	externalPeers             []*Endpoint // the CIDR or domain name endpoints among the peers
+	allNamespaces             bool        // the peers include the pods of any namespace, which a CIDR in a Line does not
+	onlyAPIServer             bool        // the API server is the only peer
+	byPortName                bool        // the line depends on named ports, whose numbers differ between pods
 }
 
 const exceptPods = " (except pods)"
@@ -43,7 +43,7 @@ type podFilter struct {
 
 // isRepresentedBy reports whether a line about e makes a line about f redundant. No pod represents a whole namespace,
 // because the namespace may have other workloads than those in the input.
-func (f podFilter) isRepresentedBy(e *End) bool {
+func (f podFilter) isRepresentedBy(e *Endpoint) bool {
 	if len(f.labels) == 0 && !f.isOneWorkload {
 		return false
 	}
@@ -52,7 +52,7 @@ func (f podFilter) isRepresentedBy(e *End) bool {
 			return false
 		}
 	}
-	return e.Sort == Pod && strings.HasPrefix(e.Name, f.namespace+"/")
+	return e.Type == Pod && strings.HasPrefix(e.Name, f.namespace+"/")
 }
 
 // duplicates reports whether the change s is already shown by l, a diff line about existing pods.
@@ -63,23 +63,23 @@ func (s SelectorLine) duplicates(l Line) bool {
 	same := func(a, b Cause) bool {
 		return a == b || b.IsolatedBy != "" && slices.Contains(strings.Split(a.IsolatedBy, ", "), b.IsolatedBy)
 	}
-	has := func(groups []Group, matches func(*End) bool) bool {
+	has := func(groups []Group, matches func(*Endpoint) bool) bool {
 		return slices.ContainsFunc(groups, func(g Group) bool { return slices.ContainsFunc(g, matches) })
 	}
-	if t := l.Turns[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subjectFilter.isRepresentedBy) {
+	if t := l.DecisionChanges[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subjectFilter.isRepresentedBy) {
 		return false
 	}
 	if !s.byPortName && !slices.Equal(l.Ports, s.Ports) {
 		return false
 	}
 	if s.onlyAPIServer {
-		return has(l.Others, (*End).isAPIServer)
+		return has(l.Peers, (*Endpoint).isAPIServer)
 	}
 	if s.externalPeers == nil {
-		return has(l.Others, s.peerFilter.isRepresentedBy)
+		return has(l.Peers, s.peerFilter.isRepresentedBy)
 	}
-	return !slices.ContainsFunc(s.externalPeers, func(x *End) bool {
-		return !x.unreferenced && !has(l.Others, func(e *End) bool { return e.Name == x.Name })
+	return !slices.ContainsFunc(s.externalPeers, func(x *Endpoint) bool {
+		return !x.unreferenced && !has(l.Peers, func(e *Endpoint) bool { return e.Name == x.Name })
 	})
 }
 
@@ -92,14 +92,14 @@ type regionDescriber struct {
 	covered region
 }
 
-func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
+func (s *connectionSpace) describe(r region, t DecisionChange) SelectorLine {
 	// Leave out connections to the pod itself and to its own node, unless they are the only connections that change.
 	if ordinary := s.and(r, s.where(varPeerType, span{0, peerSamePod})); ordinary != emptyRegion {
 		r = ordinary
 	}
 	parts := map[region]map[diagramVar]spanSet{}
 	d := regionDescriber{s, s.valueBounds(r, parts), s.allConnections()}
-	l := SelectorLine{Turn: t}
+	l := SelectorLine{DecisionChange: t}
 	for part := range parts {
 		l.byPortName = l.byPortName || s.nodes[part].variable.group() == varPortNames
 	}
@@ -186,7 +186,7 @@ func (d *regionDescriber) addPeers(l *SelectorLine) {
 		}
 	case types.contains(peerExternal):
 		l.externalPeers = endpointsInSpans(d.networks, d.includeVar(varPeerNetwork))
-		hasWholeFamily := slices.ContainsFunc(l.externalPeers, func(e *End) bool { return e.prefix.Bits() == 0 })
+		hasWholeFamily := slices.ContainsFunc(l.externalPeers, func(e *Endpoint) bool { return e.prefix.Bits() == 0 })
 		l.allNamespaces = hasWholeFamily && types.contains(peerOtherPod)
 		l.Peers = formatCIDRs(l.externalPeers)
 		if len(l.externalPeers) == len(d.networks) {
@@ -212,9 +212,9 @@ func (d *regionDescriber) addPeers(l *SelectorLine) {
 	}
 }
 
-func endpointsInSpans(ends []*End, chosen spanSet) (out []*End) {
+func endpointsInSpans(endpoints []*Endpoint, chosen spanSet) (out []*Endpoint) {
 	for _, s := range chosen {
-		out = append(out, ends[s.first:s.end]...)
+		out = append(out, endpoints[s.first:s.end]...)
 	}
 	return out
 }

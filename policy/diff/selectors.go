@@ -88,7 +88,7 @@ type symbolicEvaluation struct {
 func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 	tiers := map[policy.Tier][]policy.Policy{}
 	for _, p := range slices.SortedFunc(slices.Values(all), policy.Policy.Compare) {
-		if p.In(e.direction) != nil && e.and(e.subjectRegion(p, e.version), e.undecided) != emptyRegion {
+		if p.RulesFor(e.direction) != nil && e.and(e.subjectRegion(p, e.version), e.undecided) != emptyRegion {
 			tiers[p.Tier] = append(tiers[p.Tier], p)
 		}
 	}
@@ -119,7 +119,7 @@ func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 func (e *symbolicEvaluation) evaluateTier(tier []policy.Policy) {
 	passed := emptyRegion
 	for _, p := range tier {
-		for n, rule := range *p.In(e.direction) {
+		for n, rule := range *p.RulesFor(e.direction) {
 			cause := Cause{Allowed: rule.Action == policy.Accept, Tier: p.Tier.String(), Policy: p.Key(), Rule: n}
 			for _, matched := range e.matchRegions(p, rule, e.direction, e.version) {
 				if rule.Action == policy.Pass {
@@ -179,7 +179,7 @@ func (s *connectionSpace) changeLines(d policy.Direction, before, after []causeR
 			if r := s.and(a.region, b.region); s.overStepLimit() {
 				return nil
 			} else if r != emptyRegion {
-				out = append(out, s.describe(r, Turn{d, a.cause, b.cause}))
+				out = append(out, s.describe(r, DecisionChange{d, a.cause, b.cause}))
 			}
 		}
 	}

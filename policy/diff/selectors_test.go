@@ -37,7 +37,7 @@ func randomEdit(r *rand.Rand, before []policy.Policy) []policy.Policy {
 		rules[n].Peers = rules[n].Peers[1:]
 	case edit == 5 && len(rules[n].Ports) > 0:
 		rules[n].Ports = rules[n].Ports[1:]
-	case edit == 6 && p.Tier != policy.NetworkPolicy && !rules[n].NamesDomains():
+	case edit == 6 && p.Tier != policy.NetworkPolicy && !rules[n].HasDomainPeer():
 		rules[n].Action = (rules[n].Action + 1) % 3
 	default:
 		rules = slices.Delete(rules, n, n+1)
@@ -96,7 +96,7 @@ func lineExplainsChange(l SelectorLine, d [2]policy.Decision, f policy.Flow) boo
 	same := func(c Cause, d policy.Decision) bool {
 		return c.Allowed == d.Allowed && c.Policy == d.Policy && c.Rule == d.Rule
 	}
-	return l.Direction == d[0].Direction && same(l.Old, d[0]) && same(l.New, d[1]) && Line{Ports: l.Ports}.Has(f.Protocol, f.Port)
+	return l.Direction == d[0].Direction && same(l.Old, d[0]) && same(l.New, d[1]) && Line{Ports: l.Ports}.HasPort(f.Protocol, f.Port)
 }
 
 // endpointsKnown reports whether each IP of f that is in a pod CIDR belongs to a pod or a node.
@@ -104,8 +104,8 @@ func endpointsKnown(c policy.Cluster, f policy.Flow) bool {
 	owners := newSnapshot(policy.Cluster{Pods: c.Pods}, nil).podByAddr
 	for _, n := range c.Nodes {
 		for _, cidr := range n.PodCIDRs {
-			if cidr.Contains(f.Source) && owners[f.Source] == nil && !slices.Contains(n.Mesh, f.Source) ||
-				cidr.Contains(f.Destination) && owners[f.Destination] == nil && !slices.Contains(n.Mesh, f.Destination) {
+			if cidr.Contains(f.Source) && owners[f.Source] == nil && !slices.Contains(n.MeshIPs, f.Source) ||
+				cidr.Contains(f.Destination) && owners[f.Destination] == nil && !slices.Contains(n.MeshIPs, f.Destination) {
 				return false
 			}
 		}

@@ -33,7 +33,7 @@ type snapshot struct {
 // addrClass is an equivalence class of IPs that the snapshot's policies treat alike. Its fields describe one
 // representative IP of the class.
 type addrClass struct {
-	endpointType Sort
+	endpointType EndpointType
 	// for a node IP, flags for the kind of IP (see nodeClass); for an external CIDR, 1 if the CIDR is link-local
 	roleFlags      uint8
 	pod            *identity.Pod // set for a pod
@@ -48,22 +48,22 @@ type addrClass struct {
 }
 
 func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
-	w := &snapshot{
+	sn := &snapshot{
 		cluster: c, profileTable: all, namespaces: map[string]identity.Namespace{}, namespaceLabels: map[string]identity.Labels{}, podByAddr: map[netip.Addr]*identity.Pod{},
 		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[profileRowKey][]int32{}, candidateCache: map[string][]int{},
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
-		w.namespaces[ns.Name], w.namespaceLabels[ns.Name] = ns, ns.LabelSet()
+		sn.namespaces[ns.Name], sn.namespaceLabels[ns.Name] = ns, ns.LabelSet()
 	}
 	for i, p := range c.Pods {
 		for _, a := range p.Addresses {
-			if known := w.podByAddr[a]; known == nil || p.Newer(*known) {
-				w.podByAddr[a] = &c.Pods[i]
+			if known := sn.podByAddr[a]; known == nil || p.IsNewerThan(*known) {
+				sn.podByAddr[a] = &c.Pods[i]
 			}
 		}
 	}
-	w.refs, w.apiServerSources = newPolicyRefs(c.Policies), c.APIServerSources()
-	return w
+	sn.refs, sn.apiServerSources = newPolicyRefs(c.Policies), c.APIServerSources()
+	return sn
 }
 
 // classifyPod stores the address class and node index of p for each IP family. It reports whether p owns any IP. If
@@ -109,11 +109,11 @@ func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 	}
 	id, known := sn.podClassCache[key.String()]
 	if !known {
-		l := &addrClass{endpointType: Pod, pod: p, address: a, namedPorts: ports}
-		for d := range l.policySetIDs {
-			l.policySetIDs[d] = sn.policySetID(p, policy.Direction(d))
+		class := &addrClass{endpointType: Pod, pod: p, address: a, namedPorts: ports}
+		for d := range class.policySetIDs {
+			class.policySetIDs[d] = sn.policySetID(p, policy.Direction(d))
 		}
-		id = sn.internClass(l)
+		id = sn.internClass(class)
 		sn.podClassCache[key.String()] = id
 	}
 	return id
@@ -123,32 +123,32 @@ func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 // and mesh IPs differently, so roleFlags encodes the kind: 1 for verified, 2 for status-only, plus 4 if the node has a
 // mesh IP of the same family.
 func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
-	l := &addrClass{endpointType: Node, node: n, address: a}
+	class := &addrClass{endpointType: Node, node: n, address: a}
 	switch {
 	case slices.Contains(n.Addresses, a):
-		l.roleFlags = 1
-	case slices.Contains(n.Stated, a):
-		l.roleFlags = 2
+		class.roleFlags = 1
+	case slices.Contains(n.UnverifiedIPs, a):
+		class.roleFlags = 2
 	}
-	if slices.ContainsFunc(n.Mesh, func(m netip.Addr) bool { return m.Is4() == a.Is4() }) {
-		l.roleFlags |= 4
+	if slices.ContainsFunc(n.MeshIPs, func(m netip.Addr) bool { return m.Is4() == a.Is4() }) {
+		class.roleFlags |= 4
 	}
-	return sn.internClass(l)
+	return sn.internClass(class)
 }
 
 // internClass returns the index of an existing class that no policy distinguishes from l. If there is none, it adds l
 // as a new class and returns the new index.
-func (sn *snapshot) internClass(l *addrClass) int32 {
-	l.peerMatches = make([]uint8, len(sn.refs.peers))
+func (sn *snapshot) internClass(class *addrClass) int32 {
+	class.peerMatches = make([]uint8, len(sn.refs.peers))
 	for i, p := range sn.refs.peers {
-		l.peerMatches[i] = sn.peerMatchBits(p, l)
+		class.peerMatches[i] = sn.peerMatchBits(p, class)
 	}
-	l.apiServerPorts = sn.apiServerPortsKey(l.address)
-	key := fmt.Sprint(l.endpointType, l.roleFlags, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches) + l.apiServerPorts
+	class.apiServerPorts = sn.apiServerPortsKey(class.address)
+	key := fmt.Sprint(class.endpointType, class.roleFlags, class.policySetIDs, familyIndex(class.address), class.namedPorts, "\n") + string(class.peerMatches) + class.apiServerPorts
 	id, known := sn.classByKey[key]
 	if !known {
 		id = int32(len(sn.classes))
-		sn.classes = append(sn.classes, l)
+		sn.classes = append(sn.classes, class)
 		sn.classByKey[key] = id
 	}
 	return id
@@ -157,7 +157,7 @@ func (sn *snapshot) internClass(l *addrClass) int32 {
 // peerMatchBits returns a bit mask that summarizes how the rule peer p matches class l. Classes with different masks
 // are kept separate. The mask may separate classes that policy.Decide treats alike, which is harmless and only costs
 // extra evaluations.
-func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (bits uint8) {
+func (sn *snapshot) peerMatchBits(p scopedPeer, class *addrClass) (bits uint8) {
 	setBitIf := func(bit uint8, matches bool) {
 		if matches {
 			bits |= bit
@@ -165,28 +165,28 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (bits uint8) {
 	}
 	switch {
 	case len(p.Domains) > 0:
-		setBitIf(1, l.domain != "" && slices.ContainsFunc(p.Domains, func(d policy.Domain) bool { return d.Matches(l.domain) }))
+		setBitIf(1, class.domain != "" && slices.ContainsFunc(p.Domains, func(d policy.Domain) bool { return d.Matches(class.domain) }))
 	case p.APIServer:
-		setBitIf(1, slices.Contains(sn.apiServerSources, l.address))
-		if l.node != nil { // a node's traffic to a pod on another node has its mesh IP as the source
-			setBitIf(2, slices.ContainsFunc(l.node.Mesh, func(a netip.Addr) bool { return slices.Contains(sn.apiServerSources, a) }))
+		setBitIf(1, slices.Contains(sn.apiServerSources, class.address))
+		if class.node != nil { // a node's traffic to a pod on another node has its mesh IP as the source
+			setBitIf(2, slices.ContainsFunc(class.node.MeshIPs, func(a netip.Addr) bool { return slices.Contains(sn.apiServerSources, a) }))
 		}
 	case p.addresses != nil:
-		setBitIf(1, p.addresses.Contains(l.address.Unmap()))
-		if l.node != nil {
-			setBitIf(2, p.addresses.Contains(l.node.Behind(l.address, policy.Accept)))
-			setBitIf(4, p.addresses.Contains(l.node.Behind(l.address, policy.Deny)))
+		setBitIf(1, p.addresses.Contains(class.address.Unmap()))
+		if class.node != nil {
+			setBitIf(2, p.addresses.Contains(class.node.NodeIPForMeshIP(class.address, policy.Accept)))
+			setBitIf(4, p.addresses.Contains(class.node.NodeIPForMeshIP(class.address, policy.Deny)))
 		}
 	case p.Nodes != nil:
-		setBitIf(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
+		setBitIf(1, class.node != nil && p.Nodes.Matches(labels.Set(class.node.Labels)))
 	// No match: l is not a pod, or is in the wrong namespace. This is the common case, so test it before the slower
 	// selectors.
-	case l.pod == nil || p.Pods == nil || p.OwnNamespace && l.pod.Namespace != p.namespace:
-	case !p.Pods.Matches(labels.Set(l.pod.Labels)):
+	case class.pod == nil || p.Pods == nil || p.OwnNamespace && class.pod.Namespace != p.namespace:
+	case !p.Pods.Matches(labels.Set(class.pod.Labels)):
 	case p.OwnNamespace:
 		setBitIf(1, true)
 	default:
-		setBitIf(1, p.Namespaces != nil && p.Namespaces.Matches(sn.namespaceLabels[l.pod.Namespace]))
+		setBitIf(1, p.Namespaces != nil && p.Namespaces.Matches(sn.namespaceLabels[class.pod.Namespace]))
 	}
 	return bits
 }
@@ -222,7 +222,7 @@ func (sn *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
 	var key strings.Builder
 	var policyIndexes []int
 	for _, i := range sn.candidatePolicies(p.Namespace) {
-		if q := sn.cluster.Policies[i]; q.In(d) != nil && q.Selects(p.Namespace, sn.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
+		if q := sn.cluster.Policies[i]; q.RulesFor(d) != nil && q.Selects(p.Namespace, sn.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
 			policyIndexes = append(policyIndexes, i)
 			fmt.Fprintf(&key, "%d ", i)
 		}
@@ -242,7 +242,7 @@ func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *polic
 	for _, i := range policyIndexes {
 		q := sn.cluster.Policies[i]
 		s.peerIDs = append(s.peerIDs, sn.refs.peerIDs[d][i]...)
-		for _, r := range *q.In(d) {
+		for _, r := range *q.RulesFor(d) {
 			s.addPorts(r.Ports)
 			s.addPorts(apiServerPorts(r, sn.cluster.APIServer))
 		}

@@ -10,11 +10,11 @@ import (
 type lineRegions struct {
 	subjects  region // all connections of the line's subjects
 	described region // the connections that match the line's description, whether or not they change
-	fixed     *fixedEnd
+	fixed     *fixedEndpoint
 }
 
 // isolates reports whether t is the effect of a pod's first NetworkPolicy in its direction.
-func (t Turn) isolates() bool {
+func (t DecisionChange) isolates() bool {
 	return t.New.IsolatedBy != "" && t.Old.Tier != policy.NetworkPolicy.String()
 }
 
@@ -70,7 +70,7 @@ func (s *connectionSpace) stillAllowed(clusters [numVersions]policy.Cluster, l S
 		if s.overStepLimit() {
 			return nil
 		}
-		kept := s.describe(shown, Turn{Direction: l.Direction, New: o.cause})
+		kept := s.describe(shown, DecisionChange{Direction: l.Direction, New: o.cause})
 		if s.fixedPod(varSubjectLabels, 1) != nil {
 			kept.Subject = l.Subject
 		}

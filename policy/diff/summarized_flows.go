@@ -23,9 +23,9 @@ const (
 // variants returns copies of s with each combination of the label values and IPs that a traffic history omits, as far
 // as the policies can distinguish them. A flow that an agent recorded is its own only variant. The result is nil if
 // there are more than maxVariants.
-func (s *Seen) variants(evaluators ...*flowEvaluator) (all []*Seen) {
+func (s *RecordedFlow) variants(evaluators ...*flowEvaluator) (all []*RecordedFlow) {
 	if s.Source.Summary == nil && s.Destination.Summary == nil {
-		return []*Seen{s}
+		return []*RecordedFlow{s}
 	}
 	sources, destinations := labelVariants(s.Source, evaluators), labelVariants(s.Destination, evaluators)
 	sources, destinations = addressVariants(sources, destinations, evaluators), addressVariants(destinations, sources, evaluators)
@@ -44,9 +44,9 @@ func (s *Seen) variants(evaluators ...*flowEvaluator) (all []*Seen) {
 
 // labelVariants returns p with values for its omitted labels: first with values that no selector names, and then with
 // those that change the result of a selector.
-func labelVariants(p flow.Party, evaluators []*flowEvaluator) []flow.Party {
+func labelVariants(p flow.Endpoint, evaluators []*flowEvaluator) []flow.Endpoint {
 	if p.Summary == nil || p.QualifiedPodName() == "" || len(p.Summary.OmittedLabels) == 0 {
-		return []flow.Party{p}
+		return []flow.Endpoint{p}
 	}
 	base := labels.Merge(p.Labels, nil)
 	for _, key := range p.Summary.OmittedLabels {
@@ -67,12 +67,12 @@ func labelVariants(p flow.Party, evaluators []*flowEvaluator) []flow.Party {
 			}
 		}
 	}
-	withLabels := func(set labels.Set) flow.Party {
-		variant, who := p, *p.Who
-		who.Labels, variant.Who = set, &who
+	withLabels := func(set labels.Set) flow.Endpoint {
+		variant, owner := p, *p.Owner
+		owner.Labels, variant.Owner = set, &owner
 		return variant
 	}
-	all := []flow.Party{withLabels(base)}
+	all := []flow.Endpoint{withLabels(base)}
 	for _, key := range slices.Sorted(maps.Keys(sets)) {
 		all = append(all, withLabels(sets[key]))
 	}
@@ -81,7 +81,7 @@ func labelVariants(p flow.Party, evaluators []*flowEvaluator) []flow.Party {
 
 // distinguishingLabels returns a label set for p that the selector matches, and one for each of its negative
 // requirements that it does not match. It returns nil if p's recorded labels already rule out a match.
-func distinguishingLabels(p flow.Party, base labels.Set, selector labels.Selector) (all []labels.Set) {
+func distinguishingLabels(p flow.Endpoint, base labels.Set, selector labels.Selector) (all []labels.Set) {
 	requirements, _ := selector.Requirements()
 	matching, violations := maps.Clone(base), labels.Set{}
 	for _, r := range requirements {
@@ -130,10 +130,10 @@ func (e *flowEvaluator) selectorsByKey() map[string][]labels.Selector {
 // addressVariants returns parties, which are the variants of one party, followed by copies with other IPs. It adds an
 // IP on each side of every CIDR boundary within the party's possible IPs. The CIDRs come from the policies that select
 // others, which are the variants of the other party.
-func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) []flow.Party {
-	p := parties[0]
+func addressVariants(endpoints, others []flow.Endpoint, evaluators []*flowEvaluator) []flow.Endpoint {
+	p := endpoints[0]
 	if p.Summary == nil {
-		return parties
+		return endpoints
 	}
 	var addresses []netip.Addr
 	for _, boundary := range blockPrefixes(others, evaluators) {
@@ -148,9 +148,9 @@ func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) 
 			}
 		}
 	}
-	all := slices.Clone(parties)
+	all := slices.Clone(endpoints)
 	for _, a := range addresses {
-		for _, variant := range parties {
+		for _, variant := range endpoints {
 			variant.Address = a
 			all = append(all, variant)
 		}
@@ -159,13 +159,13 @@ func addressVariants(parties, others []flow.Party, evaluators []*flowEvaluator) 
 }
 
 // blockPrefixes returns the CIDRs and exceptions in the policies that select any of the parties.
-func blockPrefixes(parties []flow.Party, evaluators []*flowEvaluator) (all []netip.Prefix) {
-	if parties[0].QualifiedPodName() == "" {
+func blockPrefixes(endpoints []flow.Endpoint, evaluators []*flowEvaluator) (all []netip.Prefix) {
+	if endpoints[0].QualifiedPodName() == "" {
 		return nil
 	}
 	for _, e := range evaluators {
 		var indexes []int
-		for _, p := range parties {
+		for _, p := range endpoints {
 			indexes = append(indexes, e.policyIndexes(e.reconstructPod(p))...)
 		}
 		slices.Sort(indexes)
@@ -182,7 +182,7 @@ func blockPrefixes(parties []flow.Party, evaluators []*flowEvaluator) (all []net
 
 // summaryKey distinguishes summarized records that have the same first IP, such as those of a /32 and of a /24.
 func summaryKey(r flow.Record) (cidrs []netip.Prefix) {
-	for _, p := range []flow.Party{r.Source, r.Destination} {
+	for _, p := range []flow.Endpoint{r.Source, r.Destination} {
 		if p.Summary != nil {
 			cidrs = append(cidrs, p.Summary.CIDRs...)
 		}
@@ -191,7 +191,7 @@ func summaryKey(r flow.Record) (cidrs []netip.Prefix) {
 }
 
 // recordedPorts returns the names that a traffic history recorded for the destination port.
-func recordedPorts(p flow.Party) (all []identity.NamedPort) {
+func recordedPorts(p flow.Endpoint) (all []identity.NamedPort) {
 	if p.Summary == nil {
 		return nil
 	}
@@ -203,8 +203,8 @@ func recordedPorts(p flow.Party) (all []identity.NamedPort) {
 	return all
 }
 
-// doubtReason names the details that a flow with the given number of variants lacks.
-func doubtReason(variants int) string {
+// missingDetailReason names the details that a flow with the given number of variants lacks.
+func missingDetailReason(variants int) string {
 	if variants != 1 {
 		return "the verdict depends on a label value or an IP that the traffic history omits"
 	}

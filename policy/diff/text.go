@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Names abbreviates lists of endpoints for display. If a list contains all pods of a workload or namespace, the pods
+// NameIndex abbreviates lists of endpoints for display. If a list contains all pods of a workload or namespace, the pods
 // are replaced by the name of the workload or namespace.
-type Names struct {
+type NameIndex struct {
 	workloads       []workload // sorted by namespace and name
 	countsByGroup   map[int32][]workloadCount
 	addrCountByNode map[string]int // number of IPs of each node
@@ -25,21 +25,21 @@ type Names struct {
 // workload is the pods of one controller, named namespace/name. A pod without a controller is its own workload.
 type workload struct {
 	namespace, name string
-	pods            []*End
+	pods            []*Endpoint
 }
 
-// workloadCount is the number of a workload's pods in one endpoint group. workload is an index into Names.workloads.
+// workloadCount is the number of a workload's pods in one endpoint group. workload is an index into NameIndex.workloads.
 type workloadCount struct{ workload, pods int }
 
-// Names returns an index for abbreviating the endpoints of r.
-func (r Result) Names() Names {
-	n := Names{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}}
+// NameIndex returns an index for abbreviating the endpoints of r.
+func (r Result) NameIndex() NameIndex {
+	n := NameIndex{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}}
 	known := map[string]*workload{}
-	for _, e := range r.Ends {
+	for _, e := range r.Endpoints {
 		if e.isAPIServer() {
 			n.apiServerAddrs[familyIndex(e.Address)]++
 		}
-		switch e.Sort {
+		switch e.Type {
 		case Pod:
 			name := workloadOf(e)
 			if known[name] == nil {
@@ -66,11 +66,11 @@ func (r Result) Names() Names {
 }
 
 // workloadOf returns the namespace/name of a pod's workload, or of the pod itself if it has none.
-func workloadOf(e *End) string {
+func workloadOf(e *Endpoint) string {
 	namespace, name, _ := strings.Cut(e.Name, "/")
 	// Extra pods generated from a workload manifest are named "<first pod's name> <suffix>". Drop the suffix.
 	name, _, _ = strings.Cut(name, " ")
-	return namespace + "/" + cmp.Or(workloadBaseName(flow.Workload(name, e.Labels)), name)
+	return namespace + "/" + cmp.Or(workloadBaseName(flow.InferWorkload(name, e.Labels)), name)
 }
 
 // cronJobRunPattern matches the workload name of a Job created by a CronJob, which ends in the scheduled time.
@@ -83,9 +83,9 @@ func workloadBaseName(workload string) string {
 	return name
 }
 
-// Of returns the abbreviated names of a line's subjects and peers.
-func (n Names) Of(l Line) (subjects, others []string) {
-	subjects, others = n.groupNames(l.Subjects), n.groupNames(l.Others)
+// Abbreviate returns the abbreviated names of a line's subjects and peers.
+func (n NameIndex) Abbreviate(l Line) (subjects, others []string) {
+	subjects, others = n.groupNames(l.Subjects), n.groupNames(l.Peers)
 	if len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 && len(others) > 1 {
 		// The subject is a single pod, so remove it from the peer list: it has no other replica to connect to.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == subjects[0] })
@@ -93,14 +93,14 @@ func (n Names) Of(l Line) (subjects, others []string) {
 	return subjects, others
 }
 
-func (n Names) groupNames(groups []Group) []string {
+func (n NameIndex) groupNames(groups []Group) []string {
 	var out, domains []string
-	var networks, apiServerAddrs []*End
+	var networks, apiServerAddrs []*Endpoint
 	chosen := podSelection{groupIDs: map[int32]bool{}, countByWorkload: make([]int, len(n.workloads))}
 	nodes := map[string]int{}
 	addresses := 0
 	for _, g := range groups {
-		switch g[0].Sort {
+		switch g[0].Type {
 		case Pod:
 			if g[0].isBackend {
 				return []string{workloadOf(g[0])}
@@ -130,28 +130,28 @@ func (n Names) groupNames(groups []Group) []string {
 		out = append(out, n.nodeNames(nodes, groups)...)
 	}
 	out = slices.Concat(out, n.apiServerNames(apiServerAddrs), n.podNames(chosen), domains)
-	slices.SortFunc(networks, func(a, b *End) int { return a.prefix.Addr().Compare(b.prefix.Addr()) })
+	slices.SortFunc(networks, func(a, b *Endpoint) int { return a.prefix.Addr().Compare(b.prefix.Addr()) })
 	return append(out, formatCIDRs(networks)...)
 }
 
 // apiServerNames returns the name of the API server. It adds each IP if ends has only some of its family.
-func (n Names) apiServerNames(ends []*End) (out []string) {
+func (n NameIndex) apiServerNames(endpoints []*Endpoint) (out []string) {
 	missing := n.apiServerAddrs
-	for _, e := range ends {
+	for _, e := range endpoints {
 		missing[familyIndex(e.Address)]--
 	}
-	if len(ends) > 0 && !slices.ContainsFunc(ends, func(e *End) bool { return missing[familyIndex(e.Address)] > 0 }) {
+	if len(endpoints) > 0 && !slices.ContainsFunc(endpoints, func(e *Endpoint) bool { return missing[familyIndex(e.Address)] > 0 }) {
 		return []string{apiServerName}
 	}
-	for _, e := range ends {
+	for _, e := range endpoints {
 		out = append(out, fmt.Sprintf("%s (%s)", apiServerName, e.Address))
 	}
 	return out
 }
 
 // formatCIDRs formats network endpoints as CIDRs with exceptions.
-func formatCIDRs(networks []*End) (out []string) {
-	for _, b := range Blocks(networks) {
+func formatCIDRs(networks []*Endpoint) (out []string) {
+	for _, b := range IPBlocks(networks) {
 		text := b.CIDR.String()
 		for i, e := range b.Except {
 			text += []string{" except ", " and "}[min(i, 1)] + e.String()
@@ -162,13 +162,13 @@ func formatCIDRs(networks []*End) (out []string) {
 }
 
 // nodeNames returns the names of the nodes in groups. It adds the IP if only some of a node's IPs are included.
-func (n Names) nodeNames(nodes map[string]int, groups []Group) []string {
+func (n NameIndex) nodeNames(nodes map[string]int, groups []Group) []string {
 	var out []string
 	for _, g := range groups {
 		for _, e := range g {
-			if e.Sort == Node && nodes[e.Name] < n.addrCountByNode[e.Name] {
+			if e.Type == Node && nodes[e.Name] < n.addrCountByNode[e.Name] {
 				out = append(out, fmt.Sprintf("node %s (%s)", e.Name, e.Address))
-			} else if e.Sort == Node {
+			} else if e.Type == Node {
 				out = append(out, "node "+e.Name)
 			}
 		}
@@ -185,7 +185,7 @@ type podSelection struct {
 }
 
 // podNames returns the names of the selected pods, or "all pods" with exceptions if that is shorter.
-func (n Names) podNames(s podSelection) []string {
+func (n NameIndex) podNames(s podSelection) []string {
 	if len(s.groupIDs) == 0 {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (n Names) podNames(s podSelection) []string {
 }
 
 // listPods returns the names of the selected pods, abbreviating complete workloads and namespaces.
-func (n Names) listPods(s podSelection) []string {
+func (n NameIndex) listPods(s podSelection) []string {
 	var out []string
 	for i := 0; i < len(n.workloads); {
 		end, whole := i, true
@@ -234,8 +234,8 @@ func (n Names) listPods(s podSelection) []string {
 	return out
 }
 
-// PortNames formats port ranges, or "all ports" with exceptions if that is shorter.
-func PortNames(ranges []Range) string {
+// FormatPorts formats port ranges, or "all ports" with exceptions if that is shorter.
+func FormatPorts(ranges []PortRange) string {
 	in, others := formatRanges(ranges), formatRanges(complementRanges(ranges))
 	switch {
 	case len(others) == 0:
@@ -246,7 +246,7 @@ func PortNames(ranges []Range) string {
 	return strings.Join(in, ", ")
 }
 
-func formatRanges(ranges []Range) []string {
+func formatRanges(ranges []PortRange) []string {
 	var out []string
 	for _, r := range ranges {
 		switch {
@@ -264,8 +264,8 @@ func formatRanges(ranges []Range) []string {
 }
 
 // complementRanges returns all ports that are not in ranges, which must be sorted.
-func complementRanges(ranges []Range) []Range {
-	var out []Range
+func complementRanges(ranges []PortRange) []PortRange {
+	var out []PortRange
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 		next := 0
 		for _, r := range ranges {
@@ -273,16 +273,16 @@ func complementRanges(ranges []Range) []Range {
 				continue
 			}
 			if int(r.First) > next {
-				out = append(out, Range{p, uint16(next), r.First - 1})
+				out = append(out, PortRange{p, uint16(next), r.First - 1})
 			}
 			next = int(r.Last) + 1
 		}
 		if next <= 65535 {
-			out = append(out, Range{p, uint16(next), 65535})
+			out = append(out, PortRange{p, uint16(next), 65535})
 		}
 	}
-	if !slices.ContainsFunc(ranges, func(r Range) bool { return r.Protocol == 0 }) {
-		out = append(out, Range{})
+	if !slices.ContainsFunc(ranges, func(r PortRange) bool { return r.Protocol == 0 }) {
+		out = append(out, PortRange{})
 	}
 	return out
 }

@@ -11,25 +11,25 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestCIDRSummaryCoversExactlyTheGivenNetworks checks that the result of Blocks contains a sample IP of each given
+// TestCIDRSummaryCoversExactlyTheGivenNetworks checks that the result of IPBlocks contains a sample IP of each given
 // CIDR, and no sample IP of any other CIDR that a policy mentions.
 func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 	networks := 0
 	for seed := range testscale.Seeds(t, 200) {
 		r := random.New(seed)
 		c := random.Cluster(r)
-		ends := slices.DeleteFunc(Between(c, policy.Cluster{Policies: c.Policies}).Ends, func(e *End) bool { return e.Sort != Network })
-		var some []*End
-		for _, e := range ends {
+		endpoints := slices.DeleteFunc(CompareExisting(c, policy.Cluster{Policies: c.Policies}).Endpoints, func(e *Endpoint) bool { return e.Type != Network })
+		var some []*Endpoint
+		for _, e := range endpoints {
 			if r.IntN(2) == 0 {
 				some = append(some, e)
 			}
 		}
-		blocks := Blocks(some)
-		for _, e := range ends {
+		blocks := IPBlocks(some)
+		for _, e := range endpoints {
 			networks++
 			sample := e.sampleAddrs[familyIndex(e.prefix.Addr())]
-			in := slices.ContainsFunc(blocks, func(b policy.Block) bool { return b.Contains(sample) })
+			in := slices.ContainsFunc(blocks, func(b policy.IPBlock) bool { return b.Contains(sample) })
 			if in != slices.Contains(some, e) && !e.unreferenced {
 				t.Fatalf("seed %d: %s (%s) in %v: got %t, want %t", seed, e.Name, sample, blocks, in, !in)
 			}
@@ -41,8 +41,8 @@ func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 }
 
 func TestPortRangesAreFormattedInShortestForm(t *testing.T) {
-	tcp, udp, sctp := Range{identity.TCP, 0, 65535}, Range{identity.UDP, 0, 65535}, Range{identity.SCTP, 0, 65535}
-	for want, ranges := range map[string][]Range{
+	tcp, udp, sctp := PortRange{identity.TCP, 0, 65535}, PortRange{identity.UDP, 0, 65535}, PortRange{identity.SCTP, 0, 65535}
+	for want, ranges := range map[string][]PortRange{
 		"all ports":                      {tcp, udp, sctp, {}},
 		"all ports but ICMP and others":  {tcp, udp, sctp},
 		"all ports but 80/TCP":           {{identity.TCP, 0, 79}, {identity.TCP, 81, 65535}, udp, sctp, {}},
@@ -52,13 +52,13 @@ func TestPortRangesAreFormattedInShortestForm(t *testing.T) {
 		"all TCP, 53/UDP":                {tcp, {identity.UDP, 53, 53}},
 		"all ports but 0/TCP, 65535/TCP": {{identity.TCP, 1, 65534}, udp, sctp, {}},
 	} {
-		if got := PortNames(ranges); got != want {
+		if got := FormatPorts(ranges); got != want {
 			t.Errorf("%v: %s, want %s", ranges, got, want)
 		}
 	}
 }
 
-// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Gone (removed) and Result.Fresh (added). A pod whose IP
+// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Removed (removed) and Result.Added (added). A pod whose IP
 // family changed appears in both lists.
 func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	pod := func(name, address string) identity.Pod {
@@ -67,11 +67,11 @@ func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	before := policy.Cluster{Namespaces: []identity.Namespace{{Name: "a"}}, Pods: []identity.Pod{pod("stays", "10.0.0.1"), pod("goes", "10.0.0.2"), pod("six", "10.0.0.3")}, Nodes: []policy.Node{{Name: "one"}}}
 	after := before
 	after.Pods, after.Nodes = []identity.Pod{pod("stays", "10.0.0.2"), pod("comes", "10.0.0.1"), pod("six", "fd00::3")}, nil
-	r := Between(before, after)
-	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.Gone, want) {
-		t.Errorf("Gone = %v, want %v", r.Gone, want)
+	r := CompareExisting(before, after)
+	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.Removed, want) {
+		t.Errorf("Gone = %v, want %v", r.Removed, want)
 	}
-	if want := []string{"pod a/comes", "pod a/six"}; !slices.Equal(r.Fresh, want) || len(r.Lines) > 0 {
-		t.Errorf("got Fresh %v and lines %v, want %v and no lines", r.Fresh, r.Lines, want)
+	if want := []string{"pod a/comes", "pod a/six"}; !slices.Equal(r.Added, want) || len(r.Lines) > 0 {
+		t.Errorf("got Fresh %v and lines %v, want %v and no lines", r.Added, r.Lines, want)
 	}
 }

@@ -15,10 +15,10 @@ type RuleRef struct {
 
 // UsedRules returns the rules of c.Policies that match at least one recorded connection, whether or not they decide it.
 // A rule also counts as used if it would match for some value of a detail that the record lacks.
-func UsedRules(c policy.Cluster, seen []*Seen) map[RuleRef]bool {
+func UsedRules(c policy.Cluster, flows []*RecordedFlow) map[RuleRef]bool {
 	used, e := map[RuleRef]bool{}, newFlowEvaluator(c)
-	for _, s := range seen {
-		if s.Past || protocolNumber(s.Protocol) < 0 {
+	for _, s := range flows {
+		if s.CannotRecur || protocolNumber(s.Protocol) < 0 {
 			continue
 		}
 		for _, variant := range s.variants(e) {
@@ -39,7 +39,7 @@ func UsedRules(c policy.Cluster, seen []*Seen) map[RuleRef]bool {
 func markMatchingRules(used map[RuleRef]bool, c policy.Cluster, f policy.Flow) {
 	for _, p := range slices.Clone(c.Policies) {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			rules := p.In(d)
+			rules := p.RulesFor(d)
 			if rules == nil {
 				continue
 			}

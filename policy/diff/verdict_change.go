@@ -11,15 +11,15 @@ import (
 // verdictChange is a change from allowed to denied or the reverse. It holds the causes before and after the change, and
 // all the port ranges that change for those causes.
 type verdictChange struct {
-	direction policy.Direction
-	turns     []Turn
-	ports     []Range
-	allowed   bool
-	key       string
+	direction       policy.Direction
+	decisionChanges []DecisionChange
+	ports           []PortRange
+	allowed         bool
+	key             string
 }
 
-// Range is an inclusive port range of one protocol. Protocol 0 represents all protocols without ports.
-type Range struct {
+// PortRange is an inclusive port range of one protocol. Protocol 0 represents all protocols without ports.
+type PortRange struct {
 	Protocol    identity.Protocol
 	First, Last uint16
 }
@@ -41,21 +41,21 @@ func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
 		return known
 	}
 	var order []*verdictChange
-	byTurn := map[string]*verdictChange{}
+	changesByKey := map[string]*verdictChange{}
 	for _, s := range d.splitPortAxis(profileIDs) {
-		turned, known := d.changeByCauses[s.causeIDs]
+		change, known := d.changeByCauses[s.causeIDs]
 		if !known {
-			turned = d.changeForCauses(s.causeIDs)
-			d.changeByCauses[s.causeIDs] = turned
+			change = d.changeForCauses(s.causeIDs)
+			d.changeByCauses[s.causeIDs] = change
 		}
-		if turned == nil {
+		if change == nil {
 			continue
 		}
-		same := byTurn[turned.key]
+		same := changesByKey[change.key]
 		if same == nil {
-			fresh := *turned
+			fresh := *change
 			same = &fresh
-			byTurn[turned.key] = same
+			changesByKey[change.key] = same
 			order = append(order, same)
 		}
 		same.ports = appendPortRange(same.ports, s)
@@ -114,17 +114,17 @@ func (d *differ) changeForCauses(causes [4]int32) *verdictChange {
 	out := &verdictChange{allowed: after}
 	for direction := range 2 {
 		if old, later := c[direction], c[2+direction]; old.Allowed != later.Allowed {
-			out.turns = append(out.turns, Turn{policy.Direction(direction), old, later})
+			out.decisionChanges = append(out.decisionChanges, DecisionChange{policy.Direction(direction), old, later})
 		}
 	}
-	out.direction = out.turns[0].Direction
-	out.key = fmt.Sprint(out.turns)
+	out.direction = out.decisionChanges[0].Direction
+	out.key = fmt.Sprint(out.decisionChanges)
 	return out
 }
 
 // appendPortRange appends the ports of s to all, merging them with the last range if they are adjacent.
-func appendPortRange(all []Range, s portInterval) []Range {
-	r := Range{First: uint16(s.from), Last: uint16(s.to - 1)}
+func appendPortRange(all []PortRange, s portInterval) []PortRange {
+	r := PortRange{First: uint16(s.from), Last: uint16(s.to - 1)}
 	if s.from < (numProtocolSlots-1)<<16 {
 		r.Protocol = protocolAt(s.from)
 	}

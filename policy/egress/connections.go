@@ -59,7 +59,7 @@ func (k ConnectionCheck) lostRemoteGateway(c Connection) bool {
 
 // IsStale reports whether the entry must be deleted.
 func (k ConnectionCheck) IsStale(c Connection) bool {
-	if contains(k.Internal, c.Server) || slices.Contains(k.NodeIPs, c.Server) {
+	if contains(k.InternalCIDRs, c.Server) || slices.Contains(k.NodeIPs, c.Server) {
 		return false
 	}
 	local := supernet.AnyContains(k.PodCIDRs, c.Client)
@@ -70,11 +70,11 @@ func (k ConnectionCheck) IsStale(c Connection) bool {
 	case selected && local && o.Accepted() && gateway != "" && gateway != k.Node:
 		return c.Source != c.Client
 	case selected:
-		return !k.Serves(o) || !slices.Contains(o.Addresses, c.Source) || !slices.Contains(k.Local, c.Source)
+		return !k.Serves(o) || !slices.Contains(o.Addresses, c.Source) || !slices.Contains(k.LocalIPs, c.Source)
 	case !local || !k.WasSelected(c.Client, c.Server):
 		return false
 	case c.Source == c.Client:
 		return !supernet.AnyContains(k.NoMasquerade, c.Server)
 	}
-	return slices.Contains(k.FormerAddresses, c.Source) && !contains(k.Internal, c.Source)
+	return slices.Contains(k.FormerAddresses, c.Source) && !contains(k.InternalCIDRs, c.Source)
 }

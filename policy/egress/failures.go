@@ -62,15 +62,15 @@ const probesUntilChange = 3
 
 // ProbeState derives from a gateway's probes whether its uplink has failed.
 type ProbeState struct {
-	Failed   bool
-	contrary int // consecutive probes that contradict Failed
+	Failed              bool
+	contradictingProbes int // consecutive probes that contradict Failed
 }
 
 // Observe updates Failed with the result of a probe.
 func (s *ProbeState) Observe(err error) {
-	if s.contrary++; s.Failed == (err != nil) {
-		s.contrary = 0
-	} else if s.contrary == probesUntilChange {
+	if s.contradictingProbes++; s.Failed == (err != nil) {
+		s.contradictingProbes = 0
+	} else if s.contradictingProbes == probesUntilChange {
 		*s = ProbeState{Failed: err != nil}
 	}
 }

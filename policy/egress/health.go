@@ -35,9 +35,9 @@ const (
 // Observation is the result of one ping, which a gateway's kernel answers, and the state of the tunnel probes, which
 // its agent answers.
 type Observation struct {
-	PingAnswered   bool
-	ProbesAnswered bool
-	ProbesSilent   time.Duration // how long the probes have gone unanswered
+	PingAnswered        bool
+	ProbesAnswered      bool
+	ProbesUnansweredFor time.Duration // how long the probes have gone unanswered
 }
 
 // Liveness derives a gateway's Health from observations. The zero value is ready to use.
@@ -54,7 +54,7 @@ func (l *Liveness) Observe(o Observation) {
 		if l.answered++; l.answered > 1 || l.Health != Down {
 			l.Health = Up
 		}
-		if l.Health == Up && o.ProbesSilent > agentTimeout {
+		if l.Health == Up && o.ProbesUnansweredFor > agentTimeout {
 			l.Health = AgentDown
 		}
 		return
@@ -63,7 +63,7 @@ func (l *Liveness) Observe(o Observation) {
 	switch {
 	case o.ProbesAnswered && (!l.everAnswered || l.lost >= lostPingsUntilFiltered):
 		l.Health = Up
-	case l.lost >= lostPingsUntilFirstVerdict, l.lost >= lostPingsUntilDown && (l.everAnswered || o.ProbesSilent > 0):
+	case l.lost >= lostPingsUntilFirstVerdict, l.lost >= lostPingsUntilDown && (l.everAnswered || o.ProbesUnansweredFor > 0):
 		l.Health = Down
 	}
 }

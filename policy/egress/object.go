@@ -50,12 +50,12 @@ type Object struct {
 	Created    time.Time
 
 	Subject PodSubject
-	// Listed is spec.destinations. Destinations is Listed without spec.except, sorted and disjoint.
-	Listed, Destinations []netip.Prefix
-	Nodes                []string
-	Addresses            []netip.Addr
-	Priority             *int32 // nil if it is not set
-	ProbeTargets         []netip.AddrPort
+	// SpecDestinations is spec.destinations. Destinations is SpecDestinations without spec.except, sorted and disjoint.
+	SpecDestinations, Destinations []netip.Prefix
+	Nodes                          []string
+	Addresses                      []netip.Addr
+	Priority                       *int32 // nil if it is not set
+	ProbeTargets                   []netip.AddrPort
 
 	// Reason and Message explain why the object is rejected. They are empty if it is accepted.
 	Reason, Message string
@@ -143,10 +143,10 @@ func Parse(spec Spec) Object {
 	}
 	var set netipx.IPSetBuilder
 	var complete bool
-	if o.Listed, complete = p.parseCIDRs("spec.destinations", spec.Destinations); !complete || len(o.Listed) == 0 {
+	if o.SpecDestinations, complete = p.parseCIDRs("spec.destinations", spec.Destinations); !complete || len(o.SpecDestinations) == 0 {
 		set.Complement()
 	}
-	for _, cidr := range o.Listed {
+	for _, cidr := range o.SpecDestinations {
 		set.AddPrefix(cidr.Masked())
 	}
 	except, _ := p.parseCIDRs("spec.except", spec.Except)
@@ -160,7 +160,7 @@ func Parse(spec Spec) Object {
 		p.fail("spec.destinations is empty; list a CIDR")
 	case len(o.Destinations) == 0:
 		p.fail("spec.except covers all of spec.destinations; remove an exception")
-	case len(o.Addresses) > 0 && !slices.ContainsFunc(o.Addresses, o.HasDestinationsLike):
+	case len(o.Addresses) > 0 && !slices.ContainsFunc(o.Addresses, o.HasDestinationsInFamilyOf):
 		p.fail("spec.addresses has no IP of a destination's family; add one")
 	}
 	if len(p.errors) > 0 {
@@ -169,8 +169,8 @@ func Parse(spec Spec) Object {
 	return o
 }
 
-// HasDestinationsLike reports whether the object has a destination in the IP family of addr.
-func (o Object) HasDestinationsLike(addr netip.Addr) bool {
+// HasDestinationsInFamilyOf reports whether the object has a destination in the IP family of addr.
+func (o Object) HasDestinationsInFamilyOf(addr netip.Addr) bool {
 	n := len(o.Destinations)
 	return n > 0 && (o.Destinations[0].Addr().Is4() == addr.Is4() || o.Destinations[n-1].Addr().Is4() == addr.Is4())
 }

@@ -163,8 +163,8 @@ func TestObjectsBeyondTheLimitAreRejected(t *testing.T) {
 func TestOldestObjectAppliesOutsideTheCluster(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
 	s := State{Selected: map[netip.Addr][]int{pod: {0, 1}}, Rules: Rules{
-		Objects:  Resolve([]Object{newObject("old", 2, "198.51.100.0/24 10.244.7.0/24", "a", "192.0.2.10"), newObject("new", 1, "0.0.0.0/0", "a", "192.0.2.11")}),
-		Internal: InternalRanges(kithtest.Prefixes("10.244.0.0/16")),
+		Objects:       Resolve([]Object{newObject("old", 2, "198.51.100.0/24 10.244.7.0/24", "a", "192.0.2.10"), newObject("new", 1, "0.0.0.0/0", "a", "192.0.2.11")}),
+		InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16")),
 	}}
 	for destination, want := range map[string]string{"198.51.100.1": "old", "203.0.113.1": "new", "10.244.7.1": "", "169.254.169.254": "", "2001:db8::1": ""} {
 		if o, _ := s.ObjectFor(pod, netip.MustParseAddr(destination)); o.Name != want {

@@ -10,16 +10,16 @@ import (
 type Rules struct {
 	Node    string
 	Objects []Object // from Resolve
-	// Local holds the objects' addresses that are on this node's interfaces.
-	Local []netip.Addr
-	// Internal is the result of InternalRanges.
-	Internal []netip.Prefix
+	// LocalIPs holds the objects' addresses that are on this node's interfaces.
+	LocalIPs []netip.Addr
+	// InternalCIDRs is the result of InternalRanges.
+	InternalCIDRs []netip.Prefix
 	// Routed covers the allowed IPs that gateways have or may get on this node. The rules accept a packet from these
 	// IPs through the tunnel only if it is a reply.
 	Routed []netip.Prefix
 	// Mark holds the bits of the packet mark that select the routes to gateways.
 	Mark uint32
-	// Misrouted has, for addresses in Local, the destinations to which this node's routing rules choose another route
+	// Misrouted has, for addresses in LocalIPs, the destinations to which this node's routing rules choose another route
 	// for that source IP than for a pod's. The kernel routes before SNAT, so that traffic must be dropped.
 	Misrouted map[netip.Addr][]netip.Prefix
 	// Outages only select the connections to log. They drop nothing, because a gateway may have an address that it
@@ -38,8 +38,8 @@ func (r Rules) MisroutedOf(o Object) []netip.Prefix {
 	if len(r.Misrouted) == 0 || !r.Serves(o) {
 		return nil
 	}
-	all := slices.Concat(r.Misrouted[o.SourceLike(netip.IPv4Unspecified(), r.Local)], r.Misrouted[o.SourceLike(netip.IPv6Unspecified(), r.Local)])
-	return subtract(intersect(o.Routed(), all), r.Internal)
+	all := slices.Concat(r.Misrouted[o.SourceInFamilyOf(netip.IPv4Unspecified(), r.LocalIPs)], r.Misrouted[o.SourceInFamilyOf(netip.IPv6Unspecified(), r.LocalIPs)])
+	return subtract(intersect(o.Routed(), all), r.InternalCIDRs)
 }
 
 // Serves reports whether this node is one of the gateways of an accepted object.
@@ -74,8 +74,8 @@ func RoutedRanges(objects []Object, routes map[string][]netip.Prefix) []netip.Pr
 
 // Ineffective returns the entries of an object's spec.destinations that contain only internal addresses.
 func (r Rules) Ineffective(o Object) []netip.Prefix {
-	return filter(o.Listed, func(cidr netip.Prefix) bool {
-		return contains(r.Internal, cidr.Addr()) && len(subtract([]netip.Prefix{cidr}, r.Internal)) == 0
+	return filter(o.SpecDestinations, func(cidr netip.Prefix) bool {
+		return contains(r.InternalCIDRs, cidr.Addr()) && len(subtract([]netip.Prefix{cidr}, r.InternalCIDRs)) == 0
 	})
 }
 
@@ -91,7 +91,7 @@ type State struct {
 // destination with a conflict, that is the object's ConflictingPart.
 func (s State) ObjectFor(pod, destination netip.Addr) (Object, bool) {
 	for _, i := range s.Selected[pod] {
-		if contains(s.Objects[i].Destinations, destination) && !contains(s.Internal, destination) {
+		if contains(s.Objects[i].Destinations, destination) && !contains(s.InternalCIDRs, destination) {
 			if contains(s.Objects[i].Conflicts, destination) {
 				return s.Objects[i].ConflictingPart(), true
 			}

@@ -14,9 +14,9 @@ type Candidate struct {
 	Health Health
 	// Addresses are the objects' addresses that are on the candidate's interfaces.
 	Addresses []netip.Addr
-	// Known are the candidate's IPs that it has published for other purposes. It advertises one in Addresses only a
+	// NodeIPs are the candidate's IPs that it has published for other purposes. It advertises one in Addresses only a
 	// moment after an object has named it.
-	Known    []netip.Addr
+	NodeIPs  []netip.Addr
 	Failures Failures
 	Cordoned bool
 	BootID   string // empty if it is unknown
@@ -74,7 +74,7 @@ func selectNode(group []Object, nodes []string, candidates map[string]Candidate,
 		for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 			// The current gateway must not lose a race to advertise the address of a new object.
 			prefer(func(node string) bool {
-				return o.SourceLike(family, candidates[node].Addresses).IsValid() || node == current && o.SourceLike(family, candidates[node].Known).IsValid()
+				return o.SourceInFamilyOf(family, candidates[node].Addresses).IsValid() || node == current && o.SourceInFamilyOf(family, candidates[node].NodeIPs).IsValid()
 			})
 		}
 	}
@@ -91,11 +91,11 @@ func filter[T any](all []T, wanted func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !wanted(v) })
 }
 
-// SourceLike returns the source IP that a gateway with the given addresses uses for the object, in the IP family of
+// SourceInFamilyOf returns the source IP that a gateway with the given addresses uses for the object, in the IP family of
 // addr. It is invalid if the gateway has none.
-func (o Object) SourceLike(addr netip.Addr, available []netip.Addr) netip.Addr {
+func (o Object) SourceInFamilyOf(addr netip.Addr, available []netip.Addr) netip.Addr {
 	for _, source := range o.Addresses {
-		if source.Is4() == addr.Is4() && o.HasDestinationsLike(source) && slices.Contains(available, source) {
+		if source.Is4() == addr.Is4() && o.HasDestinationsInFamilyOf(source) && slices.Contains(available, source) {
 			return source
 		}
 	}
@@ -123,10 +123,10 @@ func PathOf(o Object, gateway string, candidates map[string]Candidate, podCIDRs 
 	p := Path{Gateway: gateway, BootID: c.BootID}
 	var missing []netip.Addr
 	for _, cidr := range podCIDRs {
-		if source := o.SourceLike(cidr.Addr(), c.Addresses); source.IsValid() {
+		if source := o.SourceInFamilyOf(cidr.Addr(), c.Addresses); source.IsValid() {
 			p.Sources = append(p.Sources, source)
 		} else {
-			missing = append(missing, filter(o.Addresses, func(a netip.Addr) bool { return a.Is4() == cidr.Addr().Is4() && o.HasDestinationsLike(a) })...)
+			missing = append(missing, filter(o.Addresses, func(a netip.Addr) bool { return a.Is4() == cidr.Addr().Is4() && o.HasDestinationsInFamilyOf(a) })...)
 		}
 	}
 	dead := filter(o.Nodes, func(node string) bool { return candidates[node].Health == Down })
@@ -161,14 +161,14 @@ func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[stri
 	if len(p.Sources) > 0 {
 		text += ", so only " + phrase.Family(p.Sources[0]) + " traffic passes"
 	}
-	holders := filter(o.Nodes, func(node string) bool {
-		return candidates[node].Health != Down && o.SourceLike(missing[0], candidates[node].Addresses).IsValid()
+	owners := filter(o.Nodes, func(node string) bool {
+		return candidates[node].Health != Down && o.SourceInFamilyOf(missing[0], candidates[node].Addresses).IsValid()
 	})
 	switch {
-	case len(holders) > 0 && o.Group != o.Name:
-		text += fmt.Sprintf("; %s has one, but the gateway is shared with EgressGateway %s, because destinations overlap", holders[0], o.Group)
-	case len(holders) > 0 && len(p.Sources) > 0:
-		text += fmt.Sprintf("; %s has one, but both IP families use one gateway", holders[0])
+	case len(owners) > 0 && o.Group != o.Name:
+		text += fmt.Sprintf("; %s has one, but the gateway is shared with EgressGateway %s, because destinations overlap", owners[0], o.Group)
+	case len(owners) > 0 && len(p.Sources) > 0:
+		text += fmt.Sprintf("; %s has one, but both IP families use one gateway", owners[0])
 	}
 	return text
 }
@@ -178,7 +178,7 @@ func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[stri
 func Unassigned(o Object, node string, candidates map[string]Candidate) []netip.Addr {
 	return filter(o.Addresses, func(a netip.Addr) bool {
 		assigned := slices.ContainsFunc(o.Nodes, func(other string) bool { return slices.Contains(candidates[other].Addresses, a) })
-		return !assigned && o.HasDestinationsLike(a) && !o.SourceLike(a, candidates[node].Addresses).IsValid()
+		return !assigned && o.HasDestinationsInFamilyOf(a) && !o.SourceInFamilyOf(a, candidates[node].Addresses).IsValid()
 	})
 }
 

@@ -40,7 +40,7 @@ func TestSelectKeepsAWorkingGateway(t *testing.T) {
 		"all are dead":                         {candidate(Down, first, six), candidate(Down, second), "b", "b"},
 		"the agent is down":                    {candidate(AgentDown, first), candidate(Up, second), "a", "b"},
 		"only a node without an agent has one": {candidate(AgentDown, first), candidate(Up), "a", "a"},
-		"a new address is not advertised yet":  {Candidate{Health: Up, Addresses: kithtest.Addrs(first), Known: kithtest.Addrs(six)}, candidate(Up, second, six), "a", "a"},
+		"a new address is not advertised yet":  {Candidate{Health: Up, Addresses: kithtest.Addrs(first), NodeIPs: kithtest.Addrs(six)}, candidate(Up, second, six), "a", "a"},
 		"drained":                              {cordoned(candidate(Up, first)), candidate(Up, second), "a", "b"},
 		"only a drained node has an address":   {cordoned(candidate(Up, first)), candidate(Up), "a", "a"},
 		"the uplink is dead":                   {withoutUplink(candidate(Up, first)), cordoned(candidate(Up, second)), "a", "b"},
@@ -98,10 +98,10 @@ func TestRoutesAreDisjointAndAvoidTheCluster(t *testing.T) {
 func TestLivenessFollowsPingsAndFallsBackToProbes(t *testing.T) {
 	observations := map[rune]Observation{
 		'+': {PingAnswered: true, ProbesAnswered: true},
-		'r': {PingAnswered: true, ProbesSilent: 30 * time.Second}, // the agent restarts
-		'a': {PingAnswered: true, ProbesSilent: 2 * time.Minute},
+		'r': {PingAnswered: true, ProbesUnansweredFor: 30 * time.Second}, // the agent restarts
+		'a': {PingAnswered: true, ProbesUnansweredFor: 2 * time.Minute},
 		'p': {ProbesAnswered: true},
-		'-': {ProbesSilent: time.Second},
+		'-': {ProbesUnansweredFor: time.Second},
 		'?': {},
 	}
 	for sequence, want := range map[string]Health{

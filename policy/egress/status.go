@@ -100,8 +100,8 @@ func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
 		message += "; it does not apply to " + conditions.Abbreviate(ignored) + ", because addresses of the cluster and link-local ones are never destinations"
 	}
 	for _, cidr := range slices.Compact([]int{0, len(o.Destinations) - 1}) {
-		if like := o.Destinations[cidr].Addr(); !o.SourceLike(like, o.Addresses).IsValid() {
-			return trueCondition(ConditionAccepted, fmt.Sprintf("%s; traffic to its %s destinations is dropped, because it lists no such address", message, phrase.Family(like)))
+		if inFamily := o.Destinations[cidr].Addr(); !o.SourceInFamilyOf(inFamily, o.Addresses).IsValid() {
+			return trueCondition(ConditionAccepted, fmt.Sprintf("%s; traffic to its %s destinations is dropped, because it lists no such address", message, phrase.Family(inFamily)))
 		}
 	}
 	return trueCondition(ConditionAccepted, message)
@@ -111,7 +111,7 @@ func enforcedCondition(o Object, r conditions.Rollout) metav1.Condition {
 	if !o.Accepted() {
 		return falseCondition(ConditionEnforced, "Rejected", fmt.Sprintf("the selected pods' traffic to the destinations is dropped on %d of %d nodes", r.Applied, r.Total))
 	}
-	return r.Enforced(conditions.Wording{
+	return r.Enforced(conditions.Reasons{
 		BehindReason: "Waiting", BehindEffect: "pods may use another source IP: check and upgrade the agents there",
 		UnresponsiveReason: reasonAgentDown, UnresponsiveEffect: "a relabeled pod keeps its source IP",
 	})
@@ -141,14 +141,14 @@ func (c Cluster) availability(o Object, index int, choices map[string]string) (g
 			gateways, parts = append(gateways, o.Nodes[i]), append(parts, fmt.Sprintf("%s serves %d of %d live nodes", o.Nodes[i], count, len(live)))
 		}
 	}
-	silent := filter(gateways, func(node string) bool { return !conditions.Find(c.Nodes, node).Live })
+	unresponsive := filter(gateways, func(node string) bool { return !conditions.Find(c.Nodes, node).Live })
 	switch failure := c.Paths[o.Name].Failure; {
 	case len(without) > 0 && failure != "":
 		return gateways, falseCondition(ConditionAvailable, "NoGateway", "traffic is dropped on "+conditions.Abbreviate(without)+": "+failure)
 	case len(without) > 0:
 		return gateways, falseCondition(ConditionAvailable, "NoGateway", "traffic is dropped on "+conditions.Abbreviate(without)+"; kith status gives the cause")
-	case len(silent) > 0:
-		return gateways, falseCondition(ConditionAvailable, reasonAgentDown, "no response from the agent on gateway "+conditions.Abbreviate(silent)+", so at least new pods' traffic is dropped")
+	case len(unresponsive) > 0:
+		return gateways, falseCondition(ConditionAvailable, reasonAgentDown, "no response from the agent on gateway "+conditions.Abbreviate(unresponsive)+", so at least new pods' traffic is dropped")
 	case len(waiting) > 0 || len(gateways) == 0:
 		return gateways, falseCondition(ConditionAvailable, "Waiting", "no report from "+conditions.Abbreviate(waiting))
 	}

@@ -52,7 +52,7 @@ func TestRejectedObjectHasNoTrueCondition(t *testing.T) {
 }
 
 func TestAcceptedConditionNamesWhatIsIgnoredOrDropped(t *testing.T) {
-	r := Rules{Objects: Resolve([]Object{newObject("o", 0, "10.244.1.0/24 ::/0", "a", "192.0.2.10")}), Internal: InternalRanges(kithtest.Prefixes("10.244.0.0/16"))}
+	r := Rules{Objects: Resolve([]Object{newObject("o", 0, "10.244.1.0/24 ::/0", "a", "192.0.2.10")}), InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16"))}
 	got := acceptedCondition(r, r.Objects[0], PathOf(r.Objects[0], "", nil, nil)).Message
 	for _, want := range []string{"no Node named a", "does not apply to 10.244.1.0/24", "IPv6 destinations is dropped"} {
 		if !strings.Contains(got, want) {
@@ -80,7 +80,7 @@ func TestOnlyConnectionsWithTheWrongSourceAreStale(t *testing.T) {
 		check := ConnectionCheck{
 			State: State{Selected: map[netip.Addr][]int{addr(selected): {0}, addr(remote): {0}}, Rules: Rules{
 				Node: "a", Objects: Resolve([]Object{newObject("o", 0, "0.0.0.0/0", "a b", address+" 192.0.2.11")}),
-				Local: kithtest.Addrs(address), Internal: InternalRanges(kithtest.Prefixes("10.244.0.0/16", node+"/32")),
+				LocalIPs: kithtest.Addrs(address), InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16", node+"/32")),
 			}},
 			Gateways: map[string]string{"o": tt.gateway}, PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), NodeIPs: kithtest.Addrs(node, address),
 			NoMasquerade: kithtest.Prefixes("203.0.113.0/24"), FormerAddresses: kithtest.Addrs(address),

@@ -16,21 +16,21 @@ import (
 // whose status lists other IPs.
 type podIPFilter struct {
 	mu     sync.Mutex
-	filter *identity.Screen
+	filter *identity.IPFilter
 }
 
-func newPodIPFilter() *podIPFilter { return &podIPFilter{filter: identity.NewScreen()} }
+func newPodIPFilter() *podIPFilter { return &podIPFilter{filter: identity.NewIPFilter()} }
 
 // applyPods filters a pod change and applies it to the compiler.
 func (pi *podIPFilter) applyPods(c identity.PodChange, r *compile.Compiler) {
 	pi.mu.Lock()
 	defer pi.mu.Unlock()
 	if c.All {
-		r.ReplacePods(pi.filter.Pods(c.Put))
+		r.ReplacePods(pi.filter.FilterAll(c.Put))
 		return
 	}
 	for _, p := range c.Put {
-		r.PutPod(pi.filter.Pod(p))
+		r.PutPod(pi.filter.Filter(p))
 	}
 	for _, k := range c.Delete {
 		pi.filter.Forget(k)
@@ -47,7 +47,7 @@ func (pi *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 	for _, n := range nodes {
 		podCIDRs[n.Name] = n.PodCIDRs
 	}
-	for _, p := range pi.filter.SetHomes(podCIDRs) {
+	for _, p := range pi.filter.SetPodCIDRs(podCIDRs) {
 		r.PutPod(p)
 	}
 }
@@ -55,7 +55,7 @@ func (pi *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 func (pi *podIPFilter) unverifiedIPs() []netip.Addr {
 	pi.mu.Lock()
 	defer pi.mu.Unlock()
-	return pi.filter.Unverified()
+	return pi.filter.UnverifiedIPs()
 }
 
 // maxReportedPods limits how many pods with untrusted IPs Problems lists, so that a user cannot flood the status by
@@ -67,7 +67,7 @@ func (pi *podIPFilter) Problems() []agentapi.Problem {
 	pi.mu.Lock()
 	defer pi.mu.Unlock()
 	var out []agentapi.Problem
-	for i, p := range pi.filter.Doubted() {
+	for i, p := range pi.filter.WithRejectedIPs() {
 		if i == maxReportedPods {
 			return append(out, problems.WithDefaults(agentapi.Problem{
 				Code:   agentapi.CodePodIPUntrusted,

@@ -13,7 +13,7 @@ import (
 
 // Announcer tells the other nodes which pods own this node's pod IPs.
 type Announcer interface {
-	Announce(identity.Pin, []netip.Addr) error
+	Announce(identity.PodRef, []netip.Addr) error
 	Withdraw([]netip.Addr) error
 }
 
@@ -39,7 +39,7 @@ func (g announcingGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachm
 		if err := open(a); err != nil {
 			return err
 		}
-		announceAttachmentIPs(g.log, g.announcer, Attachment(a))
+		announceAttachmentIPs(g.log, g.announcer, ConvertAttachment(a))
 		return nil
 	}
 }
@@ -64,24 +64,24 @@ func announceAttachmentIPs(log *slog.Logger, to Announcer, a compile.Attachment)
 	if a.UID == "" {
 		return
 	}
-	if err := to.Announce(identity.Pin{Pod: a.Pod, UID: a.UID}, a.Addresses); err != nil {
+	if err := to.Announce(identity.PodRef{Pod: a.Pod, UID: a.UID}, a.Addresses); err != nil {
 		log.Warn("failed to announce a pod's IPs; other nodes will learn them from the API server", "pod", a.Pod, "error", err)
 	}
 }
 
-// AnnounceAgain announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
+// Reannounce announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
 // before it announced them.
-func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
+func (e *Enforcer) Reannounce(ctx context.Context, to Announcer) {
 	_ = e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool { // fails only when the agent stops
-		e.announceUnstated(c, to)
+		e.announceWithoutStatusIP(c, to)
 		return true
 	})
 }
 
-// announceUnstated must run on the enforcer's goroutine, where attachments are also deleted, so that a deleted pod's
+// announceWithoutStatusIP must run on the enforcer's goroutine, where attachments are also deleted, so that a deleted pod's
 // IPs are never announced again after they were withdrawn.
-func (e *Enforcer) announceUnstated(c *compile.Compiler, to Announcer) {
-	for _, at := range c.Unstated() {
+func (e *Enforcer) announceWithoutStatusIP(c *compile.Compiler, to Announcer) {
+	for _, at := range c.WithoutStatusIP() {
 		announceAttachmentIPs(e.log, to, at)
 	}
 }
@@ -98,10 +98,10 @@ func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interva
 			return
 		case <-ticker.C:
 		}
-		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when the agent stops
+		_ = e.Query(ctx, func(c *compile.Compiler) { // fails only when the agent stops
 			// Until the initial list of pods has arrived, every pod would seem to lack IPs in its status.
-			if e.Completed() {
-				e.announceUnstated(c, to)
+			if e.HasSynced() {
+				e.announceWithoutStatusIP(c, to)
 			}
 		})
 	}

@@ -17,7 +17,7 @@ import (
 // fakeAnnouncer records announcements and withdrawals as text. Its withdrawals always fail.
 type fakeAnnouncer struct{ calls []string }
 
-func (f *fakeAnnouncer) Announce(p identity.Pin, addresses []netip.Addr) error {
+func (f *fakeAnnouncer) Announce(p identity.PodRef, addresses []netip.Addr) error {
 	f.calls = append(f.calls, fmt.Sprint(p.Pod, " ", p.UID, " has ", addresses))
 	return nil
 }
@@ -32,7 +32,7 @@ func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
 func TestPodIPsAreAnnouncedOnADDAndWithdrawnOnDEL(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(putBaseInput)
-	e.Complete()
+	e.MarkSynced()
 	announcer := &fakeAnnouncer{}
 	g := announcingGate{gate{enforcer: e}, slog.New(slog.DiscardHandler), announcer}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)

@@ -122,7 +122,7 @@ type catchUpQuery struct {
 }
 
 func (s querySet) add(name string, catchUp func(context.Context) error) {
-	s[name] = &catchUpQuery{catchUp: catchUp, backoff: task.Backoff{First: firstQueryRetryDelay, Last: maxQueryRetryDelay}}
+	s[name] = &catchUpQuery{catchUp: catchUp, backoff: task.Backoff{Initial: firstQueryRetryDelay, Max: maxQueryRetryDelay}}
 }
 
 // planQueries determines the queries that the deferred changes must wait for. If they involve many namespaces, it uses
@@ -149,7 +149,7 @@ func (b *labelBarrier) planQueries(changes map[objectKey]deferredChange) querySe
 	for n := range namespaces {
 		queries.add("namespace "+n, func(ctx context.Context) error { return s.Namespaces.CatchUpNamespace(ctx, n) })
 	}
-	if len(policies) > maxPerNamespaceQueries && len(policies) > b.enforcer.Enforcement().Counts.Policies/policiesPerQuery {
+	if len(policies) > maxPerNamespaceQueries && len(policies) > b.enforcer.Status().Counts.Policies/policiesPerQuery {
 		queries.add("network policies", s.Policies.CatchUpAll)
 		// A starting pod still needs the query for its own namespace, which may have been recreated.
 		maps.DeleteFunc(policies, func(n string, _ bool) bool {
@@ -253,7 +253,7 @@ func (b *labelBarrier) completeStartup(ctx context.Context) error {
 				r.KeepIsolation(namespace, b.enforcer.startupRuleset)
 			}
 		})
-		b.enforcer.Complete()
+		b.enforcer.MarkSynced()
 	}
 	return task.IgnoreCanceled(ctx, err)
 }

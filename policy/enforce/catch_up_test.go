@@ -63,7 +63,7 @@ func (b *labelBarrier) deferPodChange(name string, namespaces ...string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := identity.Pod{Namespace: "shop", Name: name, UID: "u"}
-	b.deferChange(keyOfPod(p.Key()), deferredChange{pod: &p, mustSync: compile.Stake{Namespaces: namespaces}})
+	b.deferChange(keyOfPod(p.Key()), deferredChange{pod: &p, mustSync: compile.SyncScope{Namespaces: namespaces}})
 }
 
 // TestLabelChurnCausesFewQueries checks that 1,000 label changes per second cause only a few API queries per second
@@ -160,12 +160,12 @@ func putPeerGroups(c *compile.Compiler, groups, size int) {
 			c.PutPod(p)
 		}
 	}
-	c.PutAttachment(Attachment(testAttachment))
+	c.PutAttachment(ConvertAttachment(testAttachment))
 }
 
-// TestNodesWithStakeCountsEveryNodeThatDefersANewPod compares one node's estimate with the decisions of all nodes. An
+// TestSyncEstimateCountsEveryNodeThatDefersANewPod compares one node's estimate with the decisions of all nodes. An
 // estimate that is too low would let the nodes exceed the cluster's rate of rounds.
-func TestNodesWithStakeCountsEveryNodeThatDefersANewPod(t *testing.T) {
+func TestSyncEstimateCountsEveryNodeThatDefersANewPod(t *testing.T) {
 	deferred := 0
 	for seed := range testscale.Seeds(t, 200) {
 		c := random.Cluster(random.New(seed))
@@ -182,11 +182,11 @@ func TestNodesWithStakeCountsEveryNodeThatDefersANewPod(t *testing.T) {
 			p.Name += "-replica"
 			want := 0
 			for _, compiler := range compilers {
-				if _, defers := compiler.PodStake(p); defers {
+				if _, defers := compiler.PodSyncScope(p); defers {
 					want++
 				}
 			}
-			if got, ok := compilers[0].NodesWithStake(p); !ok || got < want {
+			if got, ok := compilers[0].CountNodesNeedingSync(p); !ok || got < want {
 				t.Fatalf("seed %d, pod %s: got %d nodes (%t), want at least %d", seed, p.Key(), got, ok, want)
 			}
 			deferred += want
@@ -213,7 +213,7 @@ func TestPodWithConstantLabelChangesIsNotDeferredForever(t *testing.T) {
 		}
 		known := make(chan bool, 1)
 		e.Update(func(c *compile.Compiler) {
-			_, ok := c.Known(identity.PodKey{Namespace: "shop", Name: "p"})
+			_, ok := c.KnownPod(identity.PodKey{Namespace: "shop", Name: "p"})
 			known <- ok
 		})
 		if !<-known {
@@ -321,7 +321,7 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 		"watch is up to date":            {respondAtOnce, true, time.Second},
 		"API server does not respond":    {neverRespond, false, time.Hour},
 		"API server refuses connections": {func(context.Context) error { return errors.New("connection refused") }, false, time.Hour},
-		"watch lags":                     {func(context.Context) error { return policy.ErrBehind }, false, time.Hour},
+		"watch lags":                     {func(context.Context) error { return policy.ErrWatchBehind }, false, time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -332,8 +332,8 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 				go func() { done <- o.completeStartup(ctx) }()
 				time.Sleep(c.elapsed)
 				synctest.Wait()
-				if e.Completed() != c.wantComplete {
-					t.Errorf("Completed: got %t, want the opposite", e.Completed())
+				if e.HasSynced() != c.wantComplete {
+					t.Errorf("Completed: got %t, want the opposite", e.HasSynced())
 				}
 				cancel()
 				if err := <-done; err != nil {

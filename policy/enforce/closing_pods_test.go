@@ -28,12 +28,12 @@ func startClosingLab(t *testing.T) *closingLab {
 	l := &closingLab{table: &memoryTable{}, pod: identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"app": "api"}}}
 	e, _ := startEnforcerWithOptions(t, l.table, Options{ClosingPeriod: testClosingPeriod})
 	l.Input = NewInput(e.log, e, upToDateSources(), func() int { return 1 })
-	e.Complete()
+	e.MarkSynced()
 	l.apply(func(c *compile.Compiler) {
 		c.SetNetwork(closingNetwork())
 		c.PutNamespace(identity.Namespace{Name: "shop"})
 		c.PutPod(l.pod)
-		c.PutAttachment(Attachment(testAttachment))
+		c.PutAttachment(ConvertAttachment(testAttachment))
 	})
 	l.barrier.enable()
 	time.Sleep(time.Hour) // the period must not count from the last write
@@ -58,7 +58,7 @@ func (l *closingLab) state(t *testing.T) string {
 	switch {
 	case err != nil:
 		return err.Error()
-	case len(have.Sets[ruleset.SetOpened].Elements) == 0:
+	case len(have.Sets[ruleset.SetUnblocked].Elements) == 0:
 		return "blocked"
 	case len(have.Sets[ruleset.SetSubjects4].Elements) == 0:
 		return "open"
@@ -76,11 +76,11 @@ func TestDeletedPodIsBlockedAfterItsClosingPeriod(t *testing.T) {
 		l.apply(func(c *compile.Compiler) {
 			l.deletePod(c)
 			c.PutPolicy(isolating(labels.Set{"app": "other"}))
-			c.PodStake(identity.Pod{Namespace: "shop", Name: "other"}) // compiles before the write
+			c.PodSyncScope(identity.Pod{Namespace: "shop", Name: "other"}) // compiles before the write
 		})
 		time.Sleep(testClosingPeriod - time.Second)
 		l.apply(func(c *compile.Compiler) {
-			if c.Opened(testAttachment.HostInterface) {
+			if c.IsUnblocked(testAttachment.HostInterface) {
 				t.Error("Opened: got true for a closing pod, want false")
 			}
 		})
@@ -154,7 +154,7 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 		"waiting pod labels":           {steps{addServer, putPod("u1", quarantine), deletePod}, "blocked"},
 		"waiting namespace labels":     {steps{put(ofNamespace), deletePod, relabelNamespace}, "blocked"},
 		"pod labels after a long wait": {steps{func(l *closingLab, c *compile.Compiler) {
-			l.pod.Pending = new(identity.MakeLabels(quarantine))
+			l.pod.PendingLabels = new(identity.MakeLabels(quarantine))
 			c.PutPod(l.pod)
 		}, deletePod}, "blocked"},
 		"applied namespace labels": {steps{put(ofNamespace), deletePod, func(_ *closingLab, c *compile.Compiler) {

@@ -8,11 +8,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Names maintains the kernel's sets of IPs that domain names resolve to.
-type Names interface {
-	// Listen sets the pods with FQDN rules, whose DNS responses must be inspected. It is called after each write of the
+// DNSTracker maintains the kernel's sets of IPs that domain names resolve to.
+type DNSTracker interface {
+	// SetClients sets the pods with FQDN rules, whose DNS responses must be inspected. It is called after each write of the
 	// table, before the callers of Await return.
-	Listen(map[netip.Addr]compile.Listener)
+	SetClients(map[netip.Addr]compile.DNSClient)
 	// Restore rewrites the IPs learned from DNS into each set for which lost returns true.
 	Restore(ctx context.Context, lost func(set string) bool)
 }
@@ -22,7 +22,7 @@ type Names interface {
 func createdDNSSets(t ruleset.Transaction) func(string) bool {
 	names := map[string]bool{}
 	for _, spec := range t.AddSets {
-		if spec.Learned {
+		if spec.Dynamic {
 			names[spec.Name] = true
 		}
 	}

@@ -17,14 +17,14 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// fakeSetWriter sends the elements of each Learn call to a channel.
+// fakeSetWriter sends the elements of each AddWithTimeout call to a channel.
 type fakeSetWriter struct {
 	learned chan map[ruleset.ElementChange]time.Duration
 }
 
-func (w fakeSetWriter) Forget([]ruleset.ElementChange) error { return nil }
+func (w fakeSetWriter) Delete([]ruleset.ElementChange) error { return nil }
 
-func (w fakeSetWriter) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (w fakeSetWriter) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if len(elements) > 0 {
 		w.learned <- elements
 	}
@@ -34,10 +34,10 @@ func (w fakeSetWriter) Learn(_ context.Context, elements map[ruleset.ElementChan
 // idleDNSTap is a DNS tap that captures nothing.
 type idleDNSTap struct{}
 
-func (idleDNSTap) Listen(dns.Audience) error     { return nil }
-func (idleDNSTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (idleDNSTap) Close() error                  { return nil }
-func (idleDNSTap) CatchUp(context.Context)       {}
+func (idleDNSTap) SetFilter(dns.CaptureFilter) error { return nil }
+func (idleDNSTap) Run(ctx context.Context) error     { <-ctx.Done(); return nil }
+func (idleDNSTap) Close() error                      { return nil }
+func (idleDNSTap) CatchUp(context.Context)           {}
 
 func (idleDNSTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
@@ -45,13 +45,13 @@ func (idleDNSTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error 
 // another process empties the table and after a domain's sets are recreated.
 func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	table, p := &memoryTable{}, fakeSetWriter{make(chan map[ruleset.ElementChange]time.Duration, 8)}
-	opened := make(chan dns.Hear, 1)
-	tracker := fqdn.New(slog.New(slog.DiscardHandler), p, func(hear dns.Hear, _ func(dns.Unheard)) (fqdn.DNSTap, error) {
+	opened := make(chan dns.ResponseFunc, 1)
+	tracker := fqdn.New(slog.New(slog.DiscardHandler), p, func(hear dns.ResponseFunc, _ func(dns.MissedResponse)) (fqdn.DNSTap, error) {
 		opened <- hear
 		return idleDNSTap{}, nil
 	})
 	go func() { _ = tracker.Run(t.Context()) }()
-	e, externalChanges := startEnforcerWithOptions(t, table, Options{Names: tracker})
+	e, externalChanges := startEnforcerWithOptions(t, table, Options{DNS: tracker})
 	names := func(d policy.Domain) policy.Policy {
 		return policy.Policy{
 			Tier: policy.Admin, Name: string(d), Namespaces: labels.Everything(), Subject: labels.Everything(),
@@ -67,17 +67,17 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	e.Update(func(c *compile.Compiler) {
 		putBaseInput(c)
 		putPod(c)
-		c.PutAttachment(Attachment(testAttachment))
+		c.PutAttachment(ConvertAttachment(testAttachment))
 		c.PutPolicy(names("a.example"))
 		c.PutPolicy(names("b.example"))
 	})
-	e.Complete()
+	e.MarkSynced()
 	for range 2 { // wait twice: a Restore runs after the first wait returns, but before the second does
 		change(func(*compile.Compiler) {})
 	}
 	pod := testAttachment.Addresses[0]
-	a := dns.Telling{Name: "a.example", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}
-	(<-opened)(t.Context(), pod, []dns.Telling{a})
+	a := dns.Record{Name: "a.example", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}
+	(<-opened)(t.Context(), pod, []dns.Record{a})
 	answer := compile.AnswerElement(a.Name, pod, a.Address)
 	learns := func(when string) {
 		t.Helper()
@@ -100,7 +100,7 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	change(func(c *compile.Compiler) { c.PutPolicy(names("a.example")) })
 	select {
 	case got := <-p.learned:
-		if open := compile.OpenConnectionElement(answer); len(got) != 1 || got[open] != ruleset.ActiveFor {
+		if open := compile.OpenConnectionElement(answer); len(got) != 1 || got[open] != ruleset.DynamicSetTimeout {
 			t.Errorf("the domain was regained: learns %v, want %v", got, open)
 		}
 	case <-time.After(time.Minute):

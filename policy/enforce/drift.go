@@ -20,12 +20,12 @@ const (
 	driftLogQuietPeriod = time.Minute
 )
 
-// Undone describes the changes that other processes made to the table since the agent started, and that the enforcer
+// Drift describes the changes that other processes made to the table since the agent started, and that the enforcer
 // reverted.
-type Undone struct {
-	Count uint64
-	Last  time.Time
-	What  string // description of the last change
+type Drift struct {
+	Count      uint64
+	Last       time.Time
+	LastChange string // description of the last change
 }
 
 // requestResync makes the next write read and diff the table, because another process may have changed it. Differences
@@ -35,11 +35,11 @@ func (e *Enforcer) requestResync() {
 	e.needResync = true
 }
 
-// Compare diffs the whole table against the desired ruleset, and repairs it. It reports whether it found drift.
-func (e *Enforcer) Compare(ctx context.Context) bool {
-	before := e.Enforcement().Undone.Count
+// Resync diffs the whole table against the desired ruleset, and repairs it. It reports whether it found drift.
+func (e *Enforcer) Resync(ctx context.Context) bool {
+	before := e.Status().Drift.Count
 	err := e.Await(ctx, func(*compile.Compiler) { e.requestResync() }, func(*compile.Compiler) bool { return true })
-	return err == nil && e.Enforcement().Undone.Count > before
+	return err == nil && e.Status().Drift.Count > before
 }
 
 // recordDrift updates the status and logs a warning if the repair transaction t reverts a change by another process.
@@ -50,15 +50,15 @@ func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction)
 	if !suspected || t.Empty() {
 		return
 	}
-	all := t.Undone(have, own)
+	all := t.DescribeDrift(have, own)
 	if len(all) == 0 {
 		return
 	}
 	what := phrase.Join(all, ", ", maxDriftDetails)
 	now := time.Now()
 	e.mu.Lock()
-	before := e.status.Undone
-	e.status.Undone = Undone{before.Count + 1, now, what}
+	before := e.status.Drift
+	e.status.Drift = Drift{before.Count + 1, now, what}
 	e.mu.Unlock()
 	if now.Sub(before.Last) >= driftLogQuietPeriod {
 		e.log.Warn("another process modified the policy table; repairing it", "table", "inet "+ruleset.Table, "what", what)
@@ -67,13 +67,13 @@ func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction)
 
 // Diagnostics returns a problem if another process has changed the table within the last hour.
 func (e *Enforcer) Diagnostics() []agentapi.Problem {
-	u := e.Enforcement().Undone
+	u := e.Status().Drift
 	if u.Count == 0 || time.Since(u.Last) > problems.Of(agentapi.CodePolicyTableModified).Retention {
 		return nil
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
 		Code: agentapi.CodePolicyTableModified,
 		Detail: fmt.Sprintf("another process modified the nftables table inet %s %s, last at %s: %s",
-			ruleset.Table, phrase.Times(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
+			ruleset.Table, phrase.Times(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.LastChange),
 	})}
 }

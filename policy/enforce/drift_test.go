@@ -40,9 +40,9 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		time.Sleep(time.Hour + time.Second)
 		e.Update(putBaseInput)
 		e.Update(putPod)
-		e.Complete()
+		e.MarkSynced()
 		externalChanges <- struct{}{}
-		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
+		e.Update(func(c *compile.Compiler) { c.PutAttachment(ConvertAttachment(testAttachment)) })
 		expectProblem("after its own writes", "")
 		tamper(func(r ruleset.Ruleset) { clear(r.Sets[ruleset.SetPods4].Elements) })
 		expectProblem("after an element went", "2 times, last at 01:00:01 UTC: element \"kith-0123456789\" . 02:00:00:00:00:01 . 10.244.1.5 of set pods4 was deleted.")
@@ -52,7 +52,7 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 			table.current = ruleset.Ruleset{} // delete the table without sending a notification through Watch
 		})
 		expectProblem("without a notice", "2 times")
-		if !e.Compare(t.Context()) || e.Compare(t.Context()) {
+		if !e.Resync(t.Context()) || e.Resync(t.Context()) {
 			t.Error("Compare: want true for the first call and false for the second")
 		}
 		expectProblem("after a comparison", "3 times, last at 01:00:01 UTC: the whole table was deleted or switched off.")

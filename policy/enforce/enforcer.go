@@ -46,15 +46,15 @@ type Table interface {
 
 // Options configure an Enforcer. All fields are optional.
 type Options struct {
-	Written func() // called after each write attempt
-	// Applied is called with the elapsed time after each write that changed something or failed.
-	Applied func(time.Duration, error)
-	// Committed is called after each write attempt, with the ways in which it may have denied open connections.
-	Committed func(compile.Revocations)
-	Names     Names
-	// NamesOfAllPods makes Names inspect the DNS responses of pods without FQDN rules too.
-	NamesOfAllPods bool
-	FastPath       FastPath
+	AfterWrite func() // called after each write attempt
+	// OnApply is called with the elapsed time after each write that changed something or failed.
+	OnApply func(time.Duration, error)
+	// OnRevocations is called after each write attempt, with the ways in which it may have denied open connections.
+	OnRevocations func(compile.Revocations)
+	DNS           DNSTracker
+	// InspectAllDNS makes Names inspect the DNS responses of pods without FQDN rules too.
+	InspectAllDNS bool
+	FastPath      FastPath
 	// Unsupported lists the optional expressions that the kernel rejects. Rules that use them are omitted.
 	Unsupported []ruleset.Expr
 	// ClosingPeriod is passed to [compile.Compiler.SetClosingPeriod].
@@ -63,7 +63,7 @@ type Options struct {
 
 func (o Options) newCompiler() *compile.Compiler {
 	c := compile.NewCompiler()
-	c.Omit(o.Unsupported)
+	c.OmitUnsupported(o.Unsupported)
 	c.SetClosingPeriod(o.ClosingPeriod)
 	return c
 }
@@ -71,11 +71,11 @@ func (o Options) newCompiler() *compile.Compiler {
 // queuedUpdate is a change of the compiler's input. If a caller waits for it, done is closed after the first write for
 // which isApplied returns true.
 type queuedUpdate struct {
-	change         func(*compile.Compiler)
-	isApplied      func(*compile.Compiler) bool
-	done           chan<- struct{}
-	canceled       <-chan struct{} // closed when the caller has stopped waiting
-	completesInput bool            // this update marks the end of the initial sync of all watches
+	change      func(*compile.Compiler)
+	isApplied   func(*compile.Compiler) bool
+	done        chan<- struct{}
+	canceled    <-chan struct{} // closed when the caller has stopped waiting
+	marksSynced bool            // this update marks the end of the initial sync of all watches
 }
 
 // Enforcer keeps the kernel's table equal to the compiler's ruleset. Only the goroutine of Run uses the compiler; other
@@ -92,7 +92,7 @@ type Enforcer struct {
 	pendingChanges   coalescingQueue // latest unapplied change of each API object
 	wakeup           task.Signal     // signaled when pendingChanges is not empty
 	startupTableRead chan struct{}   // closed once the table has been read at startup
-	inputComplete    chan struct{}   // closed once the compiler has received the initial input of all sources
+	synced           chan struct{}   // closed once the compiler has received the initial input of all sources
 	stopped          chan struct{}   // closed when Run returns
 	stopErr          error           // why Run has returned; set before stopped is closed
 	compiler         *compile.Compiler
@@ -103,21 +103,21 @@ type Enforcer struct {
 	startupRuleset      ruleset.Ruleset
 	scheduleTimer       <-chan time.Time // fires when a scheduled policy starts or expires
 	closingTimer        <-chan time.Time // fires when a deleted pod's closing period ends
-	seenScheduleVersion int              // value of Compiler.TermChanges when status.Terms was last refreshed
+	seenScheduleVersion int              // value of Compiler.WindowChangeCount when status.Terms was last refreshed
 	fastPath            fastPathState
 
 	mu              sync.Mutex
-	status          Enforcement
-	startupPathMTUs []ruleset.Proof // confirmed path MTUs found in the table at startup
+	status          Status
+	startupPathMTUs []ruleset.ConfirmedMTU // confirmed path MTUs found in the table at startup
 }
 
-// Enforcement is the status of an Enforcer.
-type Enforcement struct {
+// Status is the status of an Enforcer.
+type Status struct {
 	Enforcing bool // all watches have synced, and the last write succeeded
-	Apply     agentapi.Apply
+	Apply     agentapi.ApplyStats
 	Counts    compile.Counts
-	Undone    Undone
-	Terms     []agentapi.Term
+	Drift     Drift
+	Windows   []agentapi.EnforcementWindow
 }
 
 // maxUpdatesPerWrite limits the updates applied before a write, so that an event storm cannot delay a waiting pod
@@ -127,7 +127,7 @@ const maxUpdatesPerWrite = 4096
 // New returns an Enforcer for a table. It writes nothing until Run is called.
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
-		log: log, table: t, options: o, startupTableRead: make(chan struct{}), inputComplete: make(chan struct{}), updates: make(chan queuedUpdate, maxUpdatesPerWrite),
+		log: log, table: t, options: o, startupTableRead: make(chan struct{}), synced: make(chan struct{}), updates: make(chan queuedUpdate, maxUpdatesPerWrite),
 		stopped: make(chan struct{}), queries: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
 	}
 }
@@ -160,17 +160,17 @@ func (e *Enforcer) PutAll(changes map[any]func(*compile.Compiler)) {
 	e.wakeup.Notify()
 }
 
-// Complete signals that all watches have delivered their initial state, so that the enforcer may start writing. It must
+// MarkSynced signals that all watches have delivered their initial state, so that the enforcer may start writing. It must
 // be called exactly once. The signal goes through the update queue, so it takes effect only after all earlier updates.
-func (e *Enforcer) Complete() {
-	e.enqueue(queuedUpdate{change: func(*compile.Compiler) {}, completesInput: true})
+func (e *Enforcer) MarkSynced() {
+	e.enqueue(queuedUpdate{change: func(*compile.Compiler) {}, marksSynced: true})
 }
 
-// Completed reports whether Complete has taken effect: all watches have synced, and the enforcer writes the compiler's
+// HasSynced reports whether Complete has taken effect: all watches have synced, and the enforcer writes the compiler's
 // ruleset.
-func (e *Enforcer) Completed() bool {
+func (e *Enforcer) HasSynced() bool {
 	select {
-	case <-e.inputComplete:
+	case <-e.synced:
 		return true
 	default:
 		return false
@@ -192,8 +192,8 @@ func (e *Enforcer) Await(ctx context.Context, change func(*compile.Compiler), se
 	}
 }
 
-// Enforcement returns the enforcer's current status.
-func (e *Enforcer) Enforcement() Enforcement {
+// Status returns the enforcer's current status.
+func (e *Enforcer) Status() Status {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.status
@@ -247,7 +247,7 @@ func (e *Enforcer) reconcile(ctx context.Context) error {
 		case <-e.closingTimer:
 		case <-retry:
 		}
-		if !e.Completed() {
+		if !e.HasSynced() {
 			if err := e.restoreStartupTable(ctx); err != nil {
 				return err
 			}
@@ -269,11 +269,11 @@ func (e *Enforcer) applyUpdates(u queuedUpdate) {
 	for n := 1; ; n++ {
 		e.pendingChanges.applyAll(e.compiler)
 		u.change(e.compiler)
-		if u.completesInput {
+		if u.marksSynced {
 			e.needResync = true
 			e.externalChange = false
 			e.startupRuleset = ruleset.Ruleset{}
-			close(e.inputComplete)
+			close(e.synced)
 		}
 		if u.done != nil {
 			e.waiters = append(e.waiters, u)
@@ -302,7 +302,7 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 		lost = matchAllSets
 		transaction, err = e.diffAgainstKernel(ctx, transaction)
 		if !transaction.Empty() {
-			revocations.Rules, revocations.Limited, revocations.Affected = true, false, nil
+			revocations.RulesChanged, revocations.OnlyAffected, revocations.Affected = true, false, nil
 		}
 	}
 	if err == nil {
@@ -316,14 +316,14 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 	}
 	e.needResync = err != nil
 	e.recordWrite(transaction, start, err)
-	if e.options.Applied != nil && (err != nil || !transaction.Empty()) && ctx.Err() == nil {
-		e.options.Applied(time.Since(start), err)
+	if e.options.OnApply != nil && (err != nil || !transaction.Empty()) && ctx.Err() == nil {
+		e.options.OnApply(time.Since(start), err)
 	}
-	if e.options.Committed != nil {
-		e.options.Committed(revocations)
+	if e.options.OnRevocations != nil {
+		e.options.OnRevocations(revocations)
 	}
-	if e.options.Written != nil {
-		e.options.Written()
+	if e.options.AfterWrite != nil {
+		e.options.AfterWrite()
 	}
 	if err == nil {
 		e.fastPath.scheduleResume(transaction)
@@ -342,16 +342,16 @@ func (e *Enforcer) setClosingTimer() {
 // afterWrite tells the DNS tracker which pods have FQDN rules, wakes the callers of Await, and rewrites the IPs learned
 // from DNS into each set for which lost returns true.
 func (e *Enforcer) afterWrite(ctx context.Context, lost func(set string) bool) {
-	names := e.options.Names
+	dns := e.options.DNS
 	switch {
-	case names != nil && e.options.NamesOfAllPods:
-		names.Listen(e.compiler.AllListeners())
-	case names != nil:
-		names.Listen(e.compiler.Listeners())
+	case dns != nil && e.options.InspectAllDNS:
+		dns.SetClients(e.compiler.AllDNSClients())
+	case dns != nil:
+		dns.SetClients(e.compiler.DNSClients())
 	}
 	e.wakeWaiters()
-	if names != nil && lost != nil {
-		names.Restore(ctx, lost)
+	if dns != nil && lost != nil {
+		dns.Restore(ctx, lost)
 	}
 }
 
@@ -364,7 +364,7 @@ func (e *Enforcer) diffAgainstKernel(ctx context.Context, own ruleset.Transactio
 		return ruleset.Transaction{}, fmt.Errorf("read table: %w", err)
 	}
 	want := e.compiler.Ruleset()
-	e.fastPath.mask.Put(want, e.fastPath.generation)
+	e.fastPath.mask.PutChains(want, e.fastPath.generation)
 	all := ruleset.Diff(have, want)
 	e.recordDrift(have, all, own)
 	return all, nil
@@ -375,8 +375,8 @@ func (e *Enforcer) recordWrite(t ruleset.Transaction, start time.Time, err error
 	defer e.mu.Unlock()
 	e.status.Enforcing = err == nil
 	e.status.Counts = e.compiler.Counts()
-	if n := e.compiler.TermChanges(); err == nil && n != e.seenScheduleVersion {
-		e.status.Terms, e.seenScheduleVersion = enforcementWindows(e.compiler), n
+	if n := e.compiler.WindowChangeCount(); err == nil && n != e.seenScheduleVersion {
+		e.status.Windows, e.seenScheduleVersion = enforcementWindows(e.compiler), n
 	}
 	apply := &e.status.Apply
 	apply.Error = ""

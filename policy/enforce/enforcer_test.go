@@ -160,7 +160,7 @@ func TestADDWaitsForPolicy(t *testing.T) {
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
 	assertStillBlocked(t, opened, "before the input is complete")
-	e.Complete()
+	e.MarkSynced()
 	assertStillBlocked(t, opened, "before the pod is known")
 	e.Update(putPod)
 	if err := <-opened; err != nil {
@@ -200,9 +200,9 @@ func TestRestartWithCorrectTableWritesNothing(t *testing.T) {
 	e.Update(func(c *compile.Compiler) {
 		putBaseInput(c)
 		putPod(c)
-		c.PutAttachment(Attachment(testAttachment))
+		c.PutAttachment(ConvertAttachment(testAttachment))
 	})
-	e.Complete()
+	e.MarkSynced()
 	externalChanges <- struct{}{}
 	if err := e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }); err != nil {
 		t.Fatal(err)
@@ -210,7 +210,7 @@ func TestRestartWithCorrectTableWritesNothing(t *testing.T) {
 	if n := table.writeCount(); n != 0 {
 		t.Errorf("got %d writes, want 0", n)
 	}
-	if got := e.Enforcement(); !got.Enforcing || got.Apply.Transactions != 0 {
+	if got := e.Status(); !got.Enforcing || got.Apply.Transactions != 0 {
 		t.Errorf("got %+v, want enforcing without transactions", got)
 	}
 }
@@ -237,16 +237,16 @@ func rulesetWithTestPod() ruleset.Ruleset {
 	c := compile.NewCompiler()
 	putBaseInput(c)
 	putPod(c)
-	c.PutAttachment(Attachment(testAttachment))
+	c.PutAttachment(ConvertAttachment(testAttachment))
 	return c.Ruleset()
 }
 
 // TestFailedWriteIsRetriedWithFullDiff checks that after an error the table is read and the whole difference is
-// written, and that Options.Applied sees both the failure and the success.
+// written, and that Options.OnApply sees both the failure and the success.
 func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 	table := &memoryTable{}
 	var failed, applied atomic.Int32
-	e, _ := startEnforcerWithOptions(t, table, Options{Applied: func(elapsed time.Duration, err error) {
+	e, _ := startEnforcerWithOptions(t, table, Options{OnApply: func(elapsed time.Duration, err error) {
 		switch {
 		case err != nil:
 			failed.Add(1)
@@ -256,7 +256,7 @@ func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 	}})
 	e.Update(putBaseInput)
 	e.Update(putPod)
-	e.Complete()
+	e.MarkSynced()
 	await := func() error {
 		return e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true })
 	}
@@ -266,7 +266,7 @@ func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 	table.setApplyErr(errors.New("no memory"))
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
-	for e.Enforcement().Apply.Error == "" {
+	for e.Status().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
 	assertStillBlocked(t, opened, "though the table refused the write")
@@ -289,7 +289,7 @@ func TestExternalChangeIsReverted(t *testing.T) {
 	table := &memoryTable{}
 	e, externalChanges := startEnforcer(t, table)
 	e.Update(putBaseInput)
-	e.Complete()
+	e.MarkSynced()
 	if err := e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }); err != nil {
 		t.Fatal(err)
 	}

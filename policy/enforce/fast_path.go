@@ -112,7 +112,7 @@ func (f FastPath) prepare(p resumePreparation) resumePreparation {
 	if err != nil {
 		return resumePreparation{err: err}
 	}
-	p.unusedGenerations, p.earliestNextClear = fastpath.Mask(f.Mask).Unused(remaining), start.Add(clearIntervalFactor*time.Since(start))
+	p.unusedGenerations, p.earliestNextClear = fastpath.Mask(f.Mask).UnusedGenerations(remaining), start.Add(clearIntervalFactor*time.Since(start))
 	if len(p.unusedGenerations) == 0 {
 		p.err = errNoFreeGeneration
 	}

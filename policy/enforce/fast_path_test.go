@@ -55,7 +55,7 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 func (n *fastPathNode) changeRuleset() {
 	n.changeCount++
 	rate := 100 + n.changeCount
-	n.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
+	n.enforcer.Update(func(c *compile.Compiler) { c.SetPodRateLimit(rate) })
 }
 
 func (n *fastPathNode) expectGenerationAfter(d time.Duration, want fastpath.Generation, when string) {
@@ -63,7 +63,7 @@ func (n *fastPathNode) expectGenerationAfter(d time.Duration, want fastpath.Gene
 	time.Sleep(d)
 	synctest.Wait()
 	have, _ := n.table.Read(n.t.Context())
-	if got := testMask.Current(have); got != want {
+	if got := testMask.CurrentGeneration(have); got != want {
 		n.t.Fatalf("%s: generation %d, want %d", when, got, want)
 	}
 }
@@ -78,10 +78,10 @@ func TestEveryWriteSuspendsTheFastPath(t *testing.T) {
 		tr.enforcer.Update(func(*compile.Compiler) {})
 		tr.expectGenerationAfter(0, 1, "after an update that changes nothing")
 		tr.enforcer.Update(func(c *compile.Compiler) {
-			c.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("192.0.2.1"), Size: 1400}})
+			c.SetConfirmedMTUs([]ruleset.ConfirmedMTU{{Address: netip.MustParseAddr("192.0.2.1"), Size: 1400}})
 		})
 		tr.expectGenerationAfter(0, 1, "after a change of a path MTU")
-		if tr.enforcer.Compare(t.Context()) {
+		if tr.enforcer.Resync(t.Context()) {
 			t.Error("the fast path's rules count as a change by another process")
 		}
 		tr.expectGenerationAfter(0, 1, "after a comparison")
@@ -128,7 +128,7 @@ func TestFastPathStaysSuspendedWithoutFreeGeneration(t *testing.T) {
 		tr.expectGenerationAfter(resumeRetryDelay+fakeClearDuration, 1, "after the retry")
 
 		var all []uint32
-		for g := range testMask.Last() {
+		for g := range testMask.MaxGeneration() {
 			all = append(all, testMask.Stamp(g+1))
 		}
 		full := newFastPathNode(t, all...)
@@ -152,7 +152,7 @@ func TestExternalTableChangeInvalidatesFastPathConnections(t *testing.T) {
 		if err := tr.table.Apply(t.Context(), flush); err != nil {
 			t.Fatal(err)
 		}
-		tr.enforcer.Compare(t.Context())
+		tr.enforcer.Resync(t.Context())
 		tr.expectGenerationAfter(0, 0, "after a change that only a comparison found")
 		tr.expectGenerationAfter(resumeQuietPeriod, 3, "after that")
 

@@ -42,7 +42,7 @@ type gate struct {
 // unblocked.
 func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	pod, caughtUp := identity.PodKey{Namespace: p.Namespace, Name: p.Name}, make(chan error, 1)
-	go func() { caughtUp <- g.catchUpAfterArrival(ctx, identity.Pin{Pod: pod, UID: p.UID}) }()
+	go func() { caughtUp <- g.catchUpAfterArrival(ctx, identity.PodRef{Pod: pod, UID: p.UID}) }()
 	return func(a cni.Attachment) error {
 		if err := <-caughtUp; err != nil {
 			return fmt.Errorf("cannot confirm the policies of pod %s with the API server (%w): %w", pod, cni.ErrUnavailable, err)
@@ -55,7 +55,7 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	pod := identity.PodKey{Namespace: a.Pod.Namespace, Name: a.Pod.Name}
 	// Wait for deferred label changes too: the enforcer may have received a change of this pod's labels, but not
 	// applied it yet.
-	var deferred, claimed atomic.Bool
+	var deferred, hasIPConflict atomic.Bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
 		if g.barrier != nil {
 			g.barrier.returnToQueue(pod)
@@ -63,20 +63,20 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 		}
 		// Wait while the API server still assigns one of the IPs to another pod. Other nodes would map the IP to that
 		// pod's identity, and grant this pod its access.
-		claimed.Store(c.Claimed(Attachment(a)))
-		return !deferred.Load() && !claimed.Load()
+		hasIPConflict.Store(c.HasIPConflict(ConvertAttachment(a)))
+		return !deferred.Load() && !hasIPConflict.Load()
 	})
 	switch {
 	case err != nil && deferred.Load():
 		return fmt.Errorf("the labels of pod %s or its namespace are waiting for earlier policies to arrive (%w): %w", pod, cni.ErrUnavailable, err)
-	case err != nil && claimed.Load():
+	case err != nil && hasIPConflict.Load():
 		return fmt.Errorf("an IP of pod %s (%v) still belongs to another pod in the API server (%w): %w", pod, a.Addresses, cni.ErrUnavailable, err)
 	case err != nil:
 		return fmt.Errorf("timed out applying the nftables rules of pod %s (%w): %w", pod, cni.ErrUnavailable, err)
 	}
 	err = g.enforcer.Await(ctx,
-		func(c *compile.Compiler) { c.PutAttachment(Attachment(a)) },
-		func(c *compile.Compiler) bool { return c.Opened(a.HostInterface) })
+		func(c *compile.Compiler) { c.PutAttachment(ConvertAttachment(a)) },
+		func(c *compile.Compiler) bool { return c.IsUnblocked(a.HostInterface) })
 	if err != nil {
 		return fmt.Errorf("timed out waiting for the agent to see pod %s/%s and apply its policies (%w): %w",
 			a.Pod.Namespace, a.Pod.Name, cni.ErrUnavailable, err)
@@ -86,22 +86,22 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 
 // catchUpAfterArrival is like catchUp, but repeats the queries for policies if the watch delivers the pod only after
 // they began. With kine, an API server that lacked the pod can also have lacked the policies that were created before it.
-func (g gate) catchUpAfterArrival(ctx context.Context, pin identity.Pin) error {
+func (g gate) catchUpAfterArrival(ctx context.Context, ref identity.PodRef) error {
 	if g.barrier == nil {
-		return g.catchUp(ctx, pin.Pod)
+		return g.catchUp(ctx, ref.Pod)
 	}
-	hasArrived := func(c *compile.Compiler) bool { return g.barrier.hasReceived(pin, c) }
+	hasArrived := func(c *compile.Compiler) bool { return g.barrier.hasReceived(ref, c) }
 	var wasKnown bool
-	if err := g.enforcer.Ask(ctx, func(c *compile.Compiler) { wasKnown = hasArrived(c) }); err != nil {
+	if err := g.enforcer.Query(ctx, func(c *compile.Compiler) { wasKnown = hasArrived(c) }); err != nil {
 		return err
 	}
-	if err := g.catchUp(ctx, pin.Pod); err != nil || wasKnown {
+	if err := g.catchUp(ctx, ref.Pod); err != nil || wasKnown {
 		return err
 	}
 	if err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, hasArrived); err != nil {
 		return fmt.Errorf("timed out waiting for the agent to see the pod: %w", err)
 	}
-	return g.barrier.catchUpFor(ctx, pin.Pod)
+	return g.barrier.catchUpFor(ctx, ref.Pod)
 }
 
 // catchUp returns once the sources and the barrier's watches have delivered the API server's current state for a pod.
@@ -132,7 +132,7 @@ func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
 // cni.Deps.EndsConnectionsFirst must therefore be false until then.
 func (g gate) Close(ctx context.Context, a cni.Attachment) error {
 	deleteAttachment := func(c *compile.Compiler) { c.DeleteAttachment(a.HostInterface) }
-	if !g.enforcer.Completed() {
+	if !g.enforcer.HasSynced() {
 		g.enforcer.Update(deleteAttachment)
 		return nil
 	}
@@ -146,7 +146,7 @@ func (g gate) Close(ctx context.Context, a cni.Attachment) error {
 func (g gate) Check(ctx context.Context, a cni.Attachment) error {
 	var opened bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
-		opened = c.Opened(a.HostInterface)
+		opened = c.IsUnblocked(a.HostInterface)
 		return true
 	})
 	if err == nil && !opened {
@@ -155,8 +155,8 @@ func (g gate) Check(ctx context.Context, a cni.Attachment) error {
 	return err
 }
 
-// Attachment converts a CNI attachment to the compiler's type.
-func Attachment(a cni.Attachment) compile.Attachment {
+// ConvertAttachment converts a CNI attachment to the compiler's type.
+func ConvertAttachment(a cni.Attachment) compile.Attachment {
 	return compile.Attachment{
 		Pod:       identity.PodKey{Namespace: a.Pod.Namespace, Name: a.Pod.Name},
 		UID:       a.Pod.UID,

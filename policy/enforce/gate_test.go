@@ -48,7 +48,7 @@ func TestADDAppliesEarlierPolicyAndLabelChanges(t *testing.T) {
 		table := &memoryTable{}
 		e, _ := startEnforcer(t, table)
 		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
-		e.Complete()
+		e.MarkSynced()
 		g := gate{enforcer: e}
 		var sources []laggingSource
 		for range changes {
@@ -80,7 +80,7 @@ func rulesetAfterChanges(changes []func(*compile.Compiler)) ruleset.Ruleset {
 	for _, put := range changes {
 		put(c)
 	}
-	c.PutAttachment(Attachment(testAttachment))
+	c.PutAttachment(ConvertAttachment(testAttachment))
 	return c.Ruleset()
 }
 
@@ -90,7 +90,7 @@ func TestADDFailsWithoutAPIServer(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
 	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
-	e.Complete()
+	e.MarkSynced()
 	away := newLaggingSource()
 	away.arrived <- errors.New("connection refused")
 	err := gate{enforcer: e, sources: []Source{newLaggingSource(), away}}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
@@ -109,7 +109,7 @@ func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 	e, _ := startEnforcer(t, table)
 	before := identity.Pod{Namespace: "shop", Name: "before", UID: "u0", Addresses: testAttachment.Addresses}
 	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c); c.PutPod(before) })
-	e.Complete()
+	e.MarkSynced()
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
 	assertStillBlocked(t, opened, "with an address of another pod")
@@ -126,7 +126,7 @@ func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 func TestADDQueriesAPIServerBeforeVethExists(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
-	e.Complete()
+	e.MarkSynced()
 	api := blockingSource{make(chan struct{}), make(chan struct{})}
 	open := gate{enforcer: e, sources: []Source{api}}.Prepare(t.Context(), testAttachment.Pod)
 	<-api.called

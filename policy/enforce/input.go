@@ -18,12 +18,12 @@ import (
 // nodes. It removes untrusted pod IPs, defers label changes until earlier policies have arrived, and retains the pod
 // CIDRs of deleted Nodes.
 type Input struct {
-	enforcer     *Enforcer
-	barrier      *labelBarrier
-	ipFilter     *podIPFilter
-	hints        *hintQueue
-	invalidModes invalidModeTracker
-	node         atomic.Value // this node's name; nil until the first Network call
+	enforcer      *Enforcer
+	barrier       *labelBarrier
+	ipFilter      *podIPFilter
+	announcements *announcementQueue
+	invalidModes  invalidModeTracker
+	node          atomic.Value // this node's name; nil until the first Network call
 
 	// Only the enforcer's goroutine uses network and the fields below.
 	network compile.Network
@@ -37,7 +37,7 @@ type Input struct {
 // between queries to the API server.
 func NewInput(log *slog.Logger, e *Enforcer, sources Sources, nodes func() int) *Input {
 	s := newPodIPFilter()
-	return &Input{enforcer: e, ipFilter: s, barrier: newLabelBarrier(log, e, s, sources, nodes), hints: newHintQueue(e)}
+	return &Input{enforcer: e, ipFilter: s, barrier: newLabelBarrier(log, e, s, sources, nodes), announcements: newAnnouncementQueue(e)}
 }
 
 // OrderAfterEgressGateways makes pod starts, the agent's startup and label changes that deselect a pod wait for the watch
@@ -49,9 +49,9 @@ func (in *Input) OrderAfterEgressGateways(watch ClusterPolicySource) {
 // Run applies deferred label changes as the watches catch up, until ctx is done.
 func (in *Input) Run(ctx context.Context) error { return in.barrier.run(ctx) }
 
-// Complete lets the enforcer start writing once it has received everything that the API server had at the time of the
+// CompleteStartup lets the enforcer start writing once it has received everything that the API server had at the time of the
 // call. Call it once, after the watches have delivered their initial lists.
-func (in *Input) Complete(ctx context.Context) error { return in.barrier.completeStartup(ctx) }
+func (in *Input) CompleteStartup(ctx context.Context) error { return in.barrier.completeStartup(ctx) }
 
 // Pods queues a change of pods, and returns immediately.
 func (in *Input) Pods(c identity.PodChange) {
@@ -68,8 +68,8 @@ func (in *Input) Pods(c identity.PodChange) {
 // queueLabelCheck denies a local pod a closing period under labels that it no longer has. The check has its own key,
 // because the pod's deletion or its successor replaces a queued change of its labels.
 func (in *Input) queueLabelCheck(p identity.Pod) {
-	in.enforcer.Put(identity.Pin{Pod: p.Key(), UID: p.UID}, func(r *compile.Compiler) {
-		if before, known := r.Known(p.Key()); known && before.UID == p.UID && !r.SameLabels(p) {
+	in.enforcer.Put(identity.PodRef{Pod: p.Key(), UID: p.UID}, func(r *compile.Compiler) {
+		if before, known := r.KnownPod(p.Key()); known && before.UID == p.UID && !r.SameLabels(p) {
 			r.MarkLabelsOutdated(p.Key())
 		}
 	})
@@ -110,7 +110,7 @@ func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
 	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
 		if in.isValidCIDR == nil {
-			in.releasedCIDRs.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
+			in.releasedCIDRs.inherit(n.UnassignedCIDRs(in.enforcer.startupRuleset), time.Now())
 			in.network.PodRanges = compile.GuardedPodRanges(in.enforcer.startupRuleset)
 		}
 		if n.PodRanges == nil {
@@ -135,26 +135,26 @@ func (in *Input) setNetwork(r *compile.Compiler) {
 	}
 }
 
-// Written returns once everything queued earlier is in the kernel. Before the watches have synced it returns
+// WaitWritten returns once everything queued earlier is in the kernel. Before the watches have synced it returns
 // immediately, because nothing is written until then.
-func (in *Input) Written(ctx context.Context) error {
-	if !in.enforcer.Completed() {
+func (in *Input) WaitWritten(ctx context.Context) error {
+	if !in.enforcer.HasSynced() {
 		return nil
 	}
 	return in.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true })
 }
 
-// Applied is like Written, but also waits for the first write, and for the label changes that were deferred earlier.
-func (in *Input) Applied(ctx context.Context) error {
+// WaitApplied is like Written, but also waits for the first write, and for the label changes that were deferred earlier.
+func (in *Input) WaitApplied(ctx context.Context) error {
 	var passed func() bool
 	return in.enforcer.Await(ctx, func(*compile.Compiler) { passed = in.barrier.checkpoint() }, func(*compile.Compiler) bool { return passed() })
 }
 
-// LabelsWait reports whether a label change of a pod or of its namespace is deferred.
-func (in *Input) LabelsWait(pod identity.PodKey) bool { return in.barrier.hasDeferred(pod) }
+// HasDeferredLabels reports whether a label change of a pod or of its namespace is deferred.
+func (in *Input) HasDeferredLabels(pod identity.PodKey) bool { return in.barrier.hasDeferred(pod) }
 
-// Hint queues another node's announcement of pod IPs, and returns immediately.
-func (in *Input) Hint(h identity.Hint) { in.hints.add(h) }
+// Announcement queues another node's announcement of pod IPs, and returns immediately.
+func (in *Input) Announcement(h identity.Announcement) { in.announcements.add(h) }
 
 // Diagnostics reports untrusted pod IPs, label changes that wait long for the API server, and invalid policy modes.
 func (in *Input) Diagnostics() []agentapi.Problem {

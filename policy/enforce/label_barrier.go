@@ -73,19 +73,19 @@ func keyOfNamespace(kind keyKind, namespace string) objectKey {
 // deferredChange is the new state of a pod or of a namespace. Exactly one of the two pointers is set, except that both
 // are nil for a policyModeKey or a podStartKey.
 type deferredChange struct {
-	pod       *identity.Pod
-	namespace *identity.Namespace
-	mustSync  compile.Stake
-	isNewPod  bool
-	leftToADD bool      // run skips the change, because the queries of the pod's CNI ADD will confirm it
-	sequence  uint64    // the value of labelBarrier.deferrals at the oldest change that this one includes
-	since     time.Time // when the oldest change that this one includes began to wait for a round
+	pod          *identity.Pod
+	namespace    *identity.Namespace
+	mustSync     compile.SyncScope
+	isNewPod     bool
+	awaitsCNIAdd bool      // run skips the change, because the queries of the pod's CNI ADD will confirm it
+	sequence     uint64    // the value of labelBarrier.deferrals at the oldest change that this one includes
+	since        time.Time // when the oldest change that this one includes began to wait for a round
 }
 
 func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sources, nodes func() int) *labelBarrier {
 	return &labelBarrier{
 		log: log, enforcer: e, ipFilter: s, sources: sources, nodeCount: nodes,
-		share:  &rateShare{enforcer: e, estimates: map[string]stakeEstimate{}},
+		share:  &rateShare{enforcer: e, estimates: map[string]nodeCountEstimate{}},
 		queued: map[objectKey]deferredChange{}, localPods: map[identity.PodKey]struct{}{}, terminating: terminatingNamespaces{},
 	}
 }
@@ -157,7 +157,7 @@ func (b *labelBarrier) applyPolicy(p policy.Policy, r *compile.Compiler) {
 	defer b.mu.Unlock()
 	if !b.enabled {
 		r.PutPolicy(p)
-	} else if r.ChangePolicy(p) {
+	} else if r.PutPolicyDeferringAudit(p) {
 		b.deferChange(keyOfNamespace(policyModeKey, p.Namespace), deferredChange{})
 	}
 }
@@ -184,19 +184,19 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 			continue
 		}
 		k := keyOfPod(p.Key())
-		before, known := r.Known(p.Key())
+		before, known := r.KnownPod(p.Key())
 		isNew := !known || before.UID != p.UID
 		if isNew && !b.defers(k) {
 			b.share.newPods.Add(1)
 		}
-		stake, mustWait := b.podStake(p, r)
+		scope, mustWait := b.podSyncScope(p, r)
 		if !mustWait {
 			b.discard(k)
 			immediate.Put = append(immediate.Put, p)
 			continue
 		}
-		b.deferChange(k, deferredChange{pod: &p, mustSync: stake, isNewPod: isNew, leftToADD: b.canWaitForADD(p, stake, r)})
-		if r.Attached(p.Key()) {
+		b.deferChange(k, deferredChange{pod: &p, mustSync: scope, isNewPod: isNew, awaitsCNIAdd: b.canWaitForADD(p, scope, r)})
+		if r.IsAttached(p.Key()) {
 			b.localPods[p.Key()] = struct{}{}
 		}
 		if !isNew {
@@ -209,22 +209,22 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 	b.ipFilter.applyPods(immediate, r)
 }
 
-// podStake is like Compiler.PodStake, which knows only the policies that apply to local pods now. While a local pod's
+// podSyncScope is like Compiler.PodSyncScope, which knows only the policies that apply to local pods now. While a local pod's
 // change is deferred, other policies are about to apply, so every other label change waits too.
-func (b *labelBarrier) podStake(p identity.Pod, r *compile.Compiler) (compile.Stake, bool) {
-	stake, mustWait := r.PodStake(p)
+func (b *labelBarrier) podSyncScope(p identity.Pod, r *compile.Compiler) (compile.SyncScope, bool) {
+	scope, mustWait := r.PodSyncScope(p)
 	maps.DeleteFunc(b.localPods, func(pod identity.PodKey, _ struct{}) bool { return !b.defers(keyOfPod(pod)) })
 	if len(b.localPods) == 0 || r.SameLabels(p) {
-		return stake, mustWait
+		return scope, mustWait
 	}
 	for k := range b.localPods {
 		if k != p.Key() {
-			stake.Namespaces, mustWait = append(stake.Namespaces, k.Namespace), true
+			scope.Namespaces, mustWait = append(scope.Namespaces, k.Namespace), true
 		}
 	}
-	slices.Sort(stake.Namespaces)
-	stake.Namespaces = slices.Compact(stake.Namespaces)
-	return stake, mustWait
+	slices.Sort(scope.Namespaces)
+	scope.Namespaces = slices.Compact(scope.Namespaces)
+	return scope, mustWait
 }
 
 // applyNamespaces applies a change of namespaces, and defers the changes that could widen access.
@@ -242,16 +242,16 @@ func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Co
 	var immediate []identity.Namespace
 	for _, n := range c.Put {
 		k := keyOfNamespace(namespaceKey, n.Name)
-		stake, mustWait := compile.Stake{}, false
+		scope, mustWait := compile.SyncScope{}, false
 		if b.enabled {
-			stake, mustWait = r.NamespaceStake(n)
+			scope, mustWait = r.NamespaceSyncScope(n)
 		}
 		if !mustWait {
 			b.discard(k)
 			immediate = append(immediate, n)
 			continue
 		}
-		b.deferChange(k, deferredChange{namespace: &n, mustSync: stake})
+		b.deferChange(k, deferredChange{namespace: &n, mustSync: scope})
 		if before, known := r.KnownNamespace(n.Name); known {
 			if !slices.Equal(before.LabelSet(), n.LabelSet()) {
 				r.MarkLabelsOutdated(k.PodKey)
@@ -273,9 +273,9 @@ func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Co
 }
 
 func (b *labelBarrier) deferChange(k objectKey, c deferredChange) {
-	b.watchWait()
+	b.timeDeferral()
 	b.deferrals++
-	if !c.leftToADD {
+	if !c.awaitsCNIAdd {
 		c.since = cmp.Or(b.queued[k].since, time.Now())
 	}
 	c.sequence = cmp.Or(b.queued[k].sequence, b.deferrals)
@@ -294,7 +294,7 @@ func (b *labelBarrier) checkpoint() (passed func() bool) {
 		defer b.mu.Unlock()
 		for _, all := range b.allDeferred() {
 			for _, c := range all {
-				if c.sequence <= last && !c.leftToADD {
+				if c.sequence <= last && !c.awaitsCNIAdd {
 					return false
 				}
 			}
@@ -338,7 +338,7 @@ func (b *labelBarrier) startRound() map[objectKey]deferredChange {
 		// An update of fields that are not deferred, such as the status, is applied with the earlier change.
 		earlier, waits := b.newestInRounds(k)
 		followsEarlier := waits && c.defersSameFields(earlier)
-		if followsEarlier || c.leftToADD {
+		if followsEarlier || c.awaitsCNIAdd {
 			continue
 		}
 		taken[k] = c
@@ -375,7 +375,7 @@ func (b *labelBarrier) applyRounds(last *queryRound, r *compile.Compiler) {
 				}
 				r.PutNamespace(n)
 			case !b.defers(k): // a later change of a policy needs a later confirmation of the mode
-				r.SettleNamespace(k.Namespace)
+				r.ApplyDeferredAudit(k.Namespace)
 			}
 		}
 	}
@@ -398,7 +398,7 @@ func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 	}
 	b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
 	if newer {
-		if _, mustWait := b.podStake(*c.pod, r); !mustWait {
+		if _, mustWait := b.podSyncScope(*c.pod, r); !mustWait {
 			b.discard(k)
 			b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{*c.pod}}, r)
 		}

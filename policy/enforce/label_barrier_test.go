@@ -114,7 +114,7 @@ func startLaggingPolicyWatch(t *testing.T, initialPolicy networkingv1.NetworkPol
 	l.Input = NewInput(e.log, e, Sources{policies, upToDateSource{}, upToDateSource{}}, func() int { return 1 })
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
-	for _, f := range []task.Func{e.Run, policies.Run, l.Run, l.Complete} {
+	for _, f := range []task.Func{e.Run, policies.Run, l.Run, l.CompleteStartup} {
 		tasks.Go(func() {
 			if err := f(ctx); err != nil {
 				t.Error(err)
@@ -129,7 +129,7 @@ func startLaggingPolicyWatch(t *testing.T, initialPolicy networkingv1.NetworkPol
 			thing(c)
 		}
 	})
-	l.await(t, func(*compile.Compiler) bool { return e.Completed() })
+	l.await(t, func(*compile.Compiler) bool { return e.HasSynced() })
 	for len(l.listRequests) > 0 {
 		<-l.listRequests
 	}
@@ -188,11 +188,11 @@ func TestPodLabelChangeWaitsForEarlierPolicy(t *testing.T) {
 	key := ruleset.Key{Low: string(testAttachment.Addresses[0].AsSlice())}
 	opened := false
 	l := startLaggingPolicyWatch(t, parseNetworkPolicy(t, oldIsolationPolicy), func(have ruleset.Ruleset) {
-		opened = opened || len(have.Sets[ruleset.SetOpened].Elements) > 0
+		opened = opened || len(have.Sets[ruleset.SetUnblocked].Elements) > 0
 		if _, isolated := have.Sets["ingress4"].Elements[key]; opened && !isolated {
 			t.Error("the pod is not isolated")
 		}
-	}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(Attachment(testAttachment)) })
+	}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(ConvertAttachment(testAttachment)) })
 	isolateNew := parseNetworkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {matchLabels: {x: "1"}}, policyTypes: [Ingress]}}`)
 	l.setAPIPolicies("8", parseNetworkPolicy(t, oldIsolationPolicy), isolateNew)
 	pod.Labels = map[string]string{"x": "1"}
@@ -209,13 +209,13 @@ func TestPodLabelChangeWaitsForEarlierPolicy(t *testing.T) {
 func TestDeferredLabelChangeDoesNotCountAsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pod, old := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}, parseNetworkPolicy(t, oldIsolationPolicy)
-		l := startLaggingPolicyWatch(t, old, func(ruleset.Ruleset) {}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(Attachment(testAttachment)) })
+		l := startLaggingPolicyWatch(t, old, func(ruleset.Ruleset) {}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(ConvertAttachment(testAttachment)) })
 		late := parseNetworkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {}}}`)
 		l.setAPIPolicies("8", old, late)
 		pod.Labels = map[string]string{"x": "1"}
 		l.updatePod(pod)
 		time.AfterFunc(time.Second, func() { l.watch.Add(&late) })
-		if err := l.Applied(t.Context()); err != nil || l.barrier.hasDeferred(pod.Key()) {
+		if err := l.WaitApplied(t.Context()); err != nil || l.barrier.hasDeferred(pod.Key()) {
 			t.Errorf("got %v with the change deferred: %t, want nil once it is applied", err, l.barrier.hasDeferred(pod.Key()))
 		}
 	})
@@ -237,7 +237,7 @@ func TestPeerLabelChangeWaitsForEarlierPolicyEdit(t *testing.T) {
 				}
 			}, func(c *compile.Compiler) {
 				c.PutPod(subject)
-				c.PutAttachment(Attachment(testAttachment))
+				c.PutAttachment(ConvertAttachment(testAttachment))
 				if before != nil {
 					c.PutPod(peer)
 				}
@@ -263,7 +263,7 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 		e, _ := startEnforcer(t, &memoryTable{})
 		o := newLabelBarrier(e.log, e, newPodIPFilter(), Sources{}, func() int { return 1 })
 		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
-		e.Complete()
+		e.MarkSynced()
 		pod := identity.PodKey{Namespace: "shop", Name: "api"}
 		o.queued[keyOfPod(pod)] = deferredChange{pod: &identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "1"}}}
 		opened := make(chan error, 1)

@@ -41,7 +41,7 @@ func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
 	putBaseInput(c)
 	putPod(c)
 	c.PutNamespace(namespace("", "a"))
-	c.PutAttachment(Attachment(testAttachment))
+	c.PutAttachment(ConvertAttachment(testAttachment))
 	// Labels are deferred only if they change a selector's result.
 	rule := policy.Rule{Peers: []policy.Peer{{Namespaces: labels.SelectorFromSet(labels.Set{"team": "c"}), Pods: labels.Everything()}}, AllPorts: true}
 	c.ReplacePolicies([]policy.Policy{{Namespace: "shop", Name: "teams", Subject: labels.Everything(), Ingress: &policy.Rules{rule}}})

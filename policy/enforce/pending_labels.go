@@ -26,7 +26,7 @@ type restriction struct {
 func (b *labelBarrier) oldestWait() (oldest time.Time) {
 	for _, all := range b.allDeferred() {
 		for _, c := range all {
-			if !c.leftToADD && (oldest.IsZero() || c.since.Before(oldest)) {
+			if !c.awaitsCNIAdd && (oldest.IsZero() || c.since.Before(oldest)) {
 				oldest = c.since
 			}
 		}
@@ -49,11 +49,13 @@ func (b *labelBarrier) needsRestriction() bool {
 
 // isOverdue reports whether a change has waited for restrictAfter. A pod that is left to its CNI ADD is never overdue,
 // because its wait has not begun.
-func (c deferredChange) isOverdue() bool { return !c.leftToADD && time.Since(c.since) >= restrictAfter }
+func (c deferredChange) isOverdue() bool {
+	return !c.awaitsCNIAdd && time.Since(c.since) >= restrictAfter
+}
 
-// watchWait must be called before a change is deferred. It ends the restriction of an earlier wait, and makes sure that
+// timeDeferral must be called before a change is deferred. It ends the restriction of an earlier wait, and makes sure that
 // the new wait is timed.
-func (b *labelBarrier) watchWait() {
+func (b *labelBarrier) timeDeferral() {
 	switch {
 	case !b.restriction.isActive:
 		b.checkWaitAfter(restrictAfter)
@@ -109,7 +111,7 @@ func (b *labelBarrier) startRestriction(r *compile.Compiler) {
 func (b *labelBarrier) putPendingLabels(k objectKey, r *compile.Compiler) {
 	switch c, _ := b.newestChange(k); {
 	case c.pod != nil:
-		if confirmed, known := r.Known(k.PodKey); known && confirmed.UID == c.pod.UID {
+		if confirmed, known := r.KnownPod(k.PodKey); known && confirmed.UID == c.pod.UID {
 			b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{b.waitingPod(confirmed, *c.pod)}}, r)
 		}
 	case c.namespace != nil:
@@ -125,7 +127,7 @@ func (b *labelBarrier) waitingPod(confirmed, newest identity.Pod) identity.Pod {
 	p := newest
 	p.Labels, p.Ports = confirmed.Labels, confirmed.Ports
 	if b.restriction.isActive {
-		p.Pending = new(identity.MakeLabels(newest.Labels))
+		p.PendingLabels = new(identity.MakeLabels(newest.Labels))
 	}
 	return p
 }
@@ -133,11 +135,11 @@ func (b *labelBarrier) waitingPod(confirmed, newest identity.Pod) identity.Pod {
 // waitingNamespace returns what the compiler gets while the newest version of a namespace is deferred.
 func (b *labelBarrier) waitingNamespace(confirmed, newest identity.Namespace) identity.Namespace {
 	n := confirmed
-	if !policy.Audits(newest.Mode) {
+	if !policy.IsAuditMode(newest.Mode) {
 		n.Mode = newest.Mode // leaving audit mode restricts access, so it is not deferred
 	}
 	if b.restriction.isActive {
-		n.Pending = new(newest.LabelSet())
+		n.PendingLabels = new(newest.LabelSet())
 	}
 	return n
 }

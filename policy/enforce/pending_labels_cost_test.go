@@ -36,7 +36,7 @@ func TestUnrelatedPendingPodDoesNotReinstallLocalPods(t *testing.T) {
 		return testing.AllocsPerRun(5, func() {
 			count++
 			pending := new(identity.MakeLabels(labels.Set{"app": pendingApp}))
-			c.PutPod(identity.Pod{Namespace: "other", Name: "changing", Labels: labels.Set{"run": fmt.Sprint(count)}, Pending: pending})
+			c.PutPod(identity.Pod{Namespace: "other", Name: "changing", Labels: labels.Set{"run": fmt.Sprint(count)}, PendingLabels: pending})
 			c.Commit()
 		})
 	}

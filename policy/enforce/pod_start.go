@@ -20,7 +20,7 @@ func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) erro
 	}
 	deferred := b.queuedChangesOf(pod)
 	changes := map[objectKey]deferredChange{
-		keyOfNamespace(podStartKey, pod.Namespace): {mustSync: compile.Stake{Namespaces: []string{pod.Namespace}, EgressGateways: true}},
+		keyOfNamespace(podStartKey, pod.Namespace): {mustSync: compile.SyncScope{Namespaces: []string{pod.Namespace}, EgressGateways: true}},
 	}
 	maps.Copy(changes, deferred)
 	queries, queryCtx := errgroup.WithContext(ctx)
@@ -38,21 +38,21 @@ func (b *labelBarrier) catchUpFor(ctx context.Context, pod identity.PodKey) erro
 
 // canWaitForADD reports whether a deferred pod needs no queries of its own yet: it is new, it has no IP through which
 // its labels could take effect, it is not bound to another node, and every CNI ADD makes the queries that it needs.
-func (b *labelBarrier) canWaitForADD(p identity.Pod, stake compile.Stake, r *compile.Compiler) bool {
-	_, known := r.Known(p.Key())
-	return b.node != "" && (p.Node == "" || p.Node == b.node) && !known && len(p.Addresses) == 0 && !r.Attached(p.Key()) &&
-		!slices.ContainsFunc(stake.Namespaces, func(n string) bool { return n != p.Namespace })
+func (b *labelBarrier) canWaitForADD(p identity.Pod, scope compile.SyncScope, r *compile.Compiler) bool {
+	_, known := r.KnownPod(p.Key())
+	return b.node != "" && (p.Node == "" || p.Node == b.node) && !known && len(p.Addresses) == 0 && !r.IsAttached(p.Key()) &&
+		!slices.ContainsFunc(scope.Namespaces, func(n string) bool { return n != p.Namespace })
 }
 
 // hasReceived reports whether the watch has delivered a pod. An empty UID matches any.
-func (b *labelBarrier) hasReceived(pin identity.Pin, r *compile.Compiler) bool {
+func (b *labelBarrier) hasReceived(ref identity.PodRef, r *compile.Compiler) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	p, known := r.Known(pin.Pod)
-	if c, deferred := b.newestChange(keyOfPod(pin.Pod)); deferred {
+	p, known := r.KnownPod(ref.Pod)
+	if c, deferred := b.newestChange(keyOfPod(ref.Pod)); deferred {
 		p, known = *c.pod, true
 	}
-	return known && (p.UID == pin.UID || p.UID == "" || pin.UID == "")
+	return known && (p.UID == ref.UID || p.UID == "" || ref.UID == "")
 }
 
 func (b *labelBarrier) setNode(name string) {
@@ -65,8 +65,8 @@ func (b *labelBarrier) setNode(name string) {
 func (b *labelBarrier) returnToQueue(pod identity.PodKey) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if c := b.queued[keyOfPod(pod)]; c.leftToADD {
-		c.leftToADD = false
+	if c := b.queued[keyOfPod(pod)]; c.awaitsCNIAdd {
+		c.awaitsCNIAdd = false
 		b.deferChange(keyOfPod(pod), c)
 	}
 }

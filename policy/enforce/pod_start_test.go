@@ -70,7 +70,7 @@ func startThrottledGate(t *testing.T) (gate, *queryLog) {
 	log := &queryLog{}
 	b, e := startBarrier(t, Sources{log, log, log}, 1000)
 	e.Update(putBaseInput)
-	e.Complete()
+	e.MarkSynced()
 	synctest.Wait()
 	for i := range burstRounds {
 		b.deferPodChange(fmt.Sprint("other", i))
@@ -86,7 +86,7 @@ func deferStartingPod(b *labelBarrier, version string) identity.Pod {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"version": version}}
-	b.deferChange(keyOfPod(p.Key()), deferredChange{pod: &p, mustSync: compile.Stake{Namespaces: []string{"data", "shop"}}})
+	b.deferChange(keyOfPod(p.Key()), deferredChange{pod: &p, mustSync: compile.SyncScope{Namespaces: []string{"data", "shop"}}})
 	return p
 }
 
@@ -120,7 +120,7 @@ func TestADDConfirmsOnlyLabelsThatPrecedeItsQueries(t *testing.T) {
 			t.Errorf("ADD: got %v after %v, want success after a second check, at %v", err, time.Since(start), 2*queryTime)
 		}
 		var applied bool
-		if err := g.enforcer.Ask(t.Context(), func(c *compile.Compiler) { applied = c.SameLabels(relabeled) }); err != nil || !applied {
+		if err := g.enforcer.Query(t.Context(), func(c *compile.Compiler) { applied = c.SameLabels(relabeled) }); err != nil || !applied {
 			t.Errorf("got applied %t and error %v, want the latest labels", applied, err)
 		}
 	})
@@ -190,7 +190,7 @@ func TestManyPoliciesAreListedByNamespace(t *testing.T) {
 					c.PutPolicy(policy.Policy{Namespace: "far", Name: fmt.Sprint(i)})
 				}
 			})
-			e.Complete()
+			e.MarkSynced()
 			synctest.Wait()
 			var names []string
 			for i := range namespaces {
@@ -219,7 +219,7 @@ func startNodeThatAllowsPeers(t *testing.T) (gate, *queryLog) {
 		b.setNode("n1")
 		b.enable()
 	})
-	e.Complete()
+	e.MarkSynced()
 	return gate{enforcer: e, barrier: b}, log
 }
 

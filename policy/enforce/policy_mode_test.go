@@ -53,14 +53,14 @@ func TestPolicyStaysEnforcedWhileNamespaceWatchLags(t *testing.T) {
 				in.Policy(p, r)
 			})
 			enforced := func() (is bool) {
-				err := e.Ask(ctx, func(r *compile.Compiler) { is = len(r.Part(address, address).Policies) == 1 })
+				err := e.Query(ctx, func(r *compile.Compiler) { is = len(r.ClusterSubset(address, address).Policies) == 1 })
 				if err != nil {
 					t.Fatal(err)
 				}
 				return is
 			}
 			withoutMode := p
-			withoutMode.Mode = policy.Unsaid
+			withoutMode.Mode = policy.ModeUnset
 			e.Update(func(r *compile.Compiler) { in.Policy(withoutMode, r) })
 			time.Sleep(time.Minute)
 			if !enforced() {
@@ -82,7 +82,7 @@ func TestEarlierRoundDoesNotConfirmAuditModeOfLaterPolicy(t *testing.T) {
 	b := newLabelBarrier(slog.New(slog.DiscardHandler), &Enforcer{}, newPodIPFilter(), upToDateSources(), func() int { return 1 })
 	b.enable()
 	for _, name := range []string{"earlier", "later"} {
-		for _, mode := range []policy.Mode{policy.Enforce, policy.Unsaid} {
+		for _, mode := range []policy.Mode{policy.Enforce, policy.ModeUnset} {
 			b.applyPolicy(policy.Policy{Namespace: "shop", Name: name, Subject: labels.Everything(), Ingress: &policy.Rules{}, Mode: mode}, c)
 		}
 		b.startRound()

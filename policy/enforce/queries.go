@@ -6,12 +6,12 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// Ask runs a read-only query on the compiler between two writes, and returns when it has finished. It triggers no
-// write. The query does not see changes that are still queued. Ask fails if ctx is done or Run returns first.
-func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) error {
+// Query runs a read-only query on the compiler between two writes, and returns when it has finished. It triggers no
+// write. The query does not see changes that are still queued. Query fails if ctx is done or Run returns first.
+func (e *Enforcer) Query(ctx context.Context, query func(*compile.Compiler)) error {
 	done := make(chan struct{})
 	select {
-	case e.queries <- func(c *compile.Compiler) { defer close(done); question(c) }:
+	case e.queries <- func(c *compile.Compiler) { defer close(done); query(c) }:
 		<-done
 		return nil
 	case <-ctx.Done():
@@ -21,9 +21,9 @@ func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) er
 	}
 }
 
-// Written returns the number of transactions written so far, and reports whether policies are being enforced: all
+// TransactionCount returns the number of transactions written so far, and reports whether policies are being enforced: all
 // watches have synced, and the last write succeeded.
-func (e *Enforcer) Written() (uint64, bool) {
-	now := e.Enforcement()
+func (e *Enforcer) TransactionCount() (uint64, bool) {
+	now := e.Status()
 	return now.Apply.Transactions, now.Enforcing
 }

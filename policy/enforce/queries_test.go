@@ -9,14 +9,14 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestCompilerQueryDoesNotWriteTable checks that Ask sees the compiler's state both before and after the watches have
+// TestCompilerQueryDoesNotWriteTable checks that Query sees the compiler's state both before and after the watches have
 // synced, and causes no write.
 func TestCompilerQueryDoesNotWriteTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{externalChanges: make(chan struct{}, 1)}
 		e, _ := startEnforcer(t, table)
 		known := func() (n int) {
-			if err := e.Ask(t.Context(), func(c *compile.Compiler) { n = c.Counts().Policies }); err != nil {
+			if err := e.Query(t.Context(), func(c *compile.Compiler) { n = c.Counts().Policies }); err != nil {
 				t.Fatal(err)
 			}
 			return n
@@ -25,7 +25,7 @@ func TestCompilerQueryDoesNotWriteTable(t *testing.T) {
 			t.Errorf("got %d policies, want 0", n)
 		}
 		e.Update(putBaseInput)
-		e.Complete()
+		e.MarkSynced()
 		synctest.Wait()
 		writes := table.writeCount()
 		if n := known(); n != 1 {
@@ -37,7 +37,7 @@ func TestCompilerQueryDoesNotWriteTable(t *testing.T) {
 		}
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := New(slog.New(slog.DiscardHandler), table, Options{}).Ask(over, func(*compile.Compiler) { t.Error("the query ran with a canceled context") }); err == nil {
+		if err := New(slog.New(slog.DiscardHandler), table, Options{}).Query(over, func(*compile.Compiler) { t.Error("the query ran with a canceled context") }); err == nil {
 			t.Error("Ask with a canceled context returned no error")
 		}
 	})

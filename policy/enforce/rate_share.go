@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// estimateLifetime is how long a stakeEstimate is used. It is renewed after half of that time.
+	// estimateLifetime is how long a nodeCountEstimate is used. It is renewed after half of that time.
 	estimateLifetime = 30 * time.Second
 	// minEstimateInterval limits the CPU time for estimates, each of which reads every policy.
 	minEstimateInterval = 2 * time.Second
@@ -30,11 +30,11 @@ type rateShare struct {
 	lastEstimated time.Time    // used only by labelBarrier.run
 
 	mu        sync.Mutex
-	estimates map[string]stakeEstimate // by estimateKey
+	estimates map[string]nodeCountEstimate // by estimateKey
 }
 
-// stakeEstimate is the number of nodes that defer a new pod.
-type stakeEstimate struct {
+// nodeCountEstimate is the number of nodes that defer a new pod.
+type nodeCountEstimate struct {
 	nodes int
 	at    time.Time
 }
@@ -56,7 +56,7 @@ func estimateKey(p *identity.Pod) string {
 func (s *rateShare) takeCompetingNodes(changes map[objectKey]deferredChange, allNodes int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.estimates, func(_ string, e stakeEstimate) bool { return time.Since(e.at) > estimateLifetime })
+	maps.DeleteFunc(s.estimates, func(_ string, e nodeCountEstimate) bool { return time.Since(e.at) > estimateLifetime })
 	parts, ownPods := 0.0, int64(0)
 	for _, c := range changes {
 		if !c.isNewPod {
@@ -74,7 +74,7 @@ func (s *rateShare) takeCompetingNodes(changes map[objectKey]deferredChange, all
 	return int(min(float64(newPods)/parts, float64(allNodes)))
 }
 
-// estimate queues the computation of one missing or old stakeEstimate for the new pods among changes.
+// estimate queues the computation of one missing or old nodeCountEstimate for the new pods among changes.
 func (s *rateShare) estimate(changes map[objectKey]deferredChange, allNodes int) {
 	shareAffectsCost := roundCost(queriesPerRound, allNodes) > roundCost(queriesPerRound, 1)
 	if !shareAffectsCost || time.Since(s.lastEstimated) < minEstimateInterval {
@@ -87,14 +87,14 @@ func (s *rateShare) estimate(changes map[objectKey]deferredChange, allNodes int)
 			continue
 		}
 		s.lastEstimated = time.Now()
-		s.enforcer.Put(allObjectsKey[stakeEstimate]{}, func(r *compile.Compiler) {
-			nodes, ok := r.NodesWithStake(*c.pod)
+		s.enforcer.Put(allObjectsKey[nodeCountEstimate]{}, func(r *compile.Compiler) {
+			nodes, ok := r.CountNodesNeedingSync(*c.pod)
 			if !ok {
 				nodes = allNodes
 			}
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.estimates[estimateKey(c.pod)] = stakeEstimate{max(nodes, 1), time.Now()}
+			s.estimates[estimateKey(c.pod)] = nodeCountEstimate{max(nodes, 1), time.Now()}
 		})
 		return
 	}

@@ -45,11 +45,11 @@ func (c *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip
 	})
 	c.released = c.released[max(0, len(c.released)-maxReleasedCIDRs):]
 	c.assigned = assigned
-	n.Vacated = nil
+	n.ReleasedCIDRs = nil
 	for _, g := range c.released {
-		n.Vacated = append(n.Vacated, g.cidr)
+		n.ReleasedCIDRs = append(n.ReleasedCIDRs, g.cidr)
 	}
-	slices.SortFunc(n.Vacated, func(a, b netip.Prefix) int {
+	slices.SortFunc(n.ReleasedCIDRs, func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
 	return n

@@ -56,7 +56,7 @@ func TestReleasedCIDRsAreRetainedForAnHour(t *testing.T) {
 			var v releasedCIDRs
 			for i, s := range steps {
 				got := v.update(compile.Network{Node: "n1", Nodes: s.nodes}, start.Add(s.after), acceptAnyCIDR)
-				if diff := cmp.Diff(s.want, prefixStrings(got.Vacated)); diff != "" || len(got.Nodes) != len(s.nodes) {
+				if diff := cmp.Diff(s.want, prefixStrings(got.ReleasedCIDRs)); diff != "" || len(got.Nodes) != len(s.nodes) {
 					t.Errorf("step %d: %d nodes, vacated (-want +got):\n%s", i, len(got.Nodes), diff)
 				}
 			}
@@ -73,8 +73,8 @@ func TestOldestReleasedCIDRsAreEvicted(t *testing.T) {
 		node := policy.Node{Name: "n1", PodCIDRs: parsePrefixes(fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255))}
 		got = v.update(compile.Network{Node: "n1", Nodes: []policy.Node{node}}, at.Add(time.Duration(i)), acceptAnyCIDR)
 	}
-	if len(got.Vacated) != maxReleasedCIDRs || got.Vacated[0] != parsePrefixes("10.0.1.0/24")[0] {
-		t.Errorf("got %d CIDRs starting at %s, want maxReleasedCIDRs starting at 10.0.1.0/24", len(got.Vacated), got.Vacated[0])
+	if len(got.ReleasedCIDRs) != maxReleasedCIDRs || got.ReleasedCIDRs[0] != parsePrefixes("10.0.1.0/24")[0] {
+		t.Errorf("got %d CIDRs starting at %s, want maxReleasedCIDRs starting at 10.0.1.0/24", len(got.ReleasedCIDRs), got.ReleasedCIDRs[0])
 	}
 }
 
@@ -93,7 +93,7 @@ func runWithNodes(t *testing.T, table *memoryTable, fits func(netip.Prefix) bool
 		synctest.Wait()
 	}
 	setNodes(cidrs...)
-	e.Complete()
+	e.MarkSynced()
 	synctest.Wait()
 	return setNodes
 }
@@ -102,7 +102,7 @@ func checkClusterRanges(t *testing.T, table *memoryTable, when string, want ...s
 	t.Helper()
 	synctest.Wait()
 	have, _ := table.Read(t.Context())
-	if diff := cmp.Diff(want, prefixStrings(compile.Network{}.Unassigned(have))); diff != "" {
+	if diff := cmp.Diff(want, prefixStrings(compile.Network{}.UnassignedCIDRs(have))); diff != "" {
 		t.Errorf("%s: the cluster's ranges (-want +got):\n%s", when, diff)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 type announcementCounter struct{ atomic.Int32 }
 
-func (c *announcementCounter) Announce(identity.Pin, []netip.Addr) error { c.Add(1); return nil }
+func (c *announcementCounter) Announce(identity.PodRef, []netip.Addr) error { c.Add(1); return nil }
 
 func (c *announcementCounter) Withdraw([]netip.Addr) error { return nil }
 
@@ -31,10 +31,10 @@ func TestAnnouncementIsRenewedUntilStatusHasIPs(t *testing.T) {
 				t.Errorf("%s: got %d announcements, want %d", when, got, want)
 			}
 		}
-		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
+		e.Update(func(c *compile.Compiler) { c.PutAttachment(ConvertAttachment(testAttachment)) })
 		expect("before the first list", 0)
 		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
-		e.Complete()
+		e.MarkSynced()
 		expect("without IPs in the status", 30)
 		e.Update(func(c *compile.Compiler) {
 			previous := []netip.Addr{testAttachment.Addresses[0].Next()}

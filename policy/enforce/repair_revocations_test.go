@@ -47,7 +47,7 @@ func TestTableRepairRevokesAllConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				table, committed := &memoryTable{externalChanges: make(chan struct{})}, make(chan compile.Revocations, 100)
-				e, _ := startEnforcerWithOptions(t, table, Options{Committed: func(r compile.Revocations) { committed <- r }})
+				e, _ := startEnforcerWithOptions(t, table, Options{OnRevocations: func(r compile.Revocations) { committed <- r }})
 				takeRevocations := func() (all []compile.Revocations) {
 					for time.Sleep(time.Minute); len(committed) > 0; {
 						all = append(all, <-committed)
@@ -57,13 +57,13 @@ func TestTableRepairRevokesAllConnections(t *testing.T) {
 				e.Update(func(c *compile.Compiler) {
 					putBaseInput(c)
 					putPod(c)
-					c.PutAttachment(Attachment(testAttachment))
+					c.PutAttachment(ConvertAttachment(testAttachment))
 				})
-				e.Complete()
+				e.MarkSynced()
 				takeRevocations()
 				test.disturb(e, table)
 				all := takeRevocations()
-				if got := slices.ContainsFunc(all, func(r compile.Revocations) bool { return r.Rules && !r.Limited }); got != test.want {
+				if got := slices.ContainsFunc(all, func(r compile.Revocations) bool { return r.RulesChanged && !r.OnlyAffected }); got != test.want {
 					t.Errorf("all connections are revoked: got %t, want %t: %+v", got, test.want, all)
 				}
 			})

@@ -24,10 +24,10 @@ func (e *Enforcer) updateClock(now time.Time) {
 }
 
 // enforcementWindows returns the start and end times of all scheduled policies, sorted by policy name.
-func enforcementWindows(c *compile.Compiler) (all []agentapi.Term) {
-	for n, t := range c.Terms() {
-		all = append(all, agentapi.Term{Policy: n.String(), From: t.From, Until: t.Until})
+func enforcementWindows(c *compile.Compiler) (all []agentapi.EnforcementWindow) {
+	for n, t := range c.EnforcementWindows() {
+		all = append(all, agentapi.EnforcementWindow{Policy: n.String(), From: t.From, Until: t.Until})
 	}
-	slices.SortFunc(all, func(a, b agentapi.Term) int { return strings.Compare(a.Policy, b.Policy) })
+	slices.SortFunc(all, func(a, b agentapi.EnforcementWindow) int { return strings.Compare(a.Policy, b.Policy) })
 	return all
 }

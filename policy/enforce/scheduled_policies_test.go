@@ -44,7 +44,7 @@ func podOnNode(node string) (identity.Pod, compile.Attachment) {
 func newTestNode(t *testing.T, node string) *testNode {
 	until := time.Now().Add(5 * time.Minute)
 	tr := &testNode{t: t, node: node, table: &memoryTable{}, expiry: until, policy: policy.Policy{
-		Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}, Term: policy.Term{Until: until},
+		Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}, Window: policy.EnforcementWindow{Until: until},
 	}}
 	tr.restart()
 	return tr
@@ -81,7 +81,7 @@ func (tr *testNode) syncInput() {
 		}
 		c.PutPolicy(tr.policy)
 	})
-	tr.enforcer.Complete()
+	tr.enforcer.MarkSynced()
 	synctest.Wait()
 }
 
@@ -93,7 +93,7 @@ func (tr *testNode) allowsConnection() bool {
 	to, _ := podOnNode("n2")
 	_, here := podOnNode(tr.node)
 	f := policy.Flow{Source: from.Addresses[0], Destination: to.Addresses[0], Protocol: identity.TCP, Port: 80}
-	ok, by, err := sim.Local(compile.Network{Node: tr.node, Nodes: testClusterNodes}, []compile.Attachment{here}, sim.Whole(have)).At(time.Now()).Passes(f)
+	ok, by, err := sim.ForNode(compile.Network{Node: tr.node, Nodes: testClusterNodes}, []compile.Attachment{here}, sim.MemoryTable(have)).At(time.Now()).IsDelivered(f)
 	if err != nil {
 		tr.t.Fatalf("%s: %v", by, err)
 	}
@@ -121,8 +121,8 @@ func TestScheduledPolicyExpiresOnTime(t *testing.T) {
 		time.Sleep(time.Second)
 		tr.expectAllowed("at the time", true)
 		synctest.Wait()
-		now := tr.enforcer.Enforcement()
-		if tr.table.writeCount() != writes+1 || now.Counts.Audited != 1 || len(now.Terms) != 1 || !now.Terms[0].Until.Equal(tr.expiry) {
+		now := tr.enforcer.Status()
+		if tr.table.writeCount() != writes+1 || now.Counts.Audited != 1 || len(now.Windows) != 1 || !now.Windows[0].Until.Equal(tr.expiry) {
 			t.Errorf("got %d writes and %+v, want one write and one expired policy", tr.table.writeCount()-writes, now)
 		}
 		tr.enforcer.Update(func(c *compile.Compiler) { c.SetTime(tr.expiry.Add(-time.Minute)) })
@@ -151,7 +151,7 @@ func TestScheduledPolicyExpiresWithoutAPIServer(t *testing.T) {
 		tr.restart()
 		tr.syncInput()
 		tr.expectAllowed("answered", true)
-		if n := tr.enforcer.Enforcement().Counts.Audited; n != 1 {
+		if n := tr.enforcer.Status().Counts.Audited; n != 1 {
 			t.Errorf("got %d policies in audit mode, want 1", n)
 		}
 	})
@@ -165,7 +165,7 @@ func TestPolicyStaysEnforcedAfterItsEndTimeIsRemoved(t *testing.T) {
 		defer func() { tr.stop() }()
 		tr.syncInput()
 		time.Sleep(4 * time.Minute)
-		tr.policy.Term = policy.Term{}
+		tr.policy.Window = policy.EnforcementWindow{}
 		tr.enforcer.Update(func(c *compile.Compiler) { c.PutPolicy(tr.policy) })
 		for range 3 {
 			synctest.Wait()
@@ -182,7 +182,7 @@ func TestEachNodeExpiresPolicyByItsOwnClock(t *testing.T) {
 		early, late := newTestNode(t, "n1"), newTestNode(t, "n2")
 		defer early.stop()
 		defer late.stop()
-		late.policy.Term.Until = late.expiry.Add(30 * time.Second)
+		late.policy.Window.Until = late.expiry.Add(30 * time.Second)
 		early.syncInput()
 		late.syncInput()
 		for _, step := range []struct {

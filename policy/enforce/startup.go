@@ -15,9 +15,9 @@ func (e *Enforcer) loadStartupTable(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read table: %w", err)
 	}
-	e.startupRuleset, e.fastPath.generation = have, e.fastPath.mask.Current(have)
+	e.startupRuleset, e.fastPath.generation = have, e.fastPath.mask.CurrentGeneration(have)
 	if len(have.Chains) > 0 {
-		e.inheritPathMTUs(have.Proofs())
+		e.inheritPathMTUs(have.ConfirmedMTUs())
 		return nil
 	}
 	e.startupRuleset = e.options.newCompiler().Ruleset()
@@ -29,16 +29,16 @@ func (e *Enforcer) loadStartupTable(ctx context.Context) error {
 
 // inheritPathMTUs keeps the path MTUs that the previous agent confirmed, so that a restart changes nothing until new
 // probes have results.
-func (e *Enforcer) inheritPathMTUs(all []ruleset.Proof) {
-	e.compiler.SetProved(all)
+func (e *Enforcer) inheritPathMTUs(all []ruleset.ConfirmedMTU) {
+	e.compiler.SetConfirmedMTUs(all)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.startupPathMTUs = all
 }
 
-// Proved returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has been
+// StartupMTUs returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has been
 // read at startup, ctx is done or Run has returned.
-func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
+func (e *Enforcer) StartupMTUs(ctx context.Context) []ruleset.ConfirmedMTU {
 	select {
 	case <-e.startupTableRead:
 	case <-ctx.Done():
@@ -64,7 +64,7 @@ func (e *Enforcer) restoreStartupTable(ctx context.Context) error {
 	e.recordDrift(have, transaction, ruleset.Transaction{})
 	if e.fastPath.tampered || !transaction.Empty() {
 		e.fastPath.generation = fastpath.Suspended
-		e.fastPath.mask.Put(e.startupRuleset, fastpath.Suspended)
+		e.fastPath.mask.PutChains(e.startupRuleset, fastpath.Suspended)
 		transaction = ruleset.Diff(have, e.startupRuleset)
 	}
 	if transaction.Empty() {

@@ -23,11 +23,11 @@ func TestCallsEndWhenEnforcerFails(t *testing.T) {
 		want   error
 	}{
 		"Update":                  {maxUpdatesPerWrite, func(e *Enforcer) error { e.Update(noChange); return nil }, nil},
-		"Complete":                {maxUpdatesPerWrite, func(e *Enforcer) error { e.Complete(); return nil }, nil},
+		"Complete":                {maxUpdatesPerWrite, func(e *Enforcer) error { e.MarkSynced(); return nil }, nil},
 		"Await with a full queue": {maxUpdatesPerWrite, await, errWrite},
 		"Await of a write":        {0, await, errWrite},
-		"Ask":                     {0, func(e *Enforcer) error { return e.Ask(ctx, noChange) }, errWrite},
-		"Proved":                  {0, func(e *Enforcer) error { e.Proved(ctx); return nil }, nil},
+		"Ask":                     {0, func(e *Enforcer) error { return e.Query(ctx, noChange) }, errWrite},
+		"Proved":                  {0, func(e *Enforcer) error { e.StartupMTUs(ctx); return nil }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			// A call that stays blocked fails the test as a deadlock.

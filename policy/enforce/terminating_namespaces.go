@@ -12,17 +12,17 @@ type terminatingNamespaces map[string]bool
 
 // update records a change, and ends the isolation of the namespaces that are gone or have been recreated.
 func (t terminatingNamespaces) update(c identity.NamespaceChange, r *compile.Compiler) {
-	ends := map[string]bool{}
+	terminating := map[string]bool{}
 	for _, name := range c.Delete {
-		ends[name] = false
+		terminating[name] = false
 	}
 	for _, n := range c.Put {
-		if ends[n.Name] = n.Ends; n.Ends {
+		if terminating[n.Name] = n.Terminating; n.Terminating {
 			t[n.Name] = true
 		}
 	}
 	for name := range t {
-		if isTerminating, changed := ends[name]; !isTerminating && (changed || c.All) {
+		if isTerminating, changed := terminating[name]; !isTerminating && (changed || c.All) {
 			delete(t, name)
 			r.EndKeptIsolation(name)
 		}

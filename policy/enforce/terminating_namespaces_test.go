@@ -45,7 +45,7 @@ func runAgentAt(t *testing.T, start time.Time, table *memoryTable, shop identity
 		in.Pods(identity.PodChange{All: true, Put: pods})
 		e.Update(func(c *compile.Compiler) { c.ReplaceAttachments(attachments); c.ReplacePolicies(policies) })
 		go func() { _ = in.Run(t.Context()) }()
-		if err := in.Complete(t.Context()); err != nil {
+		if err := in.CompleteStartup(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -68,12 +68,12 @@ func deniedDirectionsAt(t *testing.T, now time.Time, table *memoryTable) string 
 		t.Fatal(err)
 	}
 	_, attachments := shopPods()
-	paths, outside := sim.Local(closingNetwork(), attachments, sim.Whole(rules)).At(now), netip.MustParseAddr("203.0.113.1")
+	paths, outside := sim.ForNode(closingNetwork(), attachments, sim.MemoryTable(rules)).At(now), netip.MustParseAddr("203.0.113.1")
 	var denied []string
 	for _, a := range attachments {
 		for d, f := range []policy.Flow{policy.Ingress: {Source: outside, Destination: a.Addresses[0]}, policy.Egress: {Source: a.Addresses[0], Destination: outside}} {
 			f.Protocol, f.Port = identity.TCP, 80
-			if passes, _, err := paths.Passes(f); err != nil {
+			if passes, _, err := paths.IsDelivered(f); err != nil {
 				t.Fatal(err)
 			} else if !passes {
 				denied = append(denied, fmt.Sprint(a.Pod.Name, ":", policy.Direction(d)))
@@ -85,12 +85,12 @@ func deniedDirectionsAt(t *testing.T, now time.Time, table *memoryTable) string 
 
 func TestPodsOfTerminatingNamespaceStayIsolatedAfterRestart(t *testing.T) {
 	type policies = []policy.Policy
-	active, terminating := identity.Namespace{Name: "shop"}, identity.Namespace{Name: "shop", Ends: true}
+	active, terminating := identity.Namespace{Name: "shop"}, identity.Namespace{Name: "shop", Terminating: true}
 	ofAPI := isolating(labels.Set{"app": "api"})
 	ofEgress := policy.Policy{Namespace: "shop", Name: "egress", Subject: labels.Everything(), Egress: &policy.Rules{}}
 	allowing, scheduled, audited := ofAPI, ofAPI, ofAPI
 	allowing.Ingress = &policy.Rules{{AllPeers: true, AllPorts: true}}
-	scheduled.Term.Until = time.Now().Add(time.Hour)
+	scheduled.Window.Until = time.Now().Add(time.Hour)
 	audited.Mode = policy.Audit
 	admin := policy.Policy{Tier: policy.Admin, Name: "ssh", Namespaces: labels.Everything(), Subject: labels.Everything(), Ingress: &policy.Rules{
 		{Action: policy.Deny, AllPeers: true, Ports: []policy.Port{{Protocol: identity.TCP, First: 22, Last: 22}}},
@@ -146,10 +146,10 @@ func TestRelabeledPodDoesNotExemptAnIsolatedOne(t *testing.T) {
 		pods, attachments := shopPods()
 		pods[1].Labels = pods[0].Labels // while the agent was stopped
 		in.Network(closingNetwork(), func(netip.Prefix) bool { return true })
-		in.Namespaces(identity.NamespaceChange{All: true, Put: []identity.Namespace{{Name: "shop", Ends: true}}})
+		in.Namespaces(identity.NamespaceChange{All: true, Put: []identity.Namespace{{Name: "shop", Terminating: true}}})
 		in.Pods(identity.PodChange{All: true, Put: pods})
 		e.Update(func(c *compile.Compiler) { c.ReplaceAttachments(attachments) })
-		if err := in.Complete(t.Context()); err != nil {
+		if err := in.CompleteStartup(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -161,18 +161,18 @@ func TestRelabeledPodDoesNotExemptAnIsolatedOne(t *testing.T) {
 
 func TestRestartCutsNoAllowedTrafficOfTerminatingNamespace(t *testing.T) {
 	hour := func(h int) time.Time { return time.Date(2001, 1, 1, h, 0, 0, 0, time.UTC) }
-	for term, denialsByHour := range map[policy.Term][]string{
+	for term, denialsByHour := range map[policy.EnforcementWindow][]string{
 		{From: hour(1)}:  {"[]", "[api:ingress]", "[api:ingress]"},
 		{Until: hour(1)}: {"[api:ingress]", "[]", "[]"},
 	} {
 		scheduled := isolating(labels.Set{"app": "api"})
-		scheduled.Term = term
+		scheduled.Window = term
 		for name, after := range map[string][]policy.Policy{"existing policy": {scheduled}, "deleted policy": nil} {
 			for _, restart := range []int{0, 2} {
 				table := &memoryTable{}
 				runAgent(t, table, identity.Namespace{Name: "shop"}, []policy.Policy{scheduled})
 				for range 2 {
-					runAgentAt(t, hour(restart), table, identity.Namespace{Name: "shop", Ends: true}, after)
+					runAgentAt(t, hour(restart), table, identity.Namespace{Name: "shop", Terminating: true}, after)
 					for h := restart; h < len(denialsByHour); h++ {
 						if got := deniedDirectionsAt(t, hour(h), table); got != denialsByHour[h] {
 							t.Errorf("%s %v, restart at hour %d: got the denials %s at hour %d, want %s", name, term, restart, got, h, denialsByHour[h])

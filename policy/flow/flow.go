@@ -6,7 +6,7 @@
 //
 // Invariants:
 //   - A Ring never exceeds its memory limit.
-//   - Repeats of a record within Window are merged into one with a count.
+//   - Repeats of a record within MergeWindow are merged into one with a count.
 //   - A reader that falls behind is told how many records it missed.
 //
 // Out of scope: capturing flows (policy/flow/capture, policy/flow/observe) and streaming them (policy/flow/stream).
@@ -25,13 +25,13 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// End is the direction in which a flow was evaluated: egress at the source or ingress at the destination.
-type End string
+// Direction is the direction in which a flow was evaluated: egress at the source or ingress at the destination.
+type Direction string
 
 // The directions of a flow record.
 const (
-	Egress  End = "egress"
-	Ingress End = "ingress"
+	Egress  Direction = "egress"
+	Ingress Direction = "ingress"
 )
 
 // Verdict is whether a flow was allowed or denied in one direction.
@@ -54,23 +54,23 @@ const FirstProbePort = 65024
 // occurrences that differ only in source port.
 //
 // A Record with a nonzero Lost is a loss record: it reports that Lost records are missing, and only Time, Node, Verdict,
-// Cause and LostIn are also set.
+// LossCause and LostInNamespace are also set.
 type Record struct {
 	Time time.Time `json:"time"` // time of the last occurrence
 	Node string    `json:"node"` // the node that recorded the flow
-	// Heard is true if the record is stored on the source pod's node, and comes from a denial notice that was sent by
+	// FromNotice is true if the record is stored on the source pod's node, and comes from a denial notice that was sent by
 	// Node, the destination's node.
-	Heard   bool    `json:"heard,omitempty"`
-	End     End     `json:"end,omitempty"`
-	Verdict Verdict `json:"verdict,omitempty"` // the verdict that the kernel gave
-	// Specified is the verdict that the policies gave when the flow was recorded. It is set only if it differs from
+	FromNotice bool      `json:"heard,omitempty"`
+	Direction  Direction `json:"end,omitempty"`
+	Verdict    Verdict   `json:"verdict,omitempty"` // the verdict that the kernel gave
+	// PolicyVerdict is the verdict that the policies gave when the flow was recorded. It is set only if it differs from
 	// Verdict.
-	Specified Verdict `json:"specified,omitempty"`
+	PolicyVerdict Verdict `json:"specified,omitempty"`
 	// Stray is set if the record says nothing about the connections that an application needs.
-	Stray       Stray  `json:"stray,omitempty"`
-	Protocol    string `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a protocol number
-	Source      Party  `json:"source,omitzero"`
-	Destination Party  `json:"destination,omitzero"` // the real server, after DNAT
+	Stray       Stray    `json:"stray,omitempty"`
+	Protocol    string   `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a protocol number
+	Source      Endpoint `json:"source,omitzero"`
+	Destination Endpoint `json:"destination,omitzero"` // the real server, after DNAT
 	// Service is the original destination, if DNAT changed it.
 	Service netip.AddrPort `json:"service,omitzero"`
 	// ServiceName is the Service that the client connected to, as namespace/name, if the node knew it.
@@ -80,15 +80,15 @@ type Record struct {
 	// ViaNode is the IP of the recording node, if that node masquerades the external client of a Service. A server on
 	// another node would see that node as the client.
 	ViaNode netip.Addr `json:"viaNode,omitzero"`
-	// Implied is true if the CLI has derived the record from another one, for pods that scale or move.
-	Implied bool `json:"-"`
+	// Derived is true if the CLI has derived the record from another one, for pods that scale or move.
+	Derived bool `json:"-"`
 	// EgressGateway is set for an allowed connection that an EgressGateway selects.
 	EgressGateway *Gateway `json:"egressGateway,omitempty"`
 	// Firewall is set in the records of the node firewall. Their Destination is the address that the client dialed.
 	Firewall FirewallTarget `json:"firewall,omitempty"`
 	// ResetCause is set with the verdict Reset: pod-deleted, denied or egress-gateway.
 	ResetCause string `json:"resetCause,omitempty"`
-	*Why
+	*Decision
 	// Audit is the verdict that the flow would get if the policies in audit mode were enforced. It is set only if that
 	// verdict differs.
 	Audit *Audit `json:"audit,omitempty"`
@@ -96,15 +96,15 @@ type Record struct {
 	// AlreadyOpen is true if the connection was opened before the agent started. Time is then when the agent found it,
 	// and the record represents all open connections that differ only in source port.
 	AlreadyOpen bool `json:"alreadyOpen,omitempty"`
-	*Ending
+	*FinalStats
 
 	// Open is true if one of the connections is still open. It is set only in response to [Query.Coverage].
 	Open bool `json:"open,omitempty"`
 
-	Lost  uint64 `json:"lost,omitempty"`
-	Cause string `json:"cause,omitempty"`
-	// LostIn is the namespace of the local pods whose records are missing. If it is empty, any may be affected.
-	LostIn string `json:"lostIn,omitempty"`
+	Lost      uint64 `json:"lost,omitempty"`
+	LossCause string `json:"cause,omitempty"`
+	// LostInNamespace is the namespace of the local pods whose records are missing. If it is empty, any may be affected.
+	LostInNamespace string `json:"lostIn,omitempty"`
 
 	// Summary is set if the record comes from a traffic history instead of an agent.
 	Summary *Summary `json:"-"`
@@ -120,8 +120,8 @@ type Gateway struct {
 	Source netip.Addr `json:"source,omitzero"`
 }
 
-// Party is an endpoint of a flow: its source or destination.
-type Party struct {
+// Endpoint is an endpoint of a flow: its source or destination.
+type Endpoint struct {
 	Address netip.Addr `json:"address"`
 	Port    uint16     `json:"port,omitempty"`
 	// APIServer is true if the peer kith.network/peer=api-server matches this endpoint. A destination is then a TCP
@@ -139,17 +139,17 @@ type Party struct {
 	// DomainExpired is true if the connection started after the DNS answer for Domain had expired. The client then
 	// caches IPs beyond their TTL, and no domain rule allows the connection.
 	DomainExpired bool `json:"domainExpired,omitempty"`
-	*Who
+	*Owner
 	// Summary is set if the record comes from a traffic history instead of an agent.
-	Summary *PartySummary `json:"-"`
+	Summary *EndpointSummary `json:"-"`
 }
 
 // Domains returns Domain and its aliases. A rule for any of them matches the endpoint, unless DomainExpired is set.
-func (p Party) Domains() []string { return strings.Fields(p.Domain + " " + p.Aliases) }
+func (p Endpoint) Domains() []string { return strings.Fields(p.Domain + " " + p.Aliases) }
 
-// Who identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Who if its IP is outside the
+// Owner identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Owner if its IP is outside the
 // cluster or belongs to no known pod.
-type Who struct {
+type Owner struct {
 	Namespace string            `json:"namespace,omitempty"`
 	Pod       string            `json:"pod,omitempty"`
 	Labels    map[string]string `json:"labels,omitempty"`
@@ -157,8 +157,8 @@ type Who struct {
 	Node      string            `json:"node,omitempty"`
 }
 
-// Why identifies the policy and rule that decided a flow.
-type Why struct {
+// Decision identifies the policy and rule that decided a flow.
+type Decision struct {
 	Tier string `json:"tier,omitempty"` // Admin, NetworkPolicy, Baseline, NodeFirewall or NodeManagement; empty if no policy decided
 	// Policy and Rule are the name of the deciding policy and the index of its rule.
 	Policy string `json:"policy,omitempty"`
@@ -171,12 +171,12 @@ type Why struct {
 // Audit is the verdict that a flow would get if the policies in audit mode were enforced.
 type Audit struct {
 	Verdict Verdict `json:"verdict"`
-	Why
+	Decision
 }
 
-// Ending holds the final statistics of an allowed connection, from the time its conntrack entry was removed. When
-// repeated connections are merged, only the record of the first connection has an Ending.
-type Ending struct {
+// FinalStats holds the final statistics of an allowed connection, from the time its conntrack entry was removed. When
+// repeated connections are merged, only the record of the first connection has an FinalStats.
+type FinalStats struct {
 	Answered bool          `json:"answered"`
 	Duration time.Duration `json:"durationNanoseconds"`
 	Packets  uint64        `json:"packets,omitempty"` // both directions; zero unless conntrack accounting is enabled
@@ -197,16 +197,16 @@ func (c Connection) ViaService() bool {
 	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
 }
 
-// AsJudged returns c with the destination by which policies judge it. See policy.JudgedDestination.
-func (c Connection) AsJudged() Connection {
-	if policy.JudgedDestination(identity.Protocol(c.Protocol), c.Service, c.Destination) == c.Service {
+// AsEvaluated returns c with the destination by which policies judge it. See policy.EffectiveDestination.
+func (c Connection) AsEvaluated() Connection {
+	if policy.EffectiveDestination(identity.Protocol(c.Protocol), c.Service, c.Destination) == c.Service {
 		c.Destination, c.Service = c.Service, netip.AddrPort{}
 	}
 	return c
 }
 
-// Name returns the name of the connection's protocol, or its number if it has no known name.
-func (c Connection) Name() string {
+// ProtocolName returns the name of the connection's protocol, or its number if it has no known name.
+func (c Connection) ProtocolName() string {
 	switch c.Protocol {
 	case 1:
 		return "ICMP"
@@ -222,11 +222,11 @@ func (c Connection) Name() string {
 	return strconv.Itoa(int(c.Protocol))
 }
 
-// Sight is a verdict observed in the kernel for one direction of a connection: a dropped packet, or an accepted first
+// KernelEvent is a verdict observed in the kernel for one direction of a connection: a dropped packet, or an accepted first
 // packet.
-type Sight struct {
-	At  time.Time
-	End End
+type KernelEvent struct {
+	At        time.Time
+	Direction Direction
 	Connection
 	// FromHeaders is true if the kernel reported no conntrack entry, so that Service may be unset despite DNAT.
 	FromHeaders bool
@@ -246,19 +246,19 @@ type Sight struct {
 }
 
 // Flow returns the input of policy.Decide for s.
-func (s Sight) Flow() policy.Flow {
-	c := s.AsJudged()
+func (s KernelEvent) Flow() policy.Flow {
+	c := s.AsEvaluated()
 	return policy.Flow{
 		Source: c.Source.Addr(), Destination: c.Destination.Addr(), Protocol: identity.Protocol(c.Protocol), Port: c.Destination.Port(),
 		Hairpin: c.ViaService(), Untracked: s.IsUntrackedToNode,
 	}
 }
 
-// Event is a conntrack event: the start of a connection or, if Ending is set, its end.
-type Event struct {
+// ConntrackEvent is a conntrack event: the start of a connection or, if FinalStats is set, its end.
+type ConntrackEvent struct {
 	At time.Time
 	Connection
-	Ending *Ending
+	FinalStats *FinalStats
 	// MidStream is true if conntrack has picked up a TCP connection whose start it did not see, or has forgotten.
 	MidStream bool
 	// Masqueraded is true if the node changes the connection's source IP.
@@ -277,19 +277,19 @@ type recordKey struct {
 	isOpen              bool
 	unixNano            int64
 	node                string
-	direction           End
+	direction           Direction
 	protocol            string
 	source, destination netip.AddrPort
 }
 
-// Once iterates over the records in all and skips duplicates, which occur when saved files overlap. It also skips loss
+// Deduplicate iterates over the records in all and skips duplicates, which occur when saved files overlap. It also skips loss
 // records (Lost > 0).
-func Once(all []Record) iter.Seq[Record] {
+func Deduplicate(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		seen := map[recordKey]bool{}
 		for _, r := range all {
 			key := recordKey{
-				max(r.Count, 1), r.Open, r.Time.UnixNano(), r.Node, r.End, r.Protocol,
+				max(r.Count, 1), r.Open, r.Time.UnixNano(), r.Node, r.Direction, r.Protocol,
 				netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port),
 			}
 			if r.Lost > 0 || seen[key] {

@@ -15,14 +15,14 @@ import (
 
 var testTime = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 
-func clientEndpoint() Party {
-	return Party{Address: netip.MustParseAddr("10.244.1.5"), Port: 40000, Who: &Who{
+func clientEndpoint() Endpoint {
+	return Endpoint{Address: netip.MustParseAddr("10.244.1.5"), Port: 40000, Owner: &Owner{
 		Namespace: "shop", Pod: "web-6f9c7-abcde", Labels: map[string]string{"app": "web", "pod-template-hash": "6f9c7"}, Workload: "Deployment/web", Node: "one",
 	}}
 }
 
-func serverEndpoint() Party {
-	return Party{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Who: &Who{
+func serverEndpoint() Endpoint {
+	return Endpoint{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Owner: &Owner{
 		Namespace: "data", Pod: "db-0", Labels: map[string]string{"app": "db"}, Workload: "StatefulSet/db", Node: "two",
 	}}
 }
@@ -30,22 +30,22 @@ func serverEndpoint() Party {
 func allowedRecord() Record {
 	zero := 0
 	return Record{
-		Time: testTime, Node: "two", End: Ingress, Verdict: Allowed, Protocol: "TCP", Source: clientEndpoint(), Destination: serverEndpoint(),
+		Time: testTime, Node: "two", Direction: Ingress, Verdict: Allowed, Protocol: "TCP", Source: clientEndpoint(), Destination: serverEndpoint(),
 		Service: netip.MustParseAddrPort("10.96.0.9:5432"), Count: 1,
-		Why: &Why{Tier: "NetworkPolicy", Policy: "data/db", Rule: &zero, Reason: "ingress rule 0 of data/db"},
+		Decision: &Decision{Tier: "NetworkPolicy", Policy: "data/db", Rule: &zero, Reason: "ingress rule 0 of data/db"},
 	}
 }
 
 func deniedRecord() Record {
 	r := allowedRecord()
-	r.Verdict, r.Why = Denied, &Why{Tier: "NetworkPolicy", IsolatedBy: []string{"data/default-deny", "data/db"}, Reason: "no rule allows it"}
+	r.Verdict, r.Decision = Denied, &Decision{Tier: "NetworkPolicy", IsolatedBy: []string{"data/default-deny", "data/db"}, Reason: "no rule allows it"}
 	return r
 }
 
 // auditedRecord returns an allowed record that a policy in audit mode would deny.
 func auditedRecord() Record {
 	r := allowedRecord()
-	r.Audit = &Audit{Denied, Why{Tier: "NetworkPolicy", IsolatedBy: []string{"data/tried"}, Reason: "no rule would allow it"}}
+	r.Audit = &Audit{Denied, Decision{Tier: "NetworkPolicy", IsolatedBy: []string{"data/tried"}, Reason: "no rule would allow it"}}
 	return r
 }
 
@@ -75,7 +75,7 @@ func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
 		`,"audit":{"verdict":"denied","tier":"NetworkPolicy","isolatedBy":["data/tried"],"reason":"no rule would allow it"},`) {
 		t.Errorf("got %s, %v, want JSON with the audit verdict", text, err)
 	}
-	text, err = json.Marshal(Record{Time: testTime, Node: "two", Lost: 7, Cause: "slow"})
+	text, err = json.Marshal(Record{Time: testTime, Node: "two", Lost: 7, LossCause: "slow"})
 	if want := `{"time":"2026-05-04T12:00:00Z","node":"two","lost":7,"cause":"slow"}`; err != nil || string(text) != want {
 		t.Errorf("loss: %s, %v, want %s", text, err, want)
 	}
@@ -83,16 +83,16 @@ func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
 
 func TestRecordIsFormattedAsShortAndWideText(t *testing.T) {
 	outside, changed := deniedRecord(), deniedRecord()
-	outside.Source = Party{Address: netip.MustParseAddr("2001:db8::1")}
+	outside.Source = Endpoint{Address: netip.MustParseAddr("2001:db8::1")}
 	outside.Count = 1234
-	outside.Destination.Who = &Who{Node: "two"}
-	changed.Specified, changed.Why = Allowed, nil
+	outside.Destination.Owner = &Owner{Node: "two"}
+	changed.PolicyVerdict, changed.Decision = Allowed, nil
 	withDomain := deniedRecord()
-	withDomain.End = Egress
-	withDomain.Why = nil
+	withDomain.Direction = Egress
+	withDomain.Decision = nil
 	withDomain.Service = netip.AddrPort{}
-	withDomain.Destination = Party{Address: netip.MustParseAddr("192.0.2.9"), Port: 443, Domain: "api.example.com"}
-	at := testTime.Local().Format(Clock) + "  "
+	withDomain.Destination = Endpoint{Address: netip.MustParseAddr("192.0.2.9"), Port: 443, Domain: "api.example.com"}
+	at := testTime.Local().Format(TimeLayout) + "  "
 	for _, tt := range []struct{ got, want string }{
 		{allowedRecord().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db"},
 		{auditedRecord().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; audit: would be denied: no rule of data/tried allows it"},
@@ -100,7 +100,7 @@ func TestRecordIsFormattedAsShortAndWideText(t *testing.T) {
 		{outside.String(), at + "2001:db8::1 → node two:5432 TCP/IPv6  denied at ingress: no rule of data/default-deny, data/db allows it ×1234"},
 		{changed.String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress, allowed by the current policies"},
 		{withDomain.Wide(), at + "shop/web-6f9c7-abcde → 192.0.2.9:443 TCP  denied at egress; 10.244.1.5:40000 (Deployment/web on one) → 192.0.2.9:443 (outside; resolved from api.example.com); recorded by two"},
-		{Record{Time: testTime, Node: "two", Verdict: Denied, Lost: 7, Cause: "they came too fast"}.String(), at + "two: 7 records of denied traffic are missing: they came too fast"},
+		{Record{Time: testTime, Node: "two", Verdict: Denied, Lost: 7, LossCause: "they came too fast"}.String(), at + "two: 7 records of denied traffic are missing: they came too fast"},
 		{allowedRecord().Wide(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; 10.244.1.5:40000 (Deployment/web on one) → 10.244.2.7:5432 (StatefulSet/db on two); via 10.96.0.9:5432; ingress rule 0 of data/db; recorded by two"},
 	} {
 		if tt.got != tt.want {
@@ -187,7 +187,7 @@ func TestRingStaysWithinMemoryLimit(t *testing.T) {
 	if got := int(after.HeapAlloc) - int(before.HeapAlloc); got > bytes {
 		t.Errorf("a ring limited to %d bytes uses %d", bytes, got)
 	}
-	records, next, missed := r.After(0)
+	records, next, missed := r.RecordsFrom(0)
 	if next != 100_000 || missed+uint64(len(records)) != next || len(records) < 1000 {
 		t.Errorf("got %d records, %d missed and next position %d, want at least 1000 records and 100000 in total", len(records), missed, next)
 	}
@@ -201,12 +201,12 @@ func TestRingStaysWithinMemoryLimit(t *testing.T) {
 }
 
 // TestRingMergesRepeatsWithinWindow checks that the first record of a flow is stored immediately, and that later
-// identical records are stored as one record with a count, after Window or on Flush.
+// identical records are stored as one record with a count, after MergeWindow or on Flush.
 func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 	r := NewRing(8 << 20)
 	x, seen := allowedRecord(), uint64(0)
 	counts := func() string {
-		records, next, _ := r.After(seen)
+		records, next, _ := r.RecordsFrom(seen)
 		seen = next
 		var out []uint64
 		for _, s := range records {
@@ -225,16 +225,16 @@ func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 		r.Add(x)
 	}
 	expect("at once", "[1]")
-	r.Settle(testTime.Add(Window / 2))
+	r.FlushDue(testTime.Add(MergeWindow / 2))
 	expect("too early", "[]")
-	r.Settle(testTime.Add(Window))
+	r.FlushDue(testTime.Add(MergeWindow))
 	expect("after the window", "[9]")
-	x.Time = testTime.Add(Window + time.Second)
+	x.Time = testTime.Add(MergeWindow + time.Second)
 	r.Add(x)
 	expect("one more", "[]")
 	r.Flush()
 	expect("after Flush", "[1]")
-	r.Settle(testTime.Add(2 * Window))
+	r.FlushDue(testTime.Add(2 * MergeWindow))
 	other := x
 	other.Destination.Port++
 	r.Add(other)
@@ -248,18 +248,18 @@ func TestConnectionCloseUpdatesMatchingRecord(t *testing.T) {
 	r := NewRing(8 << 20)
 	x := allowedRecord()
 	r.Add(x)
-	over := Event{At: testTime.Add(time.Minute), Ending: &Ending{Answered: true, Packets: 5, Bytes: 500}, Connection: Connection{
+	over := ConntrackEvent{At: testTime.Add(time.Minute), FinalStats: &FinalStats{Answered: true, Packets: 5, Bytes: 500}, Connection: Connection{
 		6, netip.AddrPortFrom(x.Source.Address, x.Source.Port), netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service,
 	}}
 	other := over
-	other.Source, other.Ending = netip.MustParseAddrPort("10.244.1.5:1"), &Ending{}
-	r.End(Ingress, other)
-	r.End(Egress, other)
-	r.End(Ingress, over)
+	other.Source, other.FinalStats = netip.MustParseAddrPort("10.244.1.5:1"), &FinalStats{}
+	r.SetFinalStats(Ingress, other)
+	r.SetFinalStats(Egress, other)
+	r.SetFinalStats(Ingress, over)
 	over.At = testTime.Add(time.Hour)
-	r.End(Ingress, over)
-	records, _, _ := r.After(0)
-	if got := records[0].Ending; got == nil || *got != (Ending{true, time.Minute, 5, 500}) {
+	r.SetFinalStats(Ingress, over)
+	records, _, _ := r.RecordsFrom(0)
+	if got := records[0].FinalStats; got == nil || *got != (FinalStats{true, time.Minute, 5, 500}) {
 		t.Errorf("got ending %+v, want answered, 1m, 5 packets and 500 bytes", got)
 	}
 	if len(r.openConnections) > 0 {
@@ -276,7 +276,7 @@ func TestRingFindsPositionOfNthNewestMatchingRecord(t *testing.T) {
 	}
 	even := func(x *Record) bool { return x.Destination.Port%2 == 0 }
 	for n, want := range map[int]uint64{0: 10, 1: 8, 2: 6, 5: 0, 50: 0} {
-		if got := r.Back(n, even); got != want {
+		if got := r.PositionOfLast(n, even); got != want {
 			t.Errorf("back %d: %d, want %d", n, got, want)
 		}
 	}
@@ -295,7 +295,7 @@ func TestWorkloadIsDerivedFromControllerLabels(t *testing.T) {
 		{"kith-x7k2p", map[string]string{labelControllerRevisionHash: "5d8"}, "DaemonSet/kith"},
 		{"alone", nil, ""},
 	} {
-		if got := Workload(tt.pod, tt.labels); got != tt.want {
+		if got := InferWorkload(tt.pod, tt.labels); got != tt.want {
 			t.Errorf("%s: %q, want %q", tt.pod, got, tt.want)
 		}
 	}
@@ -322,7 +322,7 @@ func FuzzParseSelector(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, text string) {
 		if s, err := ParseSelector(text); err == nil {
 			s(clientEndpoint())
-			s(Party{})
+			s(Endpoint{})
 		}
 	})
 }
@@ -341,7 +341,7 @@ func TestLinesAndTotalsDistinguishIPFamilies(t *testing.T) {
 	var totals Totals
 	totals.Add(ipv6)
 	totals.Add(allowedRecord())
-	got, _ := json.Marshal(totals.Most(0))
+	got, _ := json.Marshal(totals.Top(0))
 	if strings.Count(string(got), `"protocol":"TCP"`) != 2 || strings.Count(string(got), `"ipv6":`) != 1 {
 		t.Errorf("got %s, want two totals, of which one has the field ipv6", got)
 	}
@@ -351,7 +351,7 @@ func TestOnceKeepsTheRepeatsOfSimultaneousConnections(t *testing.T) {
 	first := Record{Time: time.Unix(1, 0), Count: 1}
 	for _, repeats := range []Record{{Time: first.Time, Count: 3}, {Time: first.Time, Count: 1, Open: true}} {
 		want := []Record{first, repeats}
-		if got := slices.Collect(Once(slices.Repeat(want, 2))); !slices.Equal(got, want) {
+		if got := slices.Collect(Deduplicate(slices.Repeat(want, 2))); !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}

@@ -103,15 +103,15 @@ func (f Filter) fieldMatchers() (all []Matcher, err error) {
 			all = append(all, m)
 		}
 	}
-	either := func(pattern string, text func(Party) string) Matcher {
+	either := func(pattern string, text func(Endpoint) string) Matcher {
 		matches := qualifiedNameGlob(pattern)
 		return func(r *Record) bool { return matches(text(r.Source)) || matches(text(r.Destination)) }
 	}
 	add(protocol != "", func(r *Record) bool { return r.Protocol == protocol })
 	add(f.Port != 0, func(r *Record) bool { return r.Destination.Port == f.Port || r.Service.Port() == f.Port })
-	add(f.Namespace != "", either(f.Namespace, Party.PodNamespace))
-	add(f.Pod != "", either(f.Pod, Party.QualifiedPodName))
-	add(f.Workload != "", either(f.Workload, Party.workload))
+	add(f.Namespace != "", either(f.Namespace, Endpoint.PodNamespace))
+	add(f.Pod != "", either(f.Pod, Endpoint.QualifiedPodName))
+	add(f.Workload != "", either(f.Workload, Endpoint.workload))
 	add(f.Policy != "", f.policyMatcher())
 	from, err := parseSelectors(f.From)
 	if err != nil {
@@ -123,7 +123,7 @@ func (f Filter) fieldMatchers() (all []Matcher, err error) {
 	}
 	add(len(from) > 0, func(r *Record) bool { return r.Source.matchesAny(from) })
 	add(len(to) > 0, func(r *Record) bool {
-		enabled := Party{Address: r.Service.Addr()}
+		enabled := Endpoint{Address: r.Service.Addr()}
 		return r.Destination.matchesAny(to) || enabled.Address.IsValid() && enabled.matchesAny(to)
 	})
 	return all, nil
@@ -132,7 +132,7 @@ func (f Filter) fieldMatchers() (all []Matcher, err error) {
 // canonicalProtocol converts a protocol name or number to the name used in records. Empty text is valid and yields "".
 func canonicalProtocol(text string) (name string, ok bool) {
 	for n := range 256 {
-		name = Connection{Protocol: uint8(n)}.Name()
+		name = Connection{Protocol: uint8(n)}.ProtocolName()
 		if strings.EqualFold(text, name) || text == strconv.Itoa(n) {
 			return name, true
 		}
@@ -142,8 +142,10 @@ func canonicalProtocol(text string) (name string, ok bool) {
 
 func (f Filter) policyMatcher() Matcher {
 	matches := qualifiedNameGlob(f.Policy)
-	names := func(w *Why) bool { return matches(w.Policy) || slices.ContainsFunc(w.IsolatedBy, matches) }
-	return func(r *Record) bool { return r.Why != nil && names(r.Why) || r.Audit != nil && names(&r.Audit.Why) }
+	names := func(w *Decision) bool { return matches(w.Policy) || slices.ContainsFunc(w.IsolatedBy, matches) }
+	return func(r *Record) bool {
+		return r.Decision != nil && names(r.Decision) || r.Audit != nil && names(&r.Audit.Decision)
+	}
 }
 
 // qualifiedNameGlob returns a wildcard matcher for qualified names such as namespace/name or kind/name. A pattern
@@ -156,30 +158,30 @@ func qualifiedNameGlob(pattern string) func(string) bool {
 	return func(s string) bool { return s != "" && matches(s[strings.LastIndexByte(s, '/')+1:]) }
 }
 
-// PodNamespace returns Namespace, or "" if Who is nil.
-func (p Party) PodNamespace() string {
-	if p.Who == nil {
+// PodNamespace returns Namespace, or "" if Owner is nil.
+func (p Endpoint) PodNamespace() string {
+	if p.Owner == nil {
 		return ""
 	}
 	return p.Namespace
 }
 
 // QualifiedPodName returns "namespace/name", or "" if p is not a known pod.
-func (p Party) QualifiedPodName() string {
-	if p.Who == nil || p.Pod == "" {
+func (p Endpoint) QualifiedPodName() string {
+	if p.Owner == nil || p.Pod == "" {
 		return ""
 	}
 	return p.Namespace + "/" + p.Pod
 }
 
-func (p Party) workload() string {
-	if p.Who == nil {
+func (p Endpoint) workload() string {
+	if p.Owner == nil {
 		return ""
 	}
 	return p.Workload
 }
 
-func (p Party) matchesAny(by []Selector) bool {
+func (p Endpoint) matchesAny(by []Selector) bool {
 	return slices.ContainsFunc(by, func(s Selector) bool { return s(p) })
 }
 

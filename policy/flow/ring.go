@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// Window is the period during which repeats of a record are merged. The first record is stored immediately. Its repeats
+// MergeWindow is the period during which repeats of a record are merged. The first record is stored immediately. Its repeats
 // are stored as one record when the period ends.
-const Window = 5 * time.Second
+const MergeWindow = 5 * time.Second
 
 // The sizeOf constants estimate memory use in bytes, including each item's share of the Ring's indexes.
 const (
-	sizeOfRecord       = 1000
-	sizeOfEndpointInfo = 256
-	sizeOfPolicyReason = 192
-	sizeOfLabel        = 64
+	sizeOfRecord   = 1000
+	sizeOfOwner    = 256
+	sizeOfDecision = 192
+	sizeOfLabel    = 64
 	// maxRepeatGroups limits the distinct flows whose repeats are being merged. Repeats of further flows are stored
 	// individually.
 	maxRepeatGroups   = 2048
@@ -37,7 +37,7 @@ type Ring struct {
 
 // repeatKey holds the fields that must be equal for records to be merged.
 type repeatKey struct {
-	direction                     End // the side of the connection that was recorded: egress or ingress
+	direction                     Direction // the side of the connection that was recorded: egress or ingress
 	verdict, policyVerdict        Verdict
 	protocol                      string
 	source                        netip.Addr
@@ -46,7 +46,7 @@ type repeatKey struct {
 	resetCause                    string
 	domain, aliases, otherDomains string
 	domainExpired                 bool
-	policyReason                  *Why
+	decision                      *Decision
 	audit                         *Audit
 	gateway                       *Gateway
 }
@@ -67,7 +67,7 @@ func NewRing(bytes int) *Ring {
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.ResetCause, x.Destination.Domain, x.Destination.Aliases, x.Destination.OtherDomains, x.Destination.DomainExpired, x.Why, x.Audit, x.EgressGateway}
+	g := repeatKey{x.Direction, x.Verdict, x.PolicyVerdict, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.ResetCause, x.Destination.Domain, x.Destination.Aliases, x.Destination.OtherDomains, x.Destination.DomainExpired, x.Decision, x.Audit, x.EgressGateway}
 	before := r.repeatGroups[g]
 	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)
@@ -77,7 +77,7 @@ func (r *Ring) Add(x Record) {
 		r.push(before.merged)
 	}
 	if before != nil || len(r.repeatGroups) < maxRepeatGroups {
-		r.repeatGroups[g] = &pendingRepeats{windowEnd: x.Time.Add(Window)}
+		r.repeatGroups[g] = &pendingRepeats{windowEnd: x.Time.Add(MergeWindow)}
 	}
 	first := x
 	r.push(&first)
@@ -88,29 +88,29 @@ func (r *Ring) Add(x Record) {
 
 // connectionKey identifies one direction of a connection, in order to find its record when the connection ends.
 type connectionKey struct {
-	direction                    End
+	direction                    Direction
 	protocol                     string
 	source, destination, service netip.AddrPort
 }
 
 func (r *Record) connectionKey() connectionKey {
 	return connectionKey{
-		r.End, r.Protocol, netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port), r.Service,
+		r.Direction, r.Protocol, netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port), r.Service,
 	}
 }
 
-// End attaches the final statistics from the conntrack destroy event e to the connection's record for direction at. It
+// SetFinalStats attaches the final statistics from the conntrack destroy event e to the connection's record for direction at. It
 // does nothing if the record is no longer stored.
-func (r *Ring) End(at End, e Event) {
-	name := connectionKey{at, e.Name(), e.Source, e.Destination, e.Service}
+func (r *Ring) SetFinalStats(at Direction, e ConntrackEvent) {
+	name := connectionKey{at, e.ProtocolName(), e.Source, e.Destination, e.Service}
 	x := r.openConnections[name]
 	if x == nil {
 		return
 	}
 	delete(r.openConnections, name)
-	ending := *e.Ending
-	ending.Duration = e.At.Sub(x.Time)
-	x.Ending = &ending
+	stats := *e.FinalStats
+	stats.Duration = e.At.Sub(x.Time)
+	x.FinalStats = &stats
 }
 
 func (r *pendingRepeats) add(x Record) {
@@ -123,9 +123,9 @@ func (r *pendingRepeats) add(x Record) {
 	r.merged.Count++
 }
 
-// Settle stores the merged repeats of every flow whose merge window has ended. It reports whether any windows are still
-// open, in which case the caller must call Settle again later.
-func (r *Ring) Settle(now time.Time) bool {
+// FlushDue stores the merged repeats of every flow whose merge window has ended. It reports whether any windows are still
+// open, in which case the caller must call FlushDue again later.
+func (r *Ring) FlushDue(now time.Time) bool {
 	for g, repeats := range r.repeatGroups {
 		switch {
 		case now.Before(repeats.windowEnd):
@@ -133,7 +133,7 @@ func (r *Ring) Settle(now time.Time) bool {
 			delete(r.repeatGroups, g)
 		default:
 			r.push(repeats.merged)
-			r.repeatGroups[g] = &pendingRepeats{windowEnd: now.Add(Window)}
+			r.repeatGroups[g] = &pendingRepeats{windowEnd: now.Add(MergeWindow)}
 		}
 	}
 	return len(r.repeatGroups) > 0
@@ -149,8 +149,8 @@ func (r *Ring) Flush() {
 	}
 }
 
-// Lose stores a loss record, which tells readers how many records are missing.
-func (r *Ring) Lose(missing Record) { r.push(&missing) }
+// AddLoss stores a loss record, which tells readers how many records are missing.
+func (r *Ring) AddLoss(missing Record) { r.push(&missing) }
 
 // push appends a record, and drops the oldest ones until the ring is within its limit.
 func (r *Ring) push(x *Record) {
@@ -195,13 +195,13 @@ type sharedValue interface{ size() int }
 // sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why), audit verdict and egress
 // gateway. Missing values are nil.
 func (r *Record) sharedValues() (all [5]sharedValue) {
-	for i, w := range []*Who{r.Source.Who, r.Destination.Who} {
+	for i, w := range []*Owner{r.Source.Owner, r.Destination.Owner} {
 		if w != nil {
 			all[i] = w
 		}
 	}
-	if r.Why != nil {
-		all[2] = r.Why
+	if r.Decision != nil {
+		all[2] = r.Decision
 	}
 	if r.Audit != nil {
 		all[3] = r.Audit
@@ -212,29 +212,29 @@ func (r *Record) sharedValues() (all [5]sharedValue) {
 	return all
 }
 
-func (p Party) sizeOfNames() int { return len(p.Domain) + len(p.Aliases) + len(p.OtherDomains) }
+func (p Endpoint) sizeOfNames() int { return len(p.Domain) + len(p.Aliases) + len(p.OtherDomains) }
 
-func (g *Gateway) size() int { return sizeOfEndpointInfo + len(g.Name) + len(g.Node) }
+func (g *Gateway) size() int { return sizeOfOwner + len(g.Name) + len(g.Node) }
 
-func (w *Who) size() int {
-	n := sizeOfEndpointInfo + len(w.Namespace) + len(w.Pod) + len(w.Workload) + len(w.Node)
+func (w *Owner) size() int {
+	n := sizeOfOwner + len(w.Namespace) + len(w.Pod) + len(w.Workload) + len(w.Node)
 	for k, v := range w.Labels {
 		n += sizeOfLabel + len(k) + len(v)
 	}
 	return n
 }
 
-func (w *Why) size() int {
-	n := sizeOfPolicyReason + len(w.Policy) + len(w.Reason)
+func (w *Decision) size() int {
+	n := sizeOfDecision + len(w.Policy) + len(w.Reason)
 	for _, p := range w.IsolatedBy {
 		n += sizeOfLabel + len(p)
 	}
 	return n
 }
 
-// After returns the records from the given position on, the position after them, and the number of requested records
+// RecordsFrom returns the records from the given position on, the position after them, and the number of requested records
 // that were already dropped.
-func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
+func (r *Ring) RecordsFrom(position uint64) (records []Record, next, missed uint64) {
 	if position < r.evictedCount {
 		missed, position = r.evictedCount-position, r.evictedCount
 	}
@@ -248,9 +248,9 @@ func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
 // All iterates over the stored records, oldest first. The caller must not modify them.
 func (r *Ring) All() iter.Seq[*Record] { return slices.Values(r.records) }
 
-// Back returns the position at which a reader must start in order to get the newest n matching records. If fewer than n
+// PositionOfLast returns the position at which a reader must start in order to get the newest n matching records. If fewer than n
 // match, it returns the position of the oldest record.
-func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
+func (r *Ring) PositionOfLast(n int, matches func(*Record) bool) uint64 {
 	for i := len(r.records) - 1; i >= 0; i-- {
 		if n == 0 {
 			return r.evictedCount + uint64(i) + 1
@@ -270,5 +270,5 @@ func (r *Ring) OldestTime() time.Time {
 	return r.records[0].Time
 }
 
-// Oldest returns the position of the oldest record.
-func (r *Ring) Oldest() uint64 { return r.evictedCount }
+// OldestPosition returns the position of the oldest record.
+func (r *Ring) OldestPosition() uint64 { return r.evictedCount }

@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/internal/names"
 )
 
-// Selector reports whether an endpoint of a flow (a Party) matches.
-type Selector func(Party) bool
+// Selector reports whether an endpoint of a flow (a Endpoint) matches.
+type Selector func(Endpoint) bool
 
 // ParseSelector parses an endpoint selector: a namespace, NS/NAME, LABELS, NS/LABELS, an IP or a CIDR. Names may
 // contain the wildcard *.
@@ -16,23 +16,23 @@ type Selector func(Party) bool
 // Agents of all releases accept these forms in a Query, so the CLI translates other names into them. svc/db is
 // therefore the pod db in the namespace svc.
 func ParseSelector(text string) (Selector, error) {
-	n, err := names.Parse(text, names.Syntax{Word: names.Namespace, IsNamespace: func(string) bool { return true }})
+	n, err := names.Parse(text, names.Syntax{Unqualified: names.Namespace, IsNamespace: func(string) bool { return true }})
 	switch {
 	case err != nil:
 		return nil, err
 	case n.Kind == names.IP:
-		return func(p Party) bool { return p.Address == n.Addr }, nil
+		return func(p Endpoint) bool { return p.Address == n.Addr }, nil
 	case n.Kind == names.CIDR:
-		return func(p Party) bool { return n.Prefix.Contains(p.Address) }, nil
+		return func(p Endpoint) bool { return n.Prefix.Contains(p.Address) }, nil
 	case n.Kind != names.Labels && strings.Count(text, "/") > 1:
 		return nil, errors.New("use a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network")
 	case n.Kind == names.Labels || n.Kind == names.Namespace:
-		return func(p Party) bool {
+		return func(p Endpoint) bool {
 			return p.QualifiedPodName() != "" && n.Matches(names.Object{Kind: names.Pod, Namespace: p.Namespace, Labels: p.Labels})
 		}, nil
 	}
 	matches := Glob(text)
-	return func(p Party) bool { return p.QualifiedPodName() != "" && matches(p.QualifiedPodName()) }, nil
+	return func(p Endpoint) bool { return p.QualifiedPodName() != "" && matches(p.QualifiedPodName()) }, nil
 }
 
 // Glob returns a matcher for pattern, in which * matches any string.

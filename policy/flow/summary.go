@@ -9,7 +9,7 @@ import (
 )
 
 // Summary marks a Record that represents all connections of one kind in a namespace's traffic history. Such a record
-// has no Node, Why or source port, its Count is a lower bound, and its last connection may be hours later than its
+// has no Node, Decision or source port, its Count is a lower bound, and its last connection may be hours later than its
 // Time.
 type Summary struct {
 	First    time.Time // time of the first connection
@@ -23,11 +23,11 @@ type Summary struct {
 	Services string
 }
 
-// PartySummary marks a Party that represents a whole workload or several IPs.
+// EndpointSummary marks a Endpoint that represents a whole workload or several IPs.
 //
-// For a workload, Who.Pod is not the name of a real pod, but kind/name with an optional suffix after a space.
-// Party.Address is then a placeholder in the pod network.
-type PartySummary struct {
+// For a workload, Owner.Pod is not the name of a real pod, but kind/name with an optional suffix after a space.
+// Endpoint.Address is then a placeholder in the pod network.
+type EndpointSummary struct {
 	// Name describes a party that is not a workload, such as "API server" or a domain name.
 	Name string
 	// CIDRs contain all IPs that the party may have had.
@@ -47,8 +47,8 @@ func (r Record) IsLongLived() bool {
 }
 
 // OmitsLabel reports whether the party's pods may have had a label with this key whose value was not recorded.
-func (p Party) OmitsLabel(key string) bool {
-	if p.Summary == nil || p.Who == nil {
+func (p Endpoint) OmitsLabel(key string) bool {
+	if p.Summary == nil || p.Owner == nil {
 		return false
 	}
 	_, recorded := p.Labels[key]
@@ -60,7 +60,7 @@ func SplitByCIDR(all []Record) []Record {
 	out := make([]Record, 0, len(all))
 	for _, r := range all {
 		peer, subject := &r.Source, &r.Destination
-		if r.End == Egress {
+		if r.Direction == Egress {
 			peer, subject = subject, peer
 		}
 		if peer.Summary == nil || len(peer.Summary.CIDRs) < 2 || peer.QualifiedPodName() != "" {
@@ -81,7 +81,7 @@ func SplitByCIDR(all []Record) []Record {
 }
 
 // useFamilyOf gives a summarized workload its placeholder IP of the same family as other.
-func (p *Party) useFamilyOf(other netip.Addr) {
+func (p *Endpoint) useFamilyOf(other netip.Addr) {
 	if p.Summary == nil || p.Address.Is4() == other.Is4() {
 		return
 	}
@@ -94,7 +94,7 @@ func (p *Party) useFamilyOf(other netip.Addr) {
 
 // PlaceholderIP returns the IP of a summarized workload at one end of a connection. It is near the top of the pod
 // network, which is allocated to a node last.
-func PlaceholderIP(podNetwork netip.Prefix, at End) netip.Addr {
+func PlaceholderIP(podNetwork netip.Prefix, at Direction) netip.Addr {
 	last := netipx.PrefixLastIP(podNetwork)
 	if at == Egress {
 		return last.Prev().Prev()

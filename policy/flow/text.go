@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// Clock is the time layout of text output. It omits the date, which only the JSON form has.
-const Clock = "15:04:05.000"
+// TimeLayout is the time layout of text output. It omits the date, which only the JSON form has.
+const TimeLayout = "15:04:05.000"
 
 // String formats the record as one line: time, source, destination, verdict and policy.
 func (r Record) String() string {
-	at := r.Time.Local().Format(Clock)
-	if r.LostIn != "" {
-		r.Node = r.LostIn + " on " + r.Node
+	at := r.Time.Local().Format(TimeLayout)
+	if r.LostInNamespace != "" {
+		r.Node = r.LostInNamespace + " on " + r.Node
 	}
 	if r.Lost > 0 {
-		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, cmp.Or(r.Verdict, "firewall"), r.Cause)
+		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, cmp.Or(r.Verdict, "firewall"), r.LossCause)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.stringWithPort(), Total{Protocol: r.Protocol, IPv6: r.IsIPv6()}.ProtocolText(), r.decisionText())
@@ -36,16 +36,16 @@ func (r Record) String() string {
 	} else if g != nil && r.Verdict != Denied {
 		fmt.Fprintf(&b, ", but dropped: EgressGateway %s is unavailable", g.Name)
 	}
-	if r.Ending != nil && !r.Answered {
+	if r.FinalStats != nil && !r.Answered {
 		b.WriteString(", no reply")
 	}
-	if r.Specified != "" {
-		fmt.Fprintf(&b, ", %s by the current policies", r.Specified)
+	if r.PolicyVerdict != "" {
+		fmt.Fprintf(&b, ", %s by the current policies", r.PolicyVerdict)
 	}
 	if r.Stray != "" && r.Stray != StrayOutdated {
 		b.WriteString("; " + r.Stray.Description())
 	}
-	if r.Heard {
+	if r.FromNotice {
 		fmt.Fprintf(&b, ", reported by %s", r.Node)
 	}
 	return b.String()
@@ -65,13 +65,13 @@ func (r Record) Wide() string {
 	if r.Service.IsValid() {
 		parts = append(parts, "via "+r.Service.String())
 	}
-	if r.Ending != nil {
+	if r.FinalStats != nil {
 		parts = append(parts, "for "+r.Duration.Round(time.Millisecond).String())
 	}
-	if r.Ending != nil && r.Packets > 0 {
+	if r.FinalStats != nil && r.Packets > 0 {
 		parts = append(parts, fmt.Sprintf("%d packets, %d bytes", r.Packets, r.Bytes))
 	}
-	if r.Why != nil && r.Reason != "" {
+	if r.Decision != nil && r.Reason != "" {
 		parts = append(parts, r.Reason)
 	}
 	if r.Audit != nil {
@@ -83,12 +83,12 @@ func (r Record) Wide() string {
 // decisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
 func (r Record) decisionText() string {
 	switch {
-	case r.Verdict == Reset && r.End == Egress:
+	case r.Verdict == Reset && r.Direction == Egress:
 		return "reset sent to the client: " + r.ResetCause
 	case r.Verdict == Reset:
 		return "reset sent to the server: " + r.ResetCause
 	}
-	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.policySuffix())
+	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.Direction, r.policySuffix())
 	if r.Firewall != "" {
 		s = fmt.Sprintf("%s at the node firewall%s", r.Verdict, r.policySuffix())
 	}
@@ -103,7 +103,7 @@ func (r Record) decisionText() string {
 
 // policySuffix returns the text that is printed after a verdict, such as " by data/db". It names the deciding policy or
 // the isolating policies, and is empty if there are none.
-func (w *Why) policySuffix() string {
+func (w *Decision) policySuffix() string {
 	switch {
 	case w == nil:
 	case w.Policy != "":
@@ -115,39 +115,39 @@ func (w *Why) policySuffix() string {
 }
 
 // String returns the endpoint's pod name, node name or IP.
-func (p Party) String() string {
+func (p Endpoint) String() string {
 	switch {
 	case p.Summary != nil && p.Summary.Name != "":
 		return p.Summary.Name
 	case p.QualifiedPodName() != "":
 		return p.QualifiedPodName()
-	case p.Who != nil:
+	case p.Owner != nil:
 		return "node " + p.Node
 	}
 	return p.Address.String()
 }
 
-func (p Party) stringWithPort() string {
+func (p Endpoint) stringWithPort() string {
 	if p.Port == 0 {
 		return p.String()
 	}
-	if p.Who == nil {
+	if p.Owner == nil {
 		return netip.AddrPortFrom(p.Address, p.Port).String()
 	}
 	return fmt.Sprintf("%s:%d", p, p.Port)
 }
 
-func (p Party) wideString() string {
+func (p Endpoint) wideString() string {
 	s := p.Address.String()
 	if p.Port != 0 {
 		s = netip.AddrPortFrom(p.Address, p.Port).String()
 	}
 	switch {
-	case p.Who == nil && p.DomainExpired:
+	case p.Owner == nil && p.DomainExpired:
 		return fmt.Sprintf("%s (outside; expired DNS answer for %s)", s, p.Domain)
-	case p.Who == nil && p.Domain != "":
+	case p.Owner == nil && p.Domain != "":
 		return fmt.Sprintf("%s (outside; resolved from %s)", s, strings.Join(p.Domains(), ", "))
-	case p.Who == nil:
+	case p.Owner == nil:
 		return s + " (outside)"
 	case p.Pod == "":
 		return fmt.Sprintf("%s (node %s)", s, p.Node)

@@ -10,9 +10,9 @@ const (
 	labelControllerRevisionHash = "controller-revision-hash" // set on both DaemonSet and StatefulSet pods
 )
 
-// Workload infers a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than its
+// InferWorkload infers a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than its
 // ReplicaSet, and "" if no built-in controller created the pod.
-func Workload(pod string, labels map[string]string) string {
+func InferWorkload(pod string, labels map[string]string) string {
 	trimLastSegment := func(s string) string { return s[:max(strings.LastIndexByte(s, '-'), 0)] }
 	hash, replicated := labels[labelPodTemplateHash]
 	_, revised := labels[labelControllerRevisionHash]

@@ -14,7 +14,7 @@ const (
 	maxEntriesPerNamespace = 4 * maxEntriesPerPod
 	// maxEntriesPerSet limits the number of entries that all pods together have in one nftables set. Only the sets of
 	// ClusterNetworkPolicies, which namespaces share, can reach it.
-	maxEntriesPerSet = ruleset.LearnedSize - 1024
+	maxEntriesPerSet = ruleset.DynamicSetSize - 1024
 	// maxEvictBatch limits the number of entries evicted at once. Choosing entries requires scanning and sorting a
 	// pod's cache, so they are evicted in batches to spread that cost.
 	maxEvictBatch = 256
@@ -124,7 +124,7 @@ func (t *Tracker) evictHalfOf(surplus int, from *podCache, set string) bool {
 		return cmp.Or(from.entries[a].expiresAt.Compare(from.entries[b].expiresAt), cmp.Compare(a.Key.Low, b.Key.Low))
 	})
 	all = all[:min(surplus/2, maxEvictBatch, len(all))]
-	t.forget(all)
+	t.removeFromKernel(all)
 	for _, e := range all {
 		from.remove(e)
 	}
@@ -132,8 +132,8 @@ func (t *Tracker) evictHalfOf(surplus int, from *podCache, set string) bool {
 	return true
 }
 
-func (t *Tracker) forget(elements []ruleset.ElementChange) {
-	if err := t.sets.Forget(elements); err != nil {
+func (t *Tracker) removeFromKernel(elements []ruleset.ElementChange) {
+	if err := t.sets.Delete(elements); err != nil {
 		t.log.Error("failed to remove DNS-learned IPs; they remain allowed until they expire", "error", err)
 	}
 }

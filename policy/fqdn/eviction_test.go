@@ -20,14 +20,14 @@ import (
 // clears them.
 type sizeLimitedSets map[string]map[ruleset.ElementChange]time.Time
 
-func (s sizeLimitedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (s sizeLimitedSets) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	for e, lifetime := range elements {
 		set := s[e.Set]
 		if set == nil {
 			set = map[ruleset.ElementChange]time.Time{}
 			s[e.Set] = set
 		}
-		if _, there := set[e]; !there && len(set) >= ruleset.LearnedSize {
+		if _, there := set[e]; !there && len(set) >= ruleset.DynamicSetSize {
 			return errors.New("the set is full")
 		}
 		set[e] = time.Now().Add(lifetime)
@@ -35,7 +35,7 @@ func (s sizeLimitedSets) Learn(_ context.Context, elements map[ruleset.ElementCh
 	return nil
 }
 
-func (s sizeLimitedSets) Forget(elements []ruleset.ElementChange) error {
+func (s sizeLimitedSets) Delete(elements []ruleset.ElementChange) error {
 	for _, e := range elements {
 		delete(s[e.Set], e)
 	}
@@ -49,13 +49,13 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20
 		p := sizeLimitedSets{}
 		l := New(slog.New(slog.DiscardHandler), p, nil)
-		listeners := map[netip.Addr]compile.Listener{}
+		clients := map[netip.Addr]compile.DNSClient{}
 		at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i)}) }
 		for i := range pods {
-			listeners[at(i)] = compile.Listener{Interface: fmt.Sprint("kith", i), Namespace: fmt.Sprint("n", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
+			clients[at(i)] = compile.DNSClient{Interface: fmt.Sprint("kith", i), Namespace: fmt.Sprint("n", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
 		}
-		l.Listen(listeners)
-		countLearned := func(pod int, records []dns.Telling) (n int) {
+		l.SetClients(clients)
+		countLearned := func(pod int, records []dns.Record) (n int) {
 			for _, x := range records {
 				if _, ok := p[compile.AnswerElement(domain, at(pod), x.Address).Set][compile.AnswerElement(domain, at(pod), x.Address)]; ok {
 					n++
@@ -69,7 +69,7 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 			}
 		}
 		for i := greedy; i < pods; i++ {
-			for _, records := range [][]dns.Telling{manyRecords(0, 500), manyRecords(1000, 1)} {
+			for _, records := range [][]dns.Record{manyRecords(0, 500), manyRecords(1000, 1)} {
 				if l.handleResponse(t.Context(), at(i), records); countLearned(i, records) != len(records) {
 					t.Fatalf("pod %d learned %d IPs, want %d", i, countLearned(i, records), len(records))
 				}
@@ -87,7 +87,7 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 		if resolveMany(t, l, at(0), manyRecords(0, maxEntriesPerPod)); countLearned(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
 			t.Errorf("after expiry, a pod learned %d IPs, want maxEntriesPerPod", countLearned(0, manyRecords(0, maxEntriesPerPod)))
 		}
-		l.Listen(nil)
+		l.SetClients(nil)
 		if len(l.counts.bySet)+len(l.podCaches)+len(l.namespaceCaches) > 0 {
 			t.Errorf("without pods: got counts %v, want none and no caches", l.counts)
 		}

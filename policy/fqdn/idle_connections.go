@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// An element in a set of open connections expires ruleset.ActiveFor after the last packet, but conntrack keeps an idle
+// An element in a set of open connections expires ruleset.DynamicSetTimeout after the last packet, but conntrack keeps an idle
 // TCP connection for days. Every renewInterval, the tracker therefore renews the elements that have less than
 // renewBelow left and still have a conntrack entry. The difference between the two is how long the agent may be down.
 // It also leaves room for retries, because a dump of a changing set can miss an element.
@@ -27,7 +27,7 @@ const (
 
 // ConntrackTable lists the node's conntrack entries.
 type ConntrackTable interface {
-	Each(func(conntrack.Connection, func() conntrack.Name)) error
+	Each(func(conntrack.Connection, func() conntrack.EntryKey)) error
 }
 
 // KeepIdleConnections makes domain rules allow an idle connection for as long as table has its entry. It must be called
@@ -54,7 +54,7 @@ func (t *Tracker) renewIdleConnections(ctx context.Context, reader SetReader) er
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		due, err := reader.Remaining(set)
+		due, err := reader.RemainingTimeouts(set)
 		failed = errors.Join(failed, err)
 		maps.DeleteFunc(due, func(_ ruleset.ElementChange, left time.Duration) bool { return left >= renewBelow })
 		if len(due) == 0 {
@@ -75,11 +75,11 @@ func (t *Tracker) renewIdleConnections(ctx context.Context, reader SetReader) er
 // podsAndOpenConnectionSets returns the IPs of the pods with domain rules, and their domains' sets of open connections.
 func (t *Tracker) podsAndOpenConnectionSets() (pods map[netip.Addr]bool, sets map[string]bool) {
 	t.mu.Lock()
-	listeners := maps.Clone(t.monitoredPods)
+	clients := maps.Clone(t.monitoredPods)
 	t.mu.Unlock()
 	pods, sets = map[netip.Addr]bool{}, map[string]bool{}
-	for address, listener := range listeners {
-		for _, answerSet := range listener.Sets() {
+	for address, client := range clients {
+		for _, answerSet := range client.Sets() {
 			pods[address] = true
 			sets[compile.OpenConnectionElement(ruleset.ElementChange{Set: answerSet}).Set] = true
 		}
@@ -90,9 +90,9 @@ func (t *Tracker) podsAndOpenConnectionSets() (pods map[netip.Addr]bool, sets ma
 // connectedPairs returns the IPs of the conntrack entries whose client is one of pods.
 func (t *Tracker) connectedPairs(pods map[netip.Addr]bool) (map[ipPair]bool, error) {
 	pairs := map[ipPair]bool{}
-	err := t.conntrack.Each(func(c conntrack.Connection, _ func() conntrack.Name) {
-		if pods[c.Opener] {
-			pairs[ipPair{c.Opener, c.Answerer}] = true
+	err := t.conntrack.Each(func(c conntrack.Connection, _ func() conntrack.EntryKey) {
+		if pods[c.ClientIP] {
+			pairs[ipPair{c.ClientIP, c.ServerIP}] = true
 		}
 	})
 	return pairs, err
@@ -102,9 +102,9 @@ func (t *Tracker) connectedPairs(pods map[netip.Addr]bool) (map[ipPair]bool, err
 func (t *Tracker) renew(ctx context.Context, elements []ruleset.ElementChange) error {
 	timeouts := map[ruleset.ElementChange]time.Duration{}
 	for _, e := range elements {
-		timeouts[e] = ruleset.ActiveFor
+		timeouts[e] = ruleset.DynamicSetTimeout
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.sets.Learn(ctx, timeouts)
+	return t.sets.AddWithTimeout(ctx, timeouts)
 }

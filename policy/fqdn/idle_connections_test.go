@@ -28,7 +28,7 @@ func newIdleKernel() *idleKernel {
 	return &idleKernel{expiresAt: map[ruleset.ElementChange]time.Time{}}
 }
 
-func (k *idleKernel) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (k *idleKernel) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for e, timeout := range elements {
@@ -37,9 +37,9 @@ func (k *idleKernel) Learn(_ context.Context, elements map[ruleset.ElementChange
 	return nil
 }
 
-func (*idleKernel) Forget([]ruleset.ElementChange) error { return nil }
+func (*idleKernel) Delete([]ruleset.ElementChange) error { return nil }
 
-func (k *idleKernel) Remaining(set string) (map[ruleset.ElementChange]time.Duration, error) {
+func (k *idleKernel) RemainingTimeouts(set string) (map[ruleset.ElementChange]time.Duration, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.reads++
@@ -52,7 +52,7 @@ func (k *idleKernel) Remaining(set string) (map[ruleset.ElementChange]time.Durat
 	return out, nil
 }
 
-func (k *idleKernel) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+func (k *idleKernel) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	if k.dumps++; k.dumps <= k.failingDumps {
 		return errors.New("no buffer space")
 	}
@@ -66,17 +66,17 @@ func (k *idleKernel) has(e ruleset.ElementChange) bool { return time.Now().Befor
 
 // connect adds the conntrack entry and the element of a connection from a pod, and returns the element.
 func (k *idleKernel) connect(pod int, server string) ruleset.ElementChange {
-	c := conntrack.Connection{Opener: podIP(pod), Answerer: netip.MustParseAddr(server)}
-	e := compile.OpenConnectionElement(compile.AnswerElement("*.example.com", c.Opener, c.Answerer))
+	c := conntrack.Connection{ClientIP: podIP(pod), ServerIP: netip.MustParseAddr(server)}
+	e := compile.OpenConnectionElement(compile.AnswerElement("*.example.com", c.ClientIP, c.ServerIP))
 	k.entries = append(k.entries, c)
-	k.expiresAt[e] = time.Now().Add(ruleset.ActiveFor)
+	k.expiresAt[e] = time.Now().Add(ruleset.DynamicSetTimeout)
 	return e
 }
 
 // runFor runs a tracker with k's conntrack entries, and returns when it has stopped.
 func (k *idleKernel) runFor(t *testing.T, tracker *Tracker, d time.Duration) {
-	tracker.openTap = func(dns.Hear, func(dns.Unheard)) (DNSTap, error) {
-		return filterRecordingTap{make(chan dns.Audience, 8)}, nil
+	tracker.openTap = func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
+		return filterRecordingTap{make(chan dns.CaptureFilter, 8)}, nil
 	}
 	tracker.KeepIdleConnections(k)
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -143,7 +143,7 @@ func TestRenewalReadsKernelOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newIdleKernel()
 		withoutRules := trackerWithPods(k)
-		withoutRules.Listen(map[netip.Addr]compile.Listener{podIP(0): {Interface: "kith0", OnlyRecorded: true}})
+		withoutRules.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): {Interface: "kith0", RecordOnly: true}})
 		k.runFor(t, withoutRules, time.Hour)
 		if k.reads+k.dumps != 0 {
 			t.Errorf("without domain rules: got %d reads of sets and %d conntrack dumps, want none", k.reads, k.dumps)

@@ -19,14 +19,14 @@ func podIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i
 // trackerWithPods returns a Tracker that monitors one pod for each namespace in the list, with the IP podIP(index). A
 // ClusterNetworkPolicy allows *.example.com to all of them.
 func trackerWithPods(sets SetWriter, namespaces ...string) *Tracker {
-	listeners := map[netip.Addr]compile.Listener{}
+	clients := map[netip.Addr]compile.DNSClient{}
 	for i, namespace := range namespaces {
-		listeners[podIP(i)] = compile.Listener{
+		clients[podIP(i)] = compile.DNSClient{
 			Interface: fmt.Sprint("kith", i), Namespace: namespace, Addresses: []netip.Addr{podIP(i)}, Domains: []policy.Domain{"*.example.com"},
 		}
 	}
 	l := New(slog.New(slog.DiscardHandler), sets, nil)
-	l.Listen(listeners)
+	l.SetClients(clients)
 	return l
 }
 
@@ -62,12 +62,12 @@ func TestNamespaceCannotEvictIPsOfAnother(t *testing.T) {
 func TestResponseTeachesOnlyItsPod(t *testing.T) {
 	sets := sizeLimitedSets{}
 	l := trackerWithPods(sets, "a", "b")
-	listeners := maps.Clone(l.monitoredPods)
-	for address, listener := range listeners {
-		listener.Domains, listener.NamespaceDomains = nil, listener.Domains
-		listeners[address] = listener
+	clients := maps.Clone(l.monitoredPods)
+	for address, client := range clients {
+		client.Domains, client.NamespaceDomains = nil, client.Domains
+		clients[address] = client
 	}
-	l.Listen(listeners)
+	l.SetClients(clients)
 	l.handleResponse(t.Context(), podIP(0), manyRecords(0, 3))
 	if len(sets) != 1 || len(sets["dns4_a/.example.com"]) != 3 {
 		t.Fatalf("got sets %v, want three elements in the set of namespace a", sets)
@@ -81,23 +81,23 @@ func TestResponseTeachesOnlyItsPod(t *testing.T) {
 
 // nestedWildcards returns a listener with many wildcards that all match one name, and a response of the maximum size
 // for that name.
-func nestedWildcards() (compile.Listener, []dns.Telling) {
-	listener, name := compile.Listener{Namespace: "a", Addresses: []netip.Addr{podIP(0)}}, policy.Domain("example")
+func nestedWildcards() (compile.DNSClient, []dns.Record) {
+	client, name := compile.DNSClient{Namespace: "a", Addresses: []netip.Addr{podIP(0)}}, policy.Domain("example")
 	for range 28 {
-		listener.NamespaceDomains, name = append(listener.NamespaceDomains, "*."+name), "x."+name
+		client.NamespaceDomains, name = append(client.NamespaceDomains, "*."+name), "x."+name
 	}
 	records := manyRecords(0, 250)
 	for i := range records {
 		records[i].Name = name
 	}
-	return listener, records
+	return client, records
 }
 
 func TestOneResponseWritesBoundedNumberOfElements(t *testing.T) {
 	sets := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), sets, nil)
-	listener, records := nestedWildcards()
-	l.Listen(map[netip.Addr]compile.Listener{podIP(0): listener})
+	client, records := nestedWildcards()
+	l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): client})
 	l.handleResponse(t.Context(), podIP(0), records)
 	if got := sets.addedByTimeout[ttlGrace]; got != maxElementsPerResponse {
 		t.Errorf("wrote %d elements, want %d", got, maxElementsPerResponse)
@@ -106,12 +106,12 @@ func TestOneResponseWritesBoundedNumberOfElements(t *testing.T) {
 
 // BenchmarkResponse compares the most expensive response with a usual one, without the kernel's time.
 func BenchmarkResponse(b *testing.B) {
-	listener, records := nestedWildcards()
-	usual := []dns.Telling{{Name: "x.example", Address: records[0].Address}}
-	for name, response := range map[string][]dns.Telling{"usual": usual, "worst": records} {
+	client, records := nestedWildcards()
+	usual := []dns.Record{{Name: "x.example", Address: records[0].Address}}
+	for name, response := range map[string][]dns.Record{"usual": usual, "worst": records} {
 		b.Run(name, func(b *testing.B) {
 			l := New(slog.New(slog.DiscardHandler), &fakeSets{addedByTimeout: map[time.Duration]int{}}, nil)
-			l.Listen(map[netip.Addr]compile.Listener{podIP(0): listener})
+			l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): client})
 			for b.Loop() {
 				l.handleResponse(b.Context(), podIP(0), response)
 			}

@@ -21,7 +21,7 @@ const (
 	maxElementsPerResponse = 1024
 )
 
-func lifetimeOf(record dns.Telling) time.Duration { return min(record.TTL, maxTTL) + ttlGrace }
+func lifetimeOf(record dns.Record) time.Duration { return min(record.TTL, maxTTL) + ttlGrace }
 
 // writeBatch collects the elements of one or more pods for a single write to the kernel.
 type writeBatch struct {
@@ -48,7 +48,7 @@ func (t *Tracker) write(ctx context.Context, b writeBatch) error {
 	if len(b.timeouts) == 0 {
 		return nil
 	}
-	if err := t.sets.Learn(ctx, b.timeouts); err != nil {
+	if err := t.sets.AddWithTimeout(ctx, b.timeouts); err != nil {
 		return err
 	}
 	for e, cache := range b.caches {
@@ -72,30 +72,30 @@ func (t *Tracker) learn(batch writeBatch, cache *podCache, e ruleset.ElementChan
 }
 
 // handleResponse adds the IPs in a DNS response to the pod's sets. The tap calls it before it delivers the response.
-func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []dns.Telling) {
+func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []dns.Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	listener, listens := t.monitoredPods[pod]
-	if !listens {
+	client, isMonitored := t.monitoredPods[pod]
+	if !isMonitored {
 		return
 	}
 	now, batch := time.Now(), newWriteBatch()
-	cache := t.cacheOf(listener, now)
+	cache := t.cacheOf(client, now)
 	cache.recentAnswers.record(records, now)
 	t.markUnsaved()
 	// A response may have thousands of records, but has few names, so each name is compared with the domains only once.
-	byName, budget := map[policy.Domain]compile.Listener{}, maxElementsPerResponse
-	for _, one := range records {
+	byName, budget := map[policy.Domain]compile.DNSClient{}, maxElementsPerResponse
+	for _, record := range records {
 		if budget <= 0 {
 			cache.rejectedCount++
 			continue
 		}
-		if _, known := byName[one.Name]; !known {
-			byName[one.Name] = matchingName(listener, one.Name)
+		if _, known := byName[record.Name]; !known {
+			byName[record.Name] = matchingName(client, record.Name)
 		}
-		elements := byName[one.Name].Lessons(one.Name, one.Address)
+		elements := byName[record.Name].AnswerElements(record.Name, record.Address)
 		for _, e := range elements[:min(len(elements), budget)] {
-			t.learn(batch, cache, e, now, lifetimeOf(one))
+			t.learn(batch, cache, e, now, lifetimeOf(record))
 		}
 		budget -= len(elements)
 	}
@@ -106,7 +106,7 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 }
 
 // matchingName returns a copy of l with only the domains that match name.
-func matchingName(l compile.Listener, name policy.Domain) compile.Listener {
+func matchingName(l compile.DNSClient, name policy.Domain) compile.DNSClient {
 	matching := func(domains []policy.Domain) (out []policy.Domain) {
 		for _, d := range domains {
 			if d.Matches(name) {
@@ -124,12 +124,12 @@ func matchingName(l compile.Listener, name policy.Domain) compile.Listener {
 // time, so that new DNS responses are delayed only briefly.
 func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 	t.mu.Lock()
-	byNamespace := map[string]map[string]compile.Listener{}
-	for _, listener := range t.monitoredPods {
-		if byNamespace[listener.Namespace] == nil {
-			byNamespace[listener.Namespace] = map[string]compile.Listener{}
+	byNamespace := map[string]map[string]compile.DNSClient{}
+	for _, client := range t.monitoredPods {
+		if byNamespace[client.Namespace] == nil {
+			byNamespace[client.Namespace] = map[string]compile.DNSClient{}
 		}
-		byNamespace[listener.Namespace][listener.Interface] = listener
+		byNamespace[client.Namespace][client.Interface] = client
 	}
 	t.mu.Unlock()
 	for namespace, pods := range byNamespace {
@@ -140,17 +140,17 @@ func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 }
 
 // restorePods restores the elements of the given pods, which are keyed by interface.
-func (t *Tracker) restorePods(ctx context.Context, pods map[string]compile.Listener, lost func(set string) bool) error {
+func (t *Tracker) restorePods(ctx context.Context, pods map[string]compile.DNSClient, lost func(set string) bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now, batch := time.Now(), newWriteBatch()
-	for name, listener := range pods {
+	for name, client := range pods {
 		cache := t.podCaches[name]
 		if cache == nil || !cache.hasEntriesIn(lost) {
 			continue
 		}
 		setsInUse := map[string]bool{}
-		for _, set := range listener.Sets() {
+		for _, set := range client.Sets() {
 			setsInUse[set] = true
 		}
 		for e, timeout := range cache.entriesToRestore(now, lost, setsInUse) {

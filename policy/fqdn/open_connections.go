@@ -16,7 +16,7 @@ import (
 // in a ClusterNetworkPolicy. The kernel adds only IPs that a pod has learned, so its size needs no polling. The tracker
 // reads the set after every trimInterval new IPs, and trims each namespace to maxOpenPerNamespace elements. One
 // namespace can then have at most maxOpenPerNamespace + maxEntriesPerNamespace + trimInterval, well below
-// ruleset.LearnedSize.
+// ruleset.DynamicSetSize.
 const (
 	maxOpenPerNamespace = 16384
 	trimInterval        = 8192
@@ -28,9 +28,9 @@ const (
 // SetReader is an optional extension of SetWriter. Without it, open connections are not limited per namespace.
 type SetReader interface {
 	SetWriter
-	// Remaining returns the elements of a set with their remaining lifetimes. It may be called concurrently with the
+	// RemainingTimeouts returns the elements of a set with their remaining lifetimes. It may be called concurrently with the
 	// SetWriter's methods.
-	Remaining(set string) (map[ruleset.ElementChange]time.Duration, error)
+	RemainingTimeouts(set string) (map[ruleset.ElementChange]time.Duration, error)
 }
 
 // countNewIP records that the kernel may add an element for e to a set of open connections. t.mu must be held.
@@ -73,13 +73,13 @@ func (t *Tracker) maintainOpenConnections(ctx context.Context, reader SetReader)
 
 func (t *Tracker) trimSharedSets(reader SetReader) {
 	for _, set := range t.takeSetsToTrim() {
-		remaining, err := reader.Remaining(set)
+		remaining, err := reader.RemainingTimeouts(set)
 		if err != nil {
 			t.log.Error("failed to count the open connections of a domain", "error", err)
 		}
 		for batch := range slices.Chunk(t.excessConnections(remaining), maintenanceBatch) {
 			t.mu.Lock()
-			t.forget(batch)
+			t.removeFromKernel(batch)
 			t.mu.Unlock()
 		}
 	}

@@ -17,21 +17,21 @@ import (
 // of the sets of open connections, with the time at which they expire.
 type connectingSets map[ruleset.ElementChange]time.Time
 
-func (s connectingSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (s connectingSets) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	for e := range elements {
-		s[compile.OpenConnectionElement(e)] = time.Now().Add(ruleset.ActiveFor)
+		s[compile.OpenConnectionElement(e)] = time.Now().Add(ruleset.DynamicSetTimeout)
 	}
 	return nil
 }
 
-func (s connectingSets) Forget(elements []ruleset.ElementChange) error {
+func (s connectingSets) Delete(elements []ruleset.ElementChange) error {
 	for _, e := range elements {
 		delete(s, e)
 	}
 	return nil
 }
 
-func (s connectingSets) Remaining(string) (map[ruleset.ElementChange]time.Duration, error) {
+func (s connectingSets) RemainingTimeouts(string) (map[ruleset.ElementChange]time.Duration, error) {
 	out := map[ruleset.ElementChange]time.Duration{}
 	for e, until := range s {
 		out[e] = time.Until(until)
@@ -45,15 +45,15 @@ func TestNamespaceCannotFillSharedSetOfOpenConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sets := connectingSets{}
 		l := trackerWithPods(sets, "victim", "greedy", "deleted")
-		l.openTap = func(dns.Hear, func(dns.Unheard)) (DNSTap, error) {
-			return filterRecordingTap{make(chan dns.Audience, 8)}, nil
+		l.openTap = func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
+			return filterRecordingTap{make(chan dns.CaptureFilter, 8)}, nil
 		}
 		for _, pod := range []int{0, 2} {
 			resolveMany(t, l, podIP(pod), manyRecords(0, 1))
 		}
 		remainingPods := maps.Clone(l.monitoredPods)
 		delete(remainingPods, podIP(2))
-		l.Listen(remainingPods)
+		l.SetClients(remainingPods)
 		go func() { _ = l.Run(t.Context()) }()
 		const total = maxOpenPerNamespace + trimInterval
 		for records := range slices.Chunk(manyRecords(0, total), maxEntriesPerPod) {

@@ -39,10 +39,10 @@ func (t answerTimes) queriedName(answer resolvedName) policy.Domain {
 }
 
 // record stores the records of a response, which list the queried name before its CNAME targets.
-func (a recentAnswers) record(records []dns.Telling, now time.Time) {
+func (a recentAnswers) record(records []dns.Record, now time.Time) {
 	queried := map[netip.Addr]policy.Domain{}
-	for _, one := range records[:min(len(records), maxRecentAnswers/2)] {
-		key, until := resolvedName{one.Name, one.Address}, now.Add(lifetimeOf(one))
+	for _, record := range records[:min(len(records), maxRecentAnswers/2)] {
+		key, until := resolvedName{record.Name, record.Address}, now.Add(lifetimeOf(record))
 		times, known := a[key]
 		if !known && len(a) >= maxRecentAnswers {
 			a.dropHalf()
@@ -50,10 +50,10 @@ func (a recentAnswers) record(records []dns.Telling, now time.Time) {
 		if until.After(times.expiresAt) {
 			times.expiresAt = until
 		}
-		if queried[one.Address] == "" && isPlainHostname(string(one.Name)) {
-			queried[one.Address], times.queriedAt = one.Name, now
-		} else if queried[one.Address] != one.Name {
-			times.aliasOf = queried[one.Address]
+		if queried[record.Address] == "" && isPlainHostname(string(record.Name)) {
+			queried[record.Address], times.queriedAt = record.Name, now
+		} else if queried[record.Address] != record.Name {
+			times.aliasOf = queried[record.Address]
 		}
 		a[key] = times
 	}
@@ -80,20 +80,20 @@ func (a recentAnswers) byExpiry() []resolvedName {
 // replayAnswers applies the recent answers of each pod to the domains that its rules have gained compared with the
 // listeners in before. The pod may still have an answer in its cache, or a connection to its IP, when a policy is
 // created or leaves audit mode. t.mu must be held.
-func (t *Tracker) replayAnswers(before map[netip.Addr]compile.Listener) {
+func (t *Tracker) replayAnswers(before map[netip.Addr]compile.DNSClient) {
 	now, batch := time.Now(), newWriteBatch()
-	for address, listener := range t.monitoredPods {
-		if slices.Index(listener.Addresses, address) != 0 { // a dual-stack pod has two entries
+	for address, client := range t.monitoredPods {
+		if slices.Index(client.Addresses, address) != 0 { // a dual-stack pod has two entries
 			continue
 		}
 		was := before[address]
-		if saved, found := t.takeSavedPod(listener, now); found {
+		if saved, found := t.takeSavedPod(client, now); found {
 			was = saved
 		}
-		if cache := t.podCaches[listener.Interface]; cache != nil {
-			listener.Domains = without(listener.Domains, was.Domains)
-			listener.NamespaceDomains = without(listener.NamespaceDomains, was.NamespaceDomains)
-			t.replayPod(batch, cache, listener, now)
+		if cache := t.podCaches[client.Interface]; cache != nil {
+			client.Domains = without(client.Domains, was.Domains)
+			client.NamespaceDomains = without(client.NamespaceDomains, was.NamespaceDomains)
+			t.replayPod(batch, cache, client, now)
 		}
 	}
 	if err := t.write(context.Background(), batch); err != nil {
@@ -103,14 +103,14 @@ func (t *Tracker) replayAnswers(before map[netip.Addr]compile.Listener) {
 
 // replayPod adds to batch the elements for a pod's recent answers that match the domains of gained. An expired answer
 // allows only established connections.
-func (t *Tracker) replayPod(batch writeBatch, cache *podCache, gained compile.Listener, now time.Time) {
+func (t *Tracker) replayPod(batch writeBatch, cache *podCache, gained compile.DNSClient, now time.Time) {
 	if len(gained.Domains)+len(gained.NamespaceDomains) == 0 {
 		return
 	}
 	budget := maxRecentAnswers
 	for _, answer := range slices.Backward(cache.recentAnswers.byExpiry()) {
 		remaining := cache.recentAnswers[answer].expiresAt.Sub(now)
-		for _, e := range gained.Lessons(answer.name, answer.address) {
+		for _, e := range gained.AnswerElements(answer.name, answer.address) {
 			if budget--; budget < 0 {
 				return
 			}
@@ -119,7 +119,7 @@ func (t *Tracker) replayPod(batch writeBatch, cache *podCache, gained compile.Li
 			}
 			// A valid answer needs this element too, because an idle connection sends no packet that would add it.
 			t.countNewIP(e)
-			batch.timeouts[compile.OpenConnectionElement(e)] = ruleset.ActiveFor
+			batch.timeouts[compile.OpenConnectionElement(e)] = ruleset.DynamicSetTimeout
 		}
 	}
 }

@@ -19,16 +19,16 @@ import (
 // enforcement. Every answer must keep its open connections, and only a valid one may allow new connections.
 func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sets, pod := sizeLimitedSets{}, compile.Listener{Interface: "kith0", Namespace: "a", Addresses: []netip.Addr{podIP(0)}}
+		sets, pod := sizeLimitedSets{}, compile.DNSClient{Interface: "kith0", Namespace: "a", Addresses: []netip.Addr{podIP(0)}}
 		l := New(slog.New(slog.DiscardHandler), sets, nil)
-		l.Listen(map[netip.Addr]compile.Listener{podIP(0): pod})
+		l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): pod})
 		address := netip.MustParseAddr("203.0.113.7")
-		l.handleResponse(t.Context(), podIP(0), []dns.Telling{
+		l.handleResponse(t.Context(), podIP(0), []dns.Record{
 			{Name: "valid.example", Address: address, TTL: 10 * time.Minute}, {Name: "expired.example", Address: address}, {Name: "other.example", Address: address, TTL: time.Hour},
 		})
 		time.Sleep(2 * ttlGrace)
 		pod.NamespaceDomains = []policy.Domain{"expired.example", "valid.example"}
-		l.Listen(map[netip.Addr]compile.Listener{podIP(0): pod})
+		l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): pod})
 		got := map[string]time.Duration{}
 		for name, set := range sets {
 			for _, until := range set {
@@ -36,7 +36,7 @@ func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 			}
 		}
 		want := map[string]time.Duration{
-			"dns4_a/valid.example": 9 * time.Minute, "active4_a/valid.example": ruleset.ActiveFor, "active4_a/expired.example": ruleset.ActiveFor,
+			"dns4_a/valid.example": 9 * time.Minute, "active4_a/valid.example": ruleset.DynamicSetTimeout, "active4_a/expired.example": ruleset.DynamicSetTimeout,
 		}
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("timeouts by set (-want +got)\n%s", d)

@@ -45,10 +45,10 @@ type savedAnswer struct {
 	AliasOf   policy.Domain `json:"aliasOf,omitempty"`
 }
 
-// KeepAnswers makes the pods' recent answers survive a restart. Run passes them to save after they change, and before
-// it returns. previous is what the last agent saved, or empty. If it cannot be used, KeepAnswers returns the reason and
+// PersistAnswers makes the pods' recent answers survive a restart. Run passes them to save after they change, and before
+// it returns. previous is what the last agent saved, or empty. If it cannot be used, PersistAnswers returns the reason and
 // the Tracker starts without answers. Call it before Listen and Run.
-func (t *Tracker) KeepAnswers(previous []byte, save func([]byte) error) error {
+func (t *Tracker) PersistAnswers(previous []byte, save func([]byte) error) error {
 	t.save = save
 	if len(previous) == 0 {
 		return nil
@@ -66,7 +66,7 @@ func (t *Tracker) KeepAnswers(previous []byte, save func([]byte) error) error {
 
 // takeSavedPod moves the previous agent's answers for a pod into its cache. It returns a listener with the domains that
 // the pod had then. t.mu must be held.
-func (t *Tracker) takeSavedPod(l compile.Listener, now time.Time) (was compile.Listener, found bool) {
+func (t *Tracker) takeSavedPod(l compile.DNSClient, now time.Time) (was compile.DNSClient, found bool) {
 	saved, found := t.savedPods[l.Interface]
 	if !found {
 		return was, false
@@ -82,7 +82,7 @@ func (t *Tracker) takeSavedPod(l compile.Listener, now time.Time) (was compile.L
 	}
 	slices.Sort(saved.Domains)
 	slices.Sort(saved.NamespaceDomains)
-	return compile.Listener{Domains: saved.Domains, NamespaceDomains: saved.NamespaceDomains}, true
+	return compile.DNSClient{Domains: saved.Domains, NamespaceDomains: saved.NamespaceDomains}, true
 }
 
 func earlier(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }

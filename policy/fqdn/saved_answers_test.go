@@ -24,14 +24,14 @@ const answersV1 = `{"version":1,"pods":{"kith0":{"namespaceDomains":["kept.examp
 {"name":"expired.example","address":"203.0.113.8","expiresAt":"1999-12-31T23:00:00Z"},
 {"name":"future.example","address":"203.0.113.9","expiresAt":"2030-01-01T00:00:00Z"}]}}}`
 
-func podWithDomains(hostInterface string, domains ...policy.Domain) map[netip.Addr]compile.Listener {
-	return map[netip.Addr]compile.Listener{podIP(0): {Interface: hostInterface, Namespace: "a", Addresses: []netip.Addr{podIP(0)}, NamespaceDomains: domains}}
+func podWithDomains(hostInterface string, domains ...policy.Domain) map[netip.Addr]compile.DNSClient {
+	return map[netip.Addr]compile.DNSClient{podIP(0): {Interface: hostInterface, Namespace: "a", Addresses: []netip.Addr{podIP(0)}, NamespaceDomains: domains}}
 }
 
 func restartedTracker(t *testing.T, previous string, sets SetWriter) *Tracker {
 	t.Helper()
 	l := New(slog.New(slog.DiscardHandler), sets, nil)
-	if err := l.KeepAnswers([]byte(previous), nil); err != nil {
+	if err := l.PersistAnswers([]byte(previous), nil); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -43,23 +43,23 @@ func TestSavedAnswersApplyToDomainsGainedAcrossRestart(t *testing.T) {
 	widened := podWithDomains("kith0", "expired.example", "future.example", "kept.example", "valid.example")
 	applied := map[string]time.Duration{
 		"dns4_a/valid.example": 10 * time.Minute, "dns4_a/future.example": maxTTL + ttlGrace,
-		"active4_a/valid.example": ruleset.ActiveFor, "active4_a/future.example": ruleset.ActiveFor, "active4_a/expired.example": ruleset.ActiveFor,
+		"active4_a/valid.example": ruleset.DynamicSetTimeout, "active4_a/future.example": ruleset.DynamicSetTimeout, "active4_a/expired.example": ruleset.DynamicSetTimeout,
 	}
 	for _, tt := range []struct {
 		name  string
-		steps []map[netip.Addr]compile.Listener
+		steps []map[netip.Addr]compile.DNSClient
 		want  map[string]time.Duration
 	}{
-		{"while the agent was down", []map[netip.Addr]compile.Listener{widened}, applied},
-		{"after the restart", []map[netip.Addr]compile.Listener{podWithDomains("kith0", "kept.example"), widened}, applied},
-		{"another pod with the same IP", []map[netip.Addr]compile.Listener{podWithDomains("kith1", "valid.example")}, map[string]time.Duration{}},
+		{"while the agent was down", []map[netip.Addr]compile.DNSClient{widened}, applied},
+		{"after the restart", []map[netip.Addr]compile.DNSClient{podWithDomains("kith0", "kept.example"), widened}, applied},
+		{"another pod with the same IP", []map[netip.Addr]compile.DNSClient{podWithDomains("kith1", "valid.example")}, map[string]time.Duration{}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sets := sizeLimitedSets{}
 				l := restartedTracker(t, answersV1, sets)
 				for _, pods := range tt.steps {
-					l.Listen(pods)
+					l.SetClients(pods)
 				}
 				got := map[string]time.Duration{}
 				for name, set := range sets {
@@ -78,10 +78,10 @@ func TestSavedAnswersApplyToDomainsGainedAcrossRestart(t *testing.T) {
 // idleTap is a DNSTap that intercepts nothing.
 type idleTap struct{}
 
-func (idleTap) Listen(dns.Audience) error     { return nil }
-func (idleTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (idleTap) Close() error                  { return nil }
-func (idleTap) CatchUp(context.Context)       {}
+func (idleTap) SetFilter(dns.CaptureFilter) error { return nil }
+func (idleTap) Run(ctx context.Context) error     { <-ctx.Done(); return nil }
+func (idleTap) Close() error                      { return nil }
+func (idleTap) CatchUp(context.Context)           {}
 
 func (idleTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
@@ -89,24 +89,24 @@ func TestAnswersAreSavedAfterChangesAndAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var file atomic.Value
 		var writes atomic.Int32
-		l := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return idleTap{}, nil })
-		if err := l.KeepAnswers(nil, func(text []byte) error { file.Store(string(text)); writes.Add(1); return nil }); err != nil {
+		l := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return idleTap{}, nil })
+		if err := l.PersistAnswers(nil, func(text []byte) error { file.Store(string(text)); writes.Add(1); return nil }); err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		go l.Run(ctx)
-		l.Listen(podWithDomains("kith0"))
+		l.SetClients(podWithDomains("kith0"))
 		for i, next := range []func(){func() { time.Sleep(time.Hour) }, stop} {
 			address := netip.AddrFrom4([4]byte{203, 0, 113, byte(i)})
-			l.handleResponse(t.Context(), podIP(0), []dns.Telling{{Name: "db.example", Address: address}, {Name: "target.example", Address: address}})
+			l.handleResponse(t.Context(), podIP(0), []dns.Record{{Name: "db.example", Address: address}, {Name: "target.example", Address: address}})
 			next()
 			synctest.Wait()
 			if got := int(writes.Load()); got != i+1 {
 				t.Fatalf("step %d: got %d writes, want %d", i, got, i+1)
 			}
 			restarted := restartedTracker(t, file.Load().(string), sizeLimitedSets{})
-			restarted.Listen(podWithDomains("kith0"))
+			restarted.SetClients(podWithDomains("kith0"))
 			if got := restarted.NamesOf(podIP(0), address, time.Now()).Domain; got != "db.example" {
 				t.Errorf("step %d: after a restart, NamesOf = %q, want db.example", i, got)
 			}
@@ -116,7 +116,7 @@ func TestAnswersAreSavedAfterChangesAndAtShutdown(t *testing.T) {
 
 func TestDamagedOrNewerAnswersAreRefused(t *testing.T) {
 	for _, text := range []string{answersV1[:100], "\x00\x00", `{"version":2}`, "{}"} {
-		if err := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, nil).KeepAnswers([]byte(text), nil); err == nil {
+		if err := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, nil).PersistAnswers([]byte(text), nil); err == nil {
 			t.Errorf("KeepAnswers(%q) succeeded", text)
 		}
 	}
@@ -128,8 +128,8 @@ func FuzzSavedAnswersStayWithinLimits(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		sets := sizeLimitedSets{}
 		l := New(slog.New(slog.DiscardHandler), sets, nil)
-		_ = l.KeepAnswers([]byte(text), nil) // the tracker must work after an error too
-		l.Listen(podWithDomains("kith0", "valid.example"))
+		_ = l.PersistAnswers([]byte(text), nil) // the tracker must work after an error too
+		l.SetClients(podWithDomains("kith0", "valid.example"))
 		for name, set := range sets {
 			for _, until := range set {
 				if len(set) > maxRecentAnswers || time.Until(until) > maxTTL+ttlGrace {

@@ -42,13 +42,13 @@ func (t *Tracker) Trusts(server netip.Addr) bool {
 
 // captureFilter returns a DNS capture filter that trusts the servers in s, without duplicates. The filter trusts every
 // server in two cases: the DNS Service watch has not synced yet, or there are neither cluster nor configured servers.
-func (s Servers) captureFilter() dns.Audience {
+func (s Servers) captureFilter() dns.CaptureFilter {
 	all := slices.Concat(s.Cluster, s.Configured, s.Node)
 	slices.SortFunc(all, netip.Addr.Compare)
-	return dns.Audience{Servers: slices.Compact(all), AnyServer: len(s.Cluster) == 0 && len(s.Configured) == 0 || !s.Known}
+	return dns.CaptureFilter{Servers: slices.Compact(all), AnyServer: len(s.Cluster) == 0 && len(s.Configured) == 0 || !s.Known}
 }
 
-func logTrustedServers(log *slog.Logger, filter dns.Audience) {
+func logTrustedServers(log *slog.Logger, filter dns.CaptureFilter) {
 	if filter.AnyServer {
 		log.Warn("no Service with the label k8s-app=kube-dns in kube-system: FQDN policies trust every DNS server; list yours in policy.nameServers")
 		return

@@ -28,10 +28,10 @@ func TestOnlyClusterAndNodeDNSServersAreTrustedIfDNSServiceExists(t *testing.T) 
 	}
 	for name, c := range map[string]struct {
 		cluster, nodeResolvers []netip.Addr
-		want                   dns.Audience
+		want                   dns.CaptureFilter
 	}{
-		"all":                    {list("10.96.0.10", "10.244.0.2"), list("192.0.2.53", "10.244.0.2"), dns.Audience{Servers: list("10.96.0.10", "10.244.0.2", "192.0.2.53")}},
-		"no cluster DNS Service": {nil, list("192.0.2.53"), dns.Audience{Servers: list("192.0.2.53"), AnyServer: true}},
+		"all":                    {list("10.96.0.10", "10.244.0.2"), list("192.0.2.53", "10.244.0.2"), dns.CaptureFilter{Servers: list("10.96.0.10", "10.244.0.2", "192.0.2.53")}},
+		"no cluster DNS Service": {nil, list("192.0.2.53"), dns.CaptureFilter{Servers: list("192.0.2.53"), AnyServer: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if d := cmp.Diff(c.want, Servers{Known: true, Cluster: c.cluster, Node: c.nodeResolvers}.captureFilter(), cmpopts.EquateComparable(netip.Addr{}), cmpopts.SortSlices(netip.Addr.Less)); d != "" {
@@ -43,10 +43,12 @@ func TestOnlyClusterAndNodeDNSServersAreTrustedIfDNSServiceExists(t *testing.T) 
 
 // TestEveryDNSServerIsTrustedUntilServersAreKnown checks the filter that the tap receives before and after SetServers.
 func TestEveryDNSServerIsTrustedUntilServersAreKnown(t *testing.T) {
-	filter := make(chan dns.Audience, 8)
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return filterRecordingTap{filter}, nil })
+	filter := make(chan dns.CaptureFilter, 8)
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
+		return filterRecordingTap{filter}, nil
+	})
 	go func() { _ = l.Run(t.Context()) }()
-	l.Listen(dualStackMonitoredPod("example.com"))
+	l.SetClients(dualStackMonitoredPod("example.com"))
 	if a := <-filter; !a.AnyServer || len(a.Pods) != 2 {
 		t.Errorf("before SetServers: got filter %+v, want any server and two pod IPs", a)
 	}
@@ -67,10 +69,10 @@ func TestEveryDNSServerIsTrustedUntilServersAreKnown(t *testing.T) {
 func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := lineCounter(0)
-		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).uninspectedResponses
+		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).missedResponses
 		pod, other, server := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6"), netip.MustParseAddr("192.0.2.53")
-		for _, u := range []dns.Unheard{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, Busy: true}, {Server: pod, Pod: pod, Busy: true}} {
-			p.record(missedResponse{Unheard: u})
+		for _, u := range []dns.MissedResponse{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, RateLimited: true}, {Server: pod, Pod: pod, RateLimited: true}} {
+			p.record(missedResponse{MissedResponse: u})
 		}
 		want := []string{
 			"DNSRateExceeded: pod 10.244.1.5 receives DNS responses faster than the agent inspects them",
@@ -84,7 +86,7 @@ func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 			t.Errorf("got %d log lines and problems %q, want 2 and %q", logged, got, want)
 		}
 		for i := range 1000 {
-			p.record(missedResponse{dns.Unheard{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod}, fmt.Sprint("n", i/100)})
+			p.record(missedResponse{dns.MissedResponse{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod}, fmt.Sprint("n", i/100)})
 			if i == 99 && len(p.lastSeen) != len(want)+maxProblemsPerNamespace {
 				t.Errorf("got %d problems after 100 of one namespace, want %d", len(p.lastSeen), len(want)+maxProblemsPerNamespace)
 			}
@@ -100,11 +102,11 @@ func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 }
 
 // filterRecordingTap is a fake DNSTap that sends each filter it receives to a channel.
-type filterRecordingTap struct{ filters chan dns.Audience }
+type filterRecordingTap struct{ filters chan dns.CaptureFilter }
 
-func (f filterRecordingTap) Listen(a dns.Audience) error   { f.filters <- a; return nil }
-func (f filterRecordingTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (f filterRecordingTap) Close() error                  { return nil }
-func (filterRecordingTap) CatchUp(context.Context)         {}
+func (f filterRecordingTap) SetFilter(a dns.CaptureFilter) error { f.filters <- a; return nil }
+func (f filterRecordingTap) Run(ctx context.Context) error       { <-ctx.Done(); return nil }
+func (f filterRecordingTap) Close() error                        { return nil }
+func (filterRecordingTap) CatchUp(context.Context)               {}
 
 func (filterRecordingTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }

@@ -8,7 +8,7 @@
 //   - If the tap delays a response for inspection, the response's IPs are in the kernel before the pod receives it.
 //   - An IP stays allowed until the longest-lived record for it expires.
 //   - One pod's responses cannot crowd out those of other pods, nor one namespace's those of other namespaces.
-//   - With KeepAnswers, the next agent knows the pods' recent answers.
+//   - With PersistAnswers, the next agent knows the pods' recent answers.
 //   - With KeepIdleConnections, an open connection stays allowed while its rule and its conntrack entry exist. It never
 //     extends the time in which the pod may open new connections.
 //   - A new pod inherits nothing from a previous pod with the same IP.
@@ -38,13 +38,13 @@ import (
 
 // SetWriter adds elements with timeouts to the kernel's nftables sets, and removes them.
 type SetWriter interface {
-	Learn(context.Context, map[ruleset.ElementChange]time.Duration) error
-	Forget([]ruleset.ElementChange) error
+	AddWithTimeout(context.Context, map[ruleset.ElementChange]time.Duration) error
+	Delete([]ruleset.ElementChange) error
 }
 
-// DNSTap intercepts DNS responses to pods. Listen sets the pods to monitor and the DNS servers to trust.
+// DNSTap intercepts DNS responses to pods. SetFilter sets the pods to monitor and the DNS servers to trust.
 type DNSTap interface {
-	Listen(dns.Audience) error
+	SetFilter(dns.CaptureFilter) error
 	Run(context.Context) error
 	// CatchUp waits until the responses that pods have already received are inspected.
 	CatchUp(context.Context)
@@ -55,25 +55,25 @@ type DNSTap interface {
 
 // OpenTap opens a DNSTap. The tap calls hear before it delivers a response, and unheard for a sample of the responses
 // that it did not inspect.
-type OpenTap func(hear dns.Hear, unheard func(dns.Unheard)) (DNSTap, error)
+type OpenTap func(onResponse dns.ResponseFunc, onMissed func(dns.MissedResponse)) (DNSTap, error)
 
 // Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while it monitors a pod.
 type Tracker struct {
-	log                  *slog.Logger
-	sets                 SetWriter
-	openTap              OpenTap
-	uninspectedResponses *missedResponses
-	trimNeeded           task.Signal        // signals Run that a count in newIPsBySet has reached trimInterval
-	tapNeeded            task.Signal        // signals Run that a tap may need to be opened
-	podAdded             task.Signal        // signaled when a pod becomes monitored
-	saveNeeded           task.Signal        // signals Run that unsaved has become true
-	save                 func([]byte) error // nil unless KeepAnswers was called
-	conntrack            ConntrackTable     // nil unless KeepIdleConnections was called
+	log             *slog.Logger
+	sets            SetWriter
+	openTap         OpenTap
+	missedResponses *missedResponses
+	trimNeeded      task.Signal        // signals Run that a count in newIPsBySet has reached trimInterval
+	tapNeeded       task.Signal        // signals Run that a tap may need to be opened
+	podAdded        task.Signal        // signaled when a pod becomes monitored
+	saveNeeded      task.Signal        // signals Run that unsaved has become true
+	save            func([]byte) error // nil unless PersistAnswers was called
+	conntrack       ConntrackTable     // nil unless KeepIdleConnections was called
 
 	mu              sync.Mutex
-	monitoredPods   map[netip.Addr]compile.Listener
-	trustedServers  dns.Audience // the trusted DNS servers; the Pods field is unused
-	loggedServers   dns.Audience // the trusted servers that were last logged
+	monitoredPods   map[netip.Addr]compile.DNSClient
+	trustedServers  dns.CaptureFilter // the trusted DNS servers; the Pods field is unused
+	loggedServers   dns.CaptureFilter // the trusted servers that were last logged
 	dnsTap          DNSTap
 	cancelTap       func()               // stops the tap's Run
 	podCaches       map[string]*podCache // keyed by the pod's host interface
@@ -86,14 +86,14 @@ type Tracker struct {
 
 // New returns a Tracker. It trusts every DNS server until SetServers is called.
 func New(log *slog.Logger, sets SetWriter, open OpenTap) *Tracker {
-	return &Tracker{log: log, sets: sets, openTap: open, uninspectedResponses: &missedResponses{log: log, lastSeen: map[missedResponse]time.Time{}},
-		trustedServers: dns.Audience{AnyServer: true}, podCaches: map[string]*podCache{}, namespaceCaches: map[string]*namespaceCache{},
+	return &Tracker{log: log, sets: sets, openTap: open, missedResponses: &missedResponses{log: log, lastSeen: map[missedResponse]time.Time{}},
+		trustedServers: dns.CaptureFilter{AnyServer: true}, podCaches: map[string]*podCache{}, namespaceCaches: map[string]*namespaceCache{},
 		newIPsBySet: map[string]int{}}
 }
 
-// Listen replaces the set of monitored pods with pods, which is keyed by pod IP. It removes the learned IPs of pods
+// SetClients replaces the set of monitored pods with pods, which is keyed by pod IP. It removes the learned IPs of pods
 // that are no longer monitored, and applies a pod's recent answers to the domains that it has gained.
-func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
+func (t *Tracker) SetClients(pods map[netip.Addr]compile.DNSClient) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if reflect.DeepEqual(pods, t.monitoredPods) || len(pods)+len(t.monitoredPods) == 0 {
@@ -106,7 +106,7 @@ func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 			removed = append(removed, t.removePod(was.Interface)...)
 		}
 	}
-	t.forget(removed)
+	t.removeFromKernel(removed)
 	t.monitoredPods = pods
 	t.replayAnswers(before)
 	t.markUnsaved()
@@ -142,7 +142,7 @@ func (t *Tracker) stopTap() {
 }
 
 // cacheOf returns the cache of a monitored pod, and creates it on first use.
-func (t *Tracker) cacheOf(l compile.Listener, now time.Time) *podCache {
+func (t *Tracker) cacheOf(l compile.DNSClient, now time.Time) *podCache {
 	if cache := t.podCaches[l.Interface]; cache != nil {
 		return cache
 	}
@@ -180,11 +180,11 @@ func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 	a.Pods, a.Namespaces = slices.Collect(maps.Keys(t.monitoredPods)), map[netip.Addr]string{}
 	for address, l := range t.monitoredPods {
 		a.Namespaces[address] = l.Namespace
-		if l.OnlyRecorded {
+		if l.RecordOnly {
 			a.Undelayed = append(a.Undelayed, address)
 		}
 	}
-	return dnsTap.Listen(a)
+	return dnsTap.SetFilter(a)
 }
 
 // Run keeps a DNS tap running whenever there are monitored pods, until ctx is canceled. If the tap fails, Run opens a
@@ -241,7 +241,7 @@ func (t *Tracker) runTap(agentCtx context.Context) error {
 
 // startTap opens a tap and gives it the current filter.
 func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
-	dnsTap, err := t.openTap(t.handleResponse, t.recordUninspected)
+	dnsTap, err := t.openTap(t.handleResponse, t.recordMissed)
 	if err != nil {
 		return nil, err
 	}
@@ -254,15 +254,15 @@ func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
 	return dnsTap, nil
 }
 
-// recordUninspected records a response that the tap did not inspect, if a rule depends on the pod's responses.
-func (t *Tracker) recordUninspected(u dns.Unheard) {
+// recordMissed records a response that the tap did not inspect, if a rule depends on the pod's responses.
+func (t *Tracker) recordMissed(u dns.MissedResponse) {
 	t.mu.Lock()
 	pod := t.monitoredPods[u.Pod]
 	t.mu.Unlock()
-	if !pod.OnlyRecorded {
-		t.uninspectedResponses.record(missedResponse{u, pod.Namespace})
+	if !pod.RecordOnly {
+		t.missedResponses.record(missedResponse{u, pod.Namespace})
 	}
 }
 
 // Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.
-func (t *Tracker) Diagnostics() []agentapi.Problem { return t.uninspectedResponses.problems() }
+func (t *Tracker) Diagnostics() []agentapi.Problem { return t.missedResponses.problems() }

@@ -26,7 +26,7 @@ type fakeSets struct {
 	learnErr       error
 }
 
-func (s *fakeSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (s *fakeSets) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if s.learnErr != nil {
 		return s.learnErr
 	}
@@ -36,7 +36,7 @@ func (s *fakeSets) Learn(_ context.Context, elements map[ruleset.ElementChange]t
 	return nil
 }
 
-func (s *fakeSets) Forget(elements []ruleset.ElementChange) error {
+func (s *fakeSets) Delete(elements []ruleset.ElementChange) error {
 	s.removedCount += len(elements)
 	return nil
 }
@@ -44,25 +44,25 @@ func (s *fakeSets) Forget(elements []ruleset.ElementChange) error {
 // fakeTap sends the pods of each filter to podUpdates, and closes that channel on Close.
 type fakeTap struct{ podUpdates chan []netip.Addr }
 
-func (f *fakeTap) Listen(a dns.Audience) error   { f.podUpdates <- a.Pods; return nil }
-func (f *fakeTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (f *fakeTap) Close() error                  { close(f.podUpdates); return nil }
-func (*fakeTap) CatchUp(context.Context)         {}
+func (f *fakeTap) SetFilter(a dns.CaptureFilter) error { f.podUpdates <- a.Pods; return nil }
+func (f *fakeTap) Run(ctx context.Context) error       { <-ctx.Done(); return nil }
+func (f *fakeTap) Close() error                        { close(f.podUpdates); return nil }
+func (*fakeTap) CatchUp(context.Context)               {}
 
 func (*fakeTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
-// dualStackMonitoredPod returns the argument for Tracker.Listen that monitors one pod with an IPv4 and an IPv6 address,
+// dualStackMonitoredPod returns the argument for Tracker.SetClients that monitors one pod with an IPv4 and an IPv6 address,
 // whose rules name the given domains.
-func dualStackMonitoredPod(domains ...policy.Domain) map[netip.Addr]compile.Listener {
+func dualStackMonitoredPod(domains ...policy.Domain) map[netip.Addr]compile.DNSClient {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
-	l := compile.Listener{Addresses: []netip.Addr{four, six}, Domains: domains}
-	return map[netip.Addr]compile.Listener{four: l, six: l}
+	l := compile.DNSClient{Addresses: []netip.Addr{four, six}, Domains: domains}
+	return map[netip.Addr]compile.DNSClient{four: l, six: l}
 }
 
 // TestTapIsOpenOnlyWhilePodsAreMonitored also checks that an unchanged set of pods does not update the tap.
 func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	opened := make(chan *fakeTap, 8)
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) {
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
 		e := &fakeTap{make(chan []netip.Addr, 8)}
 		opened <- e
 		return e, nil
@@ -70,20 +70,20 @@ func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- l.Run(ctx) }()
-	l.Listen(nil)
+	l.SetClients(nil)
 	select {
 	case <-opened:
 		t.Error("a tap was opened without monitored pods")
 	default:
 	}
 	for range 2 {
-		l.Listen(dualStackMonitoredPod("example.com"))
+		l.SetClients(dualStackMonitoredPod("example.com"))
 		filter := <-opened
 		if got := <-filter.podUpdates; len(got) != 2 {
 			t.Errorf("got monitored IPs %v, want two", got)
 		}
-		l.Listen(dualStackMonitoredPod("example.com"))
-		l.Listen(map[netip.Addr]compile.Listener{})
+		l.SetClients(dualStackMonitoredPod("example.com"))
+		l.SetClients(map[netip.Addr]compile.DNSClient{})
 		if got, exists := <-filter.podUpdates; exists {
 			t.Errorf("got filter update %v, want the tap to be closed", got)
 		}
@@ -102,7 +102,7 @@ func (*brokenTap) CatchUp(context.Context) {}
 
 func (*brokenTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
-func (b *brokenTap) Listen(a dns.Audience) error {
+func (b *brokenTap) SetFilter(a dns.CaptureFilter) error {
 	select {
 	case b.podUpdates <- a.Pods:
 		return nil
@@ -112,24 +112,24 @@ func (b *brokenTap) Listen(a dns.Audience) error {
 }
 
 // TestTrackerReopensTapAfterFailedUpdate checks that after a filter update fails, the replacement tap receives the full
-// filter without another call to Tracker.Listen.
+// filter without another call to Tracker.SetClients.
 func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 	broken, working := &brokenTap{fakeTap{make(chan []netip.Addr, 1)}}, &fakeTap{make(chan []netip.Addr, 8)}
 	taps := make(chan DNSTap, 3)
 	taps <- broken // accepts the first filter and rejects the second
 	taps <- broken // rejects even its initial filter
 	taps <- working
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return <-taps, nil })
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return <-taps, nil })
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- l.Run(ctx) }()
 	pod, other := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6")
-	l.Listen(map[netip.Addr]compile.Listener{pod: {}})
+	l.SetClients(map[netip.Addr]compile.DNSClient{pod: {}})
 	for len(broken.podUpdates) == 0 {
 		runtime.Gosched()
 	}
-	both := map[netip.Addr]compile.Listener{pod: {}, other: {}}
-	l.Listen(both)
+	both := map[netip.Addr]compile.DNSClient{pod: {}, other: {}}
+	l.SetClients(both)
 	got := <-working.podUpdates
 	slices.SortFunc(got, netip.Addr.Compare)
 	if d := cmp.Diff([]netip.Addr{pod, other}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
@@ -146,10 +146,10 @@ func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
 	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
-	l.Listen(dualStackMonitoredPod("*.example.com", "www.example.com"))
+	l.SetClients(dualStackMonitoredPod("*.example.com", "www.example.com"))
 	pod := netip.MustParseAddr("10.244.1.5")
 	six, four := netip.MustParseAddr("2001:db8::7"), netip.MustParseAddr("203.0.113.7")
-	records := []dns.Telling{
+	records := []dns.Record{
 		{Name: "www.example.com", Address: six, TTL: 30 * time.Second}, {Name: "a.example.com", Address: four, TTL: 1000 * time.Hour},
 		{Name: "example.com", Address: four, TTL: time.Second},
 	}
@@ -171,23 +171,23 @@ func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
 	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
 	pod := netip.MustParseAddr("10.244.1.5")
-	at := func(name string, domains ...policy.Domain) map[netip.Addr]compile.Listener {
-		return map[netip.Addr]compile.Listener{pod: {Interface: name, Addresses: []netip.Addr{pod}, Domains: domains}}
+	at := func(name string, domains ...policy.Domain) map[netip.Addr]compile.DNSClient {
+		return map[netip.Addr]compile.DNSClient{pod: {Interface: name, Addresses: []netip.Addr{pod}, Domains: domains}}
 	}
-	records := []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}}
-	l.Listen(at("kith1", "www.example.com"))
+	records := []dns.Record{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}}
+	l.SetClients(at("kith1", "www.example.com"))
 	for name, c := range map[string]struct {
-		next map[netip.Addr]compile.Listener
+		next map[netip.Addr]compile.DNSClient
 		want int
 	}{
 		"its policies change": {at("kith1", "www.example.com", "example.org"), 0},
 		"another pod":         {at("kith2", "www.example.com"), 1},
 		"no pod":              {nil, 1},
 	} {
-		l.Listen(at("kith1", "www.example.com"))
+		l.SetClients(at("kith1", "www.example.com"))
 		l.handleResponse(t.Context(), pod, records)
 		p.removedCount = 0
-		if l.Listen(c.next); p.removedCount != c.want {
+		if l.SetClients(c.next); p.removedCount != c.want {
 			t.Errorf("%s: removed %d elements, want %d", name, p.removedCount, c.want)
 		}
 	}
@@ -199,17 +199,17 @@ type lineCounter int
 func (c *lineCounter) Write(p []byte) (int, error) { *c++; return len(p), nil }
 
 // manyRecords returns n records for one name, with consecutive IPs from index start.
-func manyRecords(start, n int) []dns.Telling {
-	out := make([]dns.Telling, n)
+func manyRecords(start, n int) []dns.Record {
+	out := make([]dns.Record, n)
 	for i := range out {
 		at := start + i
-		out[i] = dns.Telling{Name: "x.example.com", Address: netip.AddrFrom4([4]byte{203, byte(at >> 16), byte(at >> 8), byte(at)})}
+		out[i] = dns.Record{Name: "x.example.com", Address: netip.AddrFrom4([4]byte{203, byte(at >> 16), byte(at >> 8), byte(at)})}
 	}
 	return out
 }
 
 // resolveMany delivers records to a pod in responses of a realistic size.
-func resolveMany(t *testing.T, l *Tracker, pod netip.Addr, records []dns.Telling) {
+func resolveMany(t *testing.T, l *Tracker, pod netip.Addr, records []dns.Record) {
 	for response := range slices.Chunk(records, 250) {
 		l.handleResponse(t.Context(), pod, response)
 	}
@@ -222,7 +222,7 @@ func TestFullCacheRateLimitsWarningsAndExpiryScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, logged := &fakeSets{addedByTimeout: map[time.Duration]int{}}, lineCounter(0)
 		l := New(slog.New(slog.NewTextHandler(&logged, nil)), p, nil)
-		l.Listen(dualStackMonitoredPod("*.example.com"))
+		l.SetClients(dualStackMonitoredPod("*.example.com"))
 		pod := netip.MustParseAddr("10.244.1.5")
 		resolveMany(t, l, pod, manyRecords(0, maxEntriesPerPod-1))
 		unseen := compile.AnswerElement("*.example.com", pod, pod)
@@ -258,29 +258,29 @@ func TestFullCacheRateLimitsWarningsAndExpiryScans(t *testing.T) {
 // another name, arrives over the other IP family, or follows a failed write.
 func TestLongestTTLWins(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
-	long := dns.Telling{Name: "a.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 5 * time.Minute}
-	short := dns.Telling{Name: "b.example.com", Address: long.Address, TTL: 5 * time.Second}
+	long := dns.Record{Name: "a.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 5 * time.Minute}
+	short := dns.Record{Name: "b.example.com", Address: long.Address, TTL: 5 * time.Second}
 	type response struct {
 		to      netip.Addr
-		records []dns.Telling
+		records []dns.Record
 	}
 	for name, c := range map[string]struct {
 		responses    []response
 		failedWrites int // number of initial writes that fail
 		want         map[time.Duration]int
 	}{
-		"shorter TTL second":        {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"same TTL later":            {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{6 * time.Minute: 2}},
-		"longer TTL second":         {[]response{{four, []dns.Telling{short}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{65 * time.Second: 1, 6 * time.Minute: 1}},
-		"over IPv6":                 {[]response{{four, []dns.Telling{long}}, {six, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"both TTLs in one response": {[]response{{four, []dns.Telling{short, long, short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"first write fails":         {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 1, map[time.Duration]int{6*time.Minute - time.Second: 1}},
+		"shorter TTL second":        {[]response{{four, []dns.Record{long}}, {four, []dns.Record{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"same TTL later":            {[]response{{four, []dns.Record{long}}, {four, []dns.Record{long}}}, 0, map[time.Duration]int{6 * time.Minute: 2}},
+		"longer TTL second":         {[]response{{four, []dns.Record{short}}, {four, []dns.Record{long}}}, 0, map[time.Duration]int{65 * time.Second: 1, 6 * time.Minute: 1}},
+		"over IPv6":                 {[]response{{four, []dns.Record{long}}, {six, []dns.Record{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"both TTLs in one response": {[]response{{four, []dns.Record{short, long, short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"first write fails":         {[]response{{four, []dns.Record{long}}, {four, []dns.Record{short}}}, 1, map[time.Duration]int{6*time.Minute - time.Second: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.Listen(dualStackMonitoredPod("*.example.com"))
+				l.SetClients(dualStackMonitoredPod("*.example.com"))
 				for i, a := range c.responses {
 					if p.learnErr = nil; i < c.failedWrites {
 						p.learnErr = errors.New("no room")
@@ -300,10 +300,10 @@ func TestLongestTTLWins(t *testing.T) {
 // the pod's rules still use.
 func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
-	record := func(name policy.Domain, last byte, ttl time.Duration) dns.Telling {
-		return dns.Telling{Name: name, Address: netip.AddrFrom4([4]byte{203, 0, 113, last}), TTL: ttl}
+	record := func(name policy.Domain, last byte, ttl time.Duration) dns.Record {
+		return dns.Record{Name: name, Address: netip.AddrFrom4([4]byte{203, 0, 113, last}), TTL: ttl}
 	}
-	all := []dns.Telling{record("a.example", 1, time.Hour), record("b.example", 2, time.Minute), record("c.example", 3, time.Hour), record("a.example", 4, 0)}
+	all := []dns.Record{record("a.example", 1, time.Hour), record("b.example", 2, time.Minute), record("c.example", 3, time.Hour), record("a.example", 4, 0)}
 	setOfA := compile.AnswerElement("a.example", pod, pod).Set
 	for name, c := range map[string]struct {
 		lost            func(string) bool
@@ -318,9 +318,9 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.Listen(dualStackMonitoredPod("a.example", "b.example", "c.example"))
+				l.SetClients(dualStackMonitoredPod("a.example", "b.example", "c.example"))
 				l.handleResponse(t.Context(), pod, all)
-				l.Listen(dualStackMonitoredPod("a.example", "b.example"))
+				l.SetClients(dualStackMonitoredPod("a.example", "b.example"))
 				time.Sleep(ttlGrace)
 				clear(p.addedByTimeout)
 				l.Restore(t.Context(), c.lost)
@@ -328,8 +328,8 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 					t.Errorf("learned again (-want +got)\n%s", d)
 				}
 				clear(p.addedByTimeout)
-				l.Listen(dualStackMonitoredPod("a.example", "b.example", "c.example"))
-				old := []dns.Telling{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
+				l.SetClients(dualStackMonitoredPod("a.example", "b.example", "c.example"))
+				old := []dns.Record{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
 				l.handleResponse(t.Context(), pod, old)
 				want := c.wantLaterWrites + 1 // the regained domain also gets an element for open connections
 				if got := p.addedByTimeout[time.Hour]; got != want || len(p.addedByTimeout) > 1 {

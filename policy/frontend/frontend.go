@@ -45,8 +45,8 @@ func (p Port) Name() string { return p.Namespace + "/" + p.Service }
 // IsForwarded reports whether any node accepts outside clients, and masquerades them toward a pod on another node.
 func (p Port) IsForwarded() bool { return p.IsExternal && !p.IsLocal }
 
-// NumberOn returns the number of the target port on a pod, or 0 if the pod is no backend of the port.
-func (p Port) NumberOn(pod identity.Pod) uint16 {
+// TargetPortOn returns the number of the target port on a pod, or 0 if the pod is no backend of the port.
+func (p Port) TargetPortOn(pod identity.Pod) uint16 {
 	if pod.Namespace != p.Namespace || !p.Selector.Matches(labels.Set(pod.Labels)) {
 		return 0
 	}
@@ -59,21 +59,21 @@ func (p Port) NumberOn(pod identity.Pod) uint16 {
 	return 0
 }
 
-// Clients returns the networks from which the Service accepts outside clients in the IP family of like. kube-proxy
+// ClientRanges returns the networks from which the Service accepts outside clients in the IP family of like. kube-proxy
 // admits every client of a family that has no source range.
-func (p Port) Clients(like netip.Addr) []netip.Prefix {
-	ranges := slices.DeleteFunc(slices.Clone(p.SourceRanges), func(r netip.Prefix) bool { return r.Addr().Is4() != like.Is4() })
+func (p Port) ClientRanges(familyOf netip.Addr) []netip.Prefix {
+	ranges := slices.DeleteFunc(slices.Clone(p.SourceRanges), func(r netip.Prefix) bool { return r.Addr().Is4() != familyOf.Is4() })
 	if len(ranges) == 0 {
-		return []netip.Prefix{netip.PrefixFrom(like, 0).Masked()}
+		return []netip.Prefix{netip.PrefixFrom(familyOf, 0).Masked()}
 	}
 	return ranges
 }
 
-// NodeSources returns the IP with which each node matches an ipBlock when it forwards a client in the family of like.
-func NodeSources(nodes []policy.Node, like netip.Addr) (all []netip.Addr) {
+// NodeSourceIPs returns the IP with which each node matches an ipBlock when it forwards a client in the family of like.
+func NodeSourceIPs(nodes []policy.Node, familyOf netip.Addr) (all []netip.Addr) {
 	for _, n := range nodes {
-		candidates := slices.Concat(n.Addresses, n.Mesh)
-		if i := slices.IndexFunc(candidates, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
+		candidates := slices.Concat(n.Addresses, n.MeshIPs)
+		if i := slices.IndexFunc(candidates, func(a netip.Addr) bool { return a.Is4() == familyOf.Is4() }); i >= 0 {
 			all = append(all, candidates[i])
 		}
 	}

@@ -17,7 +17,7 @@ func EstimatePodRange(c policy.Cluster, outside []netip.Addr) []netip.Prefix {
 	var avoided, estimate netipx.IPSetBuilder
 	outside = slices.Clone(outside)
 	for _, n := range c.Nodes {
-		known, outside = append(known, n.PodCIDRs...), append(outside, n.KnownBy(policy.Deny)...)
+		known, outside = append(known, n.PodCIDRs...), append(outside, n.IPsForAction(policy.Deny)...)
 	}
 	if len(known) == 0 {
 		for _, p := range c.Pods {

@@ -14,21 +14,21 @@ import (
 	"github.com/kithnet/kith/policy/peercidrs"
 )
 
-// Remedy says how to make a verdict independent of the receiving node. ProxyRemedy replaces it if the Service's status
+// NodeDependenceFix says how to make a verdict independent of the receiving node. ProxyFix replaces it if the Service's status
 // indicates a proxy, and also works if that indication is wrong.
 const (
-	Remedy = "admit the nodes and all clients of the Service; to restrict the clients, " +
+	NodeDependenceFix = "admit the nodes and all clients of the Service; to restrict the clients, " +
 		"set externalTrafficPolicy: Local and admit their IPs, unless the load balancer is a proxy"
-	ProxyRemedy = "admit the nodes and all outside IPs, and restrict the clients at the load balancer, " +
+	ProxyFix = "admit the nodes and all outside IPs, and restrict the clients at the load balancer, " +
 		"because the Service's status indicates a proxy, which hides their IPs"
 )
 
-// Remedy returns the advice for a NodeDependence of the port.
-func (p Port) Remedy() string {
+// Fix returns the advice for a NodeDependence of the port.
+func (p Port) Fix() string {
 	if p.IsProxied {
-		return ProxyRemedy
+		return ProxyFix
 	}
-	return Remedy
+	return NodeDependenceFix
 }
 
 // NodeDependence is a port on which an outside client's verdict depends on the node that receives the connection.
@@ -52,10 +52,10 @@ func NodeDependences(c policy.Cluster, ports []Port) (all []NodeDependence) {
 	podRange := EstimatePodRange(c, nil)
 	for _, port := range ports {
 		for _, pod := range c.Pods {
-			if !port.IsForwarded() || port.NumberOn(pod) == 0 {
+			if !port.IsForwarded() || port.TargetPortOn(pod) == 0 {
 				continue
 			}
-			a := admission{Cluster: c, port: port, pod: pod, podRange: slices.Clip(podRange)}
+			a := ingressAnalysis{Cluster: c, port: port, pod: pod, podRange: slices.Clip(podRange)}
 			a.addPolicies()
 			if found, family := a.firstDependence(); found != independent {
 				all = append(all, NodeDependence{port, pod, a.isolating, a.describe(found, family), len(a.deniedNodes(family)) > 0})
@@ -66,8 +66,8 @@ func NodeDependences(c policy.Cluster, ports []Port) (all []NodeDependence) {
 	return all
 }
 
-// admission collects the IPs that a pod's policies admit to one port.
-type admission struct {
+// ingressAnalysis collects the IPs that a pod's policies admit to one port.
+type ingressAnalysis struct {
 	policy.Cluster
 	port      Port
 	pod       identity.Pod
@@ -76,13 +76,13 @@ type admission struct {
 	admitted  netipx.IPSetBuilder
 }
 
-func (a *admission) addPolicies() {
+func (a *ingressAnalysis) addPolicies() {
 	var others []policy.Name
 	for _, p := range a.Policies {
 		if p.Tier != policy.NetworkPolicy || p.Ingress == nil || !p.Selects(a.pod.Namespace, nil, labels.Set(a.pod.Labels)) {
 			continue
 		}
-		var blocks []policy.Block
+		var blocks []policy.IPBlock
 		for _, rule := range *p.Ingress {
 			if rule.AllPorts || slices.ContainsFunc(rule.Ports, a.isTarget) {
 				blocks = append(blocks, a.blocksOf(rule)...)
@@ -100,8 +100,8 @@ func (a *admission) addPolicies() {
 	a.isolating = append(a.isolating, others...)
 }
 
-func (a *admission) isTarget(p policy.Port) bool {
-	number := a.port.NumberOn(a.pod)
+func (a *ingressAnalysis) isTarget(p policy.Port) bool {
+	number := a.port.TargetPortOn(a.pod)
 	if p.Protocol != a.port.Target.Protocol {
 		return false
 	}
@@ -112,24 +112,24 @@ func (a *admission) isTarget(p policy.Port) bool {
 }
 
 // blocksOf returns the IPs that a rule admits regardless of labels.
-func (a *admission) blocksOf(rule policy.Rule) (all []policy.Block) {
+func (a *ingressAnalysis) blocksOf(rule policy.Rule) (all []policy.IPBlock) {
 	if rule.AllPeers {
-		return []policy.Block{{CIDR: netip.MustParsePrefix("0.0.0.0/0")}, {CIDR: netip.MustParsePrefix("::/0")}}
+		return []policy.IPBlock{{CIDR: netip.MustParsePrefix("0.0.0.0/0")}, {CIDR: netip.MustParsePrefix("::/0")}}
 	}
 	for _, peer := range rule.Peers {
 		if peer.Block != nil {
 			all = append(all, *peer.Block)
 		}
 	}
-	if rule.NamesAPIServer() {
+	if rule.HasAPIServerPeer() {
 		for _, ip := range a.APIServerSources() {
-			all = append(all, policy.Block{CIDR: netip.PrefixFrom(ip, ip.BitLen())})
+			all = append(all, policy.IPBlock{CIDR: netip.PrefixFrom(ip, ip.BitLen())})
 		}
 	}
 	return all
 }
 
-func (a *admission) addBlock(b policy.Block) {
+func (a *ingressAnalysis) addBlock(b policy.IPBlock) {
 	var block netipx.IPSetBuilder
 	block.AddPrefix(b.CIDR)
 	for _, except := range b.Except {
@@ -143,7 +143,7 @@ func (a *admission) addBlock(b policy.Block) {
 
 // mayBePodRange reports whether the only exception of an ipBlock may be the real pod range, which its author knows
 // better than the estimate does.
-func (a *admission) mayBePodRange(except netip.Prefix) bool {
+func (a *ingressAnalysis) mayBePodRange(except netip.Prefix) bool {
 	const longestIPv4Range, longestIPv6Range = 22, 62
 	isLarge := except.Bits() <= longestIPv4Range || except.Addr().Is6() && except.Bits() <= longestIPv6Range
 	return slices.ContainsFunc(a.podRange, except.Overlaps) || len(a.Nodes) == 0 && isLarge && hasPrivateIPs(except)
@@ -153,11 +153,11 @@ func hasPrivateIPs(p netip.Prefix) bool {
 	return p.Addr().IsPrivate() || slices.ContainsFunc(peercidrs.PrivateRanges(), p.Overlaps)
 }
 
-// outside returns the part of some networks that hosts outside the pod network can have, in the family of like.
-func (a *admission) outside(networks []netip.Prefix, like netip.Addr) *netipx.IPSetBuilder {
+// externalRanges returns the part of some networks that hosts outside the pod network can have, in the family of like.
+func (a *ingressAnalysis) externalRanges(networks []netip.Prefix, familyOf netip.Addr) *netipx.IPSetBuilder {
 	var b netipx.IPSetBuilder
 	for _, p := range networks {
-		if p.Addr().Is4() == like.Is4() {
+		if p.Addr().Is4() == familyOf.Is4() {
 			b.AddPrefix(p)
 		}
 	}
@@ -185,7 +185,7 @@ const (
 )
 
 // firstDependence returns the dependence of the first IP family that has one, and that family.
-func (a *admission) firstDependence() (dependence, netip.Addr) {
+func (a *ingressAnalysis) firstDependence() (dependence, netip.Addr) {
 	families := a.port.Families
 	if len(families) == 0 {
 		families = []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}
@@ -198,25 +198,25 @@ func (a *admission) firstDependence() (dependence, netip.Addr) {
 	return independent, netip.Addr{}
 }
 
-func (a *admission) deniedNodes(family netip.Addr) []netip.Addr {
-	return slices.DeleteFunc(NodeSources(a.Nodes, family), setOf(&a.admitted).Contains)
+func (a *ingressAnalysis) deniedNodes(family netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(NodeSourceIPs(a.Nodes, family), setOf(&a.admitted).Contains)
 }
 
-func (a *admission) dependenceIn(family netip.Addr) dependence {
-	admitted, nodes := setOf(&a.admitted), NodeSources(a.Nodes, family)
+func (a *ingressAnalysis) dependenceIn(family netip.Addr) dependence {
+	admitted, nodes := setOf(&a.admitted), NodeSourceIPs(a.Nodes, family)
 	deniedNodes := a.deniedNodes(family)
-	clients := a.outside(a.port.Clients(family), family)
+	clients := a.externalRanges(a.port.ClientRanges(family), family)
 	admitsClients := setOf(clients).Overlaps(admitted)
 	clients.RemoveSet(admitted)
 	deniesClients := len(setOf(clients).Ranges()) > 0
 	switch {
 	case len(a.Nodes) == 0:
-		networks := setOf(a.outside(admitted.Prefixes(), family)).Prefixes()
+		networks := setOf(a.externalRanges(admitted.Prefixes(), family)).Prefixes()
 		if len(networks) > 0 && deniesClients {
 			return admitsSomeIPs
 		}
-		others := a.outside(networks, family)
-		others.RemoveSet(setOf(a.outside(a.port.Clients(family), family)))
+		others := a.externalRanges(networks, family)
+		others.RemoveSet(setOf(a.externalRanges(a.port.ClientRanges(family), family)))
 		mayAdmitNodes := len(setOf(others).Ranges()) > 0 || slices.ContainsFunc(networks, hasPrivateIPs)
 		if admitsClients && !mayAdmitNodes {
 			return admitsOnlySourceRanges
@@ -235,23 +235,23 @@ func (a *admission) dependenceIn(family netip.Addr) dependence {
 }
 
 // describe returns the text of NodeDependence.Effect.
-func (a *admission) describe(d dependence, family netip.Addr) string {
+func (a *ingressAnalysis) describe(d dependence, family netip.Addr) string {
 	const onlyOwnNode = "a client passes only if the node that receives it runs the pod"
-	var who, outcome string
+	var admittedPeers, outcome string
 	switch d {
 	case independent:
 		return ""
 	case admitsSomeIPs:
-		who, outcome = "only some IPs", "the policy sees a client's IP only if the receiving node runs the pod, and otherwise that node's IP"
+		admittedPeers, outcome = "only some IPs", "the policy sees a client's IP only if the receiving node runs the pod, and otherwise that node's IP"
 	case admitsOnlySourceRanges:
-		who, outcome = "only the Service's source ranges", onlyOwnNode
+		admittedPeers, outcome = "only the Service's source ranges", onlyOwnNode
 	case admitsNodesButNotAllClients:
-		who, outcome = "the nodes, but not all outside clients,", "the other clients pass unless the node that receives them runs the pod"
+		admittedPeers, outcome = "the nodes, but not all outside clients,", "the other clients pass unless the node that receives them runs the pod"
 	case admitsSomeNodes:
-		who, outcome = "only some nodes", fmt.Sprintf("every client passes through those nodes, and none is forwarded by %s", a.deniedNodes(family)[0])
+		admittedPeers, outcome = "only some nodes", fmt.Sprintf("every client passes through those nodes, and none is forwarded by %s", a.deniedNodes(family)[0])
 	case admitsOnlyClients:
-		who, outcome = "outside clients, but no node,", onlyOwnNode
+		admittedPeers, outcome = "outside clients, but no node,", onlyOwnNode
 	}
 	return fmt.Sprintf("admits %s to %d/%s over %s, and Service %s has externalTrafficPolicy: Cluster, so %s",
-		who, a.port.NumberOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome)
+		admittedPeers, a.port.TargetPortOn(a.pod), a.port.Target.Protocol, phrase.Family(family), a.port.Name(), outcome)
 }

@@ -16,7 +16,7 @@ import (
 // clientEntry returns an entry as an agent writes it that does not know ClientsByDay.
 func clientEntry(seen time.Time, ips ...string) Entry {
 	e := Entry{
-		Subject: PodEndpoint("shop", "web", "", nil), Peer: Endpoint{Kind: KindExternal, Name: Many},
+		Subject: PodEndpoint("shop", "web", "", nil), Peer: Endpoint{Kind: KindExternal, Name: Wildcard},
 		Direction: Ingress, Protocol: "TCP", Port: 443, Verdict: Allowed, FirstSeen: seen, LastSeen: seen,
 	}
 	for _, ip := range ips {

@@ -133,12 +133,12 @@ func Decode(object []byte) (History, error) {
 		h.Entries = append(h.Entries, e)
 	}
 	for i, g := range h.Gaps {
-		if g.Cause.Description() == "" || !isPlain(g.Node) || g.From.IsZero() || g.Until.Before(g.From) {
+		if g.Cause.Description() == "" || !isPrintableASCII(g.Node) || g.From.IsZero() || g.Until.Before(g.From) {
 			return History{}, fmt.Errorf("%w: gaps[%d] is invalid", ErrMalformed, i)
 		}
 	}
 	for name, n := range h.Namespaces {
-		if !isPlain(name) || !arePlainLabels(n.Labels) {
+		if !isPrintableASCII(name) || !areLabelsPrintable(n.Labels) {
 			return History{}, fmt.Errorf("%w: namespace %q is invalid", ErrMalformed, name)
 		}
 	}
@@ -150,8 +150,8 @@ func (e Entry) Valid() bool {
 	isVerdict := func(v Verdict) bool { return v == Allowed || v == Denied }
 	return e.Subject.Kind == KindWorkload && e.Subject.valid() && e.Peer.valid() &&
 		(e.Direction == Egress || e.Direction == Ingress) && isVerdict(e.Verdict) && (e.Audit == "" || isVerdict(e.Audit)) &&
-		e.Protocol != "" && isPlain(e.Protocol) && isPlain(e.PortNames...) && isPlain(e.Services...) &&
-		isPlain(e.OtherDomains...) && e.NodePort.Addr().Zone()+e.ViaNode.Zone() == "" &&
+		e.Protocol != "" && isPrintableASCII(e.Protocol) && isPrintableASCII(e.PortNames...) && isPrintableASCII(e.Services...) &&
+		isPrintableASCII(e.OtherDomains...) && e.NodePort.Addr().Zone()+e.ViaNode.Zone() == "" &&
 		areValidCIDRs(e.PeerCIDRs) && areValidClientDays(e.ClientsByDay) &&
 		!e.FirstSeen.IsZero() && !e.LastSeen.Before(e.FirstSeen)
 }
@@ -159,24 +159,24 @@ func (e Entry) Valid() bool {
 func (e Endpoint) valid() bool {
 	return slices.Contains([]Kind{KindWorkload, KindNode, KindAPIServer, KindDomain, KindExternal, KindUnknown}, e.Kind) &&
 		(e.Kind == KindWorkload) == (e.Namespace != "") && !strings.Contains(e.Namespace+e.Name, "#") &&
-		isPlain(e.Name, e.Namespace) && isPlain(e.OmittedLabels...) && isPlain(e.Aliases...) && arePlainLabels(e.Labels)
+		isPrintableASCII(e.Name, e.Namespace) && isPrintableASCII(e.OmittedLabels...) && isPrintableASCII(e.Aliases...) && areLabelsPrintable(e.Labels)
 }
 
 func areValidCIDRs(all []netip.Prefix) bool {
 	return len(all) <= MaxPeerCIDRs && !slices.ContainsFunc(all, func(p netip.Prefix) bool { return !p.IsValid() || p != p.Masked() })
 }
 
-func arePlainLabels(labels map[string]string) bool {
+func areLabelsPrintable(labels map[string]string) bool {
 	for key, value := range labels {
-		if !isPlain(key, value) {
+		if !isPrintableASCII(key, value) {
 			return false
 		}
 	}
 	return true
 }
 
-// isPlain reports whether all texts consist of printable ASCII characters other than the space.
-func isPlain(texts ...string) bool {
+// isPrintableASCII reports whether all texts consist of printable ASCII characters other than the space.
+func isPrintableASCII(texts ...string) bool {
 	return !slices.ContainsFunc(texts, func(s string) bool {
 		return strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 	})

@@ -53,10 +53,10 @@ type History struct {
 	Compressed bool
 }
 
-// Namespace holds a namespace's labels as of the time Seen.
+// Namespace holds a namespace's labels as of the time ObservedAt.
 type Namespace struct {
-	Labels map[string]string `json:"labels,omitempty"`
-	Seen   time.Time         `json:"seen"`
+	Labels     map[string]string `json:"labels,omitempty"`
+	ObservedAt time.Time         `json:"seen"`
 }
 
 // Kind is the type of an Endpoint.
@@ -65,15 +65,15 @@ type Kind string
 // The kinds of endpoints, and the meaning of Endpoint.Name for each.
 const (
 	KindWorkload  Kind = "Workload"  // kind/name, as returned by WorkloadName
-	KindNode      Kind = "Node"      // the node's name, or Many
+	KindNode      Kind = "Node"      // the node's name, or Wildcard
 	KindAPIServer Kind = "APIServer" // no name
 	KindDomain    Kind = "Domain"    // the DNS name that the client had resolved to an external IP
-	KindExternal  Kind = "External"  // an IP outside the cluster, or Many; external clients are always Many
+	KindExternal  Kind = "External"  // an IP outside the cluster, or Wildcard; external clients are always Wildcard
 	KindUnknown   Kind = "Unknown"   // no name: a pod IP whose pod was not known, or the many targets of a scan
 )
 
-// Many is the name of an endpoint that represents several nodes or external IPs. Entry.PeerCIDRs contains their IPs.
-const Many = "*"
+// Wildcard is the name of an endpoint that represents several nodes or external IPs. Entry.PeerCIDRs contains their IPs.
+const Wildcard = "*"
 
 // Endpoint is the client or server of a connection. Its maps and slices may be shared, and must not be modified.
 type Endpoint struct {
@@ -115,7 +115,7 @@ func (e Endpoint) Key() string {
 	return b.String()
 }
 
-// Direction and Verdict have the values of flow.End and flow.Verdict, and can be converted to them.
+// Direction and Verdict have the values of flow.Direction and flow.Verdict, and can be converted to them.
 type (
 	Direction string
 	Verdict   string

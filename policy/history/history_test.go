@@ -94,7 +94,7 @@ func randomHistory(r *rand.Rand, entries, gaps int) History {
 		return PodEndpoint(namespace, fmt.Sprint("app", r.IntN(4)), "", map[string]string{"role": fmt.Sprint(r.IntN(2))})
 	}
 	h := History{Since: randomTime(), CompleteUntil: randomTime(), Namespaces: map[string]Namespace{
-		"shop": {Labels: map[string]string{"team": fmt.Sprint(r.IntN(3))}, Seen: randomTime()},
+		"shop": {Labels: map[string]string{"team": fmt.Sprint(r.IntN(3))}, ObservedAt: randomTime()},
 	}}
 	for range entries {
 		e := Entry{
@@ -104,7 +104,7 @@ func randomHistory(r *rand.Rand, entries, gaps int) History {
 		}
 		e.LastSeen = Later(e.FirstSeen, randomTime())
 		if entries < 100 {
-			e.Peer, e.Services = Endpoint{Kind: KindExternal, Name: Many}, []string{fmt.Sprint("shop/s", r.IntN(6))}
+			e.Peer, e.Services = Endpoint{Kind: KindExternal, Name: Wildcard}, []string{fmt.Sprint("shop/s", r.IntN(6))}
 			for range 6 {
 				e.PeerCIDRs = append(e.PeerCIDRs, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(r.IntN(3)), byte(r.IntN(3)), byte(r.IntN(9))}), 32))
 			}

@@ -11,7 +11,7 @@ import (
 
 // Limits on the lists within one Entry.
 const (
-	MaxPeerCIDRs    = peercidrs.Max
+	MaxPeerCIDRs    = peercidrs.MaxCIDRs
 	MaxNames        = 4
 	MaxOtherDomains = 16
 )
@@ -74,9 +74,9 @@ func mergeNamespaces(a, b map[string]Namespace) map[string]Namespace {
 	out := map[string]Namespace{}
 	for _, namespaces := range []map[string]Namespace{a, b} {
 		for name, n := range namespaces {
-			n.Seen = wholeSeconds(n.Seen)
+			n.ObservedAt = wholeSeconds(n.ObservedAt)
 			known, isKnown := out[name]
-			if !isKnown || cmp.Or(n.Seen.Compare(known.Seen), cmp.Compare(Endpoint{Labels: n.Labels}.Key(), Endpoint{Labels: known.Labels}.Key())) > 0 {
+			if !isKnown || cmp.Or(n.ObservedAt.Compare(known.ObservedAt), cmp.Compare(Endpoint{Labels: n.Labels}.Key(), Endpoint{Labels: known.Labels}.Key())) > 0 {
 				out[name] = n
 			}
 		}

@@ -21,7 +21,7 @@ var (
 // WorkloadName returns the kind/name of a pod's workload, without the parts that change with each run: Deployment/web,
 // CronJob/backup, or Pod/debug for a pod without a known controller. A generated suffix becomes *, as in Job/migrate-*.
 // Agents also store Job/* and Pod/* when many differently named Jobs or pods come and go.
-// The argument name is the result of flow.Workload for the pod.
+// The argument name is the result of flow.InferWorkload for the pod.
 func WorkloadName(pod, name string) string {
 	job, isJob := strings.CutPrefix(name, "Job/")
 	switch {
@@ -33,7 +33,7 @@ func WorkloadName(pod, name string) string {
 		return name
 	}
 	if generatedSuffix.MatchString(name) {
-		return generatedSuffix.ReplaceAllString(name, "-"+Many)
+		return generatedSuffix.ReplaceAllString(name, "-"+Wildcard)
 	}
 	if isJob {
 		return name
@@ -41,14 +41,14 @@ func WorkloadName(pod, name string) string {
 	return ordinalSuffix.ReplaceAllString(name, "")
 }
 
-// PodEndpoint returns the endpoint that represents a pod. workload is the result of flow.Workload for it.
+// PodEndpoint returns the endpoint that represents a pod. workload is the result of flow.InferWorkload for it.
 func PodEndpoint(namespace, pod, workload string, labels map[string]string) Endpoint {
 	e := Endpoint{Kind: KindWorkload, Namespace: namespace, Name: WorkloadName(pod, workload)}
 	for i, key := range slices.Sorted(maps.Keys(labels)) {
 		value := labels[key]
 		switch {
 		case i == maxLabels:
-			e.OmittedLabels = []string{Many}
+			e.OmittedLabels = []string{Wildcard}
 			return e
 		case isVolatileLabel(key):
 			e.OmittedLabels = append(e.OmittedLabels, key)

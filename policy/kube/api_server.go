@@ -133,11 +133,11 @@ func (w *APIServerWatch) Run(ctx context.Context) error {
 	defer expiry.Wait()
 	draining := w.draining.Subscribe()
 	expiry.Go(func() { w.expireRemovedEndpoints(ctx, draining) })
-	backoff := task.Backoff{First: time.Second, Last: 16 * time.Second}
+	backoff := task.Backoff{Initial: time.Second, Max: 16 * time.Second}
 	for {
 		started := time.Now()
 		w.recordError(w.getAndWatch(ctx))
-		if time.Since(started) > backoff.Last {
+		if time.Since(started) > backoff.Max {
 			backoff.Reset()
 		}
 		delay := backoff.Next()

@@ -119,7 +119,7 @@ func followServedVersions(t *testing.T) {
 			if c.Put == nil {
 				t.Fatalf("%v: got deletion %+v, want the policy to stay", step.serve, c)
 			}
-			seen = c.Object.Generation == changed.GetGeneration()
+			seen = c.ClusterPolicy.Generation == changed.GetGeneration()
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestSetStatusUsesServedAPIVersion(t *testing.T) {
 			return true, parseUnstructured(t, denyAllYAML), nil
 		})
 		w := NewClusterWatch(client, func([]Change) {})
-		if err := w.SetStatus(t.Context(), Status{Name: "a", Version: "5"}); err != nil || len(wrote) != 1 {
+		if err := w.SetStatus(t.Context(), StatusUpdate{Name: "a", ResourceVersion: "5"}); err != nil || len(wrote) != 1 {
 			t.Errorf("%s: got error %v and patches %q, want one patch", version, err, wrote)
 		}
 	}

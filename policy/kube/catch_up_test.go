@@ -35,7 +35,7 @@ func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		if err := w.CatchUp(ctx, pod); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, policy.ErrBehind) {
+		if err := w.CatchUp(ctx, pod); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, policy.ErrWatchBehind) {
 			t.Errorf("undelivered policy: got %v, want DeadlineExceeded and ErrBehind", err)
 		}
 		list.Items = nil

@@ -75,15 +75,15 @@ func (w *ClusterWatch) translate(u *unstructured.Unstructured) Change {
 		// keep the new mode and enforcement window: they come from annotations, which can always be decoded
 		annotated := p
 		p, problems = before.policy, decodeProblems
-		p.Mode, p.Term = annotated.Mode, annotated.Term
+		p.Mode, p.Window = annotated.Mode, annotated.Window
 		p.OnTrial = annotated.OnTrial
 		for i := range problems {
 			problems[i].Message += ": the previous version of the policy remains in effect"
 		}
 	}
-	return Change{Name: p.Key(), UID: string(u.GetUID()), Put: &p, Problems: problems, Object: &Object{
-		Name: u.GetName(), UID: string(u.GetUID()), Version: u.GetResourceVersion(), Generation: u.GetGeneration(),
-		Problems: problems, Conditions: readConditions(u), Audited: p.InAudit(""), Term: p.Term,
+	return Change{Name: p.Key(), UID: string(u.GetUID()), Put: &p, Problems: problems, ClusterPolicy: &ClusterPolicyState{
+		Name: u.GetName(), UID: string(u.GetUID()), ResourceVersion: u.GetResourceVersion(), Generation: u.GetGeneration(),
+		Problems: problems, Conditions: readConditions(u), Audited: p.InAudit(""), Window: p.Window,
 	}}
 }
 
@@ -101,17 +101,17 @@ func (w *ClusterWatch) CatchUp(ctx context.Context, _ identity.PodKey) error {
 
 // CatchUpAll blocks until the sink has received the current version of every ClusterNetworkPolicy.
 func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
-	return markBehind(w.watch.CatchUp(ctx))
+	return wrapWatchBehind(w.watch.CatchUp(ctx))
 }
 
 // SetStatus writes a policy's conditions. It returns nil without writing if the policy was changed or deleted since s
 // was computed, because the watch will then trigger a new write.
-func (w *ClusterWatch) SetStatus(ctx context.Context, s Status) error {
+func (w *ClusterWatch) SetStatus(ctx context.Context, s StatusUpdate) error {
 	status, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&policyv1alpha2.ClusterNetworkPolicyStatus{Conditions: s.Conditions})
 	if err != nil {
 		return fmt.Errorf("encode status of cluster network policy %s: %w", s.Name, err)
 	}
 	return w.watch.ApplyStatus(ctx, &unstructured.Unstructured{Object: map[string]any{
-		"kind": "ClusterNetworkPolicy", "metadata": map[string]any{"name": s.Name, "resourceVersion": s.Version}, "status": status,
+		"kind": "ClusterNetworkPolicy", "metadata": map[string]any{"name": s.Name, "resourceVersion": s.ResourceVersion}, "status": status,
 	}})
 }

@@ -132,7 +132,7 @@ func TestStatusWriteRequiresUnchangedResourceVersion(t *testing.T) {
 		patches <- string(p.Patch)
 		return true, parseUnstructured(t, denyAllYAML), apiErr
 	})
-	status := Status{Name: "a", Version: "5", Conditions: []metav1.Condition{{
+	status := StatusUpdate{Name: "a", ResourceVersion: "5", Conditions: []metav1.Condition{{
 		Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "m", ObservedGeneration: 3, LastTransitionTime: metav1.Unix(0, 0),
 	}}}
 	if err := w.SetStatus(t.Context(), status); err != nil {
@@ -163,7 +163,7 @@ func TestClusterWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	known.Store(true)
 	w, client, changes := startClusterWatch(t, &known, parseUnstructured(t, denyAllYAML))
 	c := nextChange(t, changes)
-	if c.Name.String() != "a" || c.Put == nil || c.Object == nil || c.Object.Generation != 7 || c.Object.UID != "u1" || c.Object.Version != "1" || c.Put.Tier != policy.Admin || c.Put.Priority != 5 || len(c.Problems) != 0 {
+	if c.Name.String() != "a" || c.Put == nil || c.ClusterPolicy == nil || c.ClusterPolicy.Generation != 7 || c.ClusterPolicy.UID != "u1" || c.ClusterPolicy.ResourceVersion != "1" || c.Put.Tier != policy.Admin || c.Put.Priority != 5 || len(c.Problems) != 0 {
 		t.Errorf("got first change %+v, want policy a as created", c)
 	}
 	kithtest.Eventually(t, "synced", w.HasSynced)

@@ -17,24 +17,24 @@ import (
 	"github.com/kithnet/kith/policy/conditions"
 )
 
-// Object holds what is needed to compute a ClusterNetworkPolicy's status: its identity, version, problems and current
+// ClusterPolicyState holds what is needed to compute a ClusterNetworkPolicy's status: its identity, version, problems and current
 // conditions.
-type Object struct {
-	Name, UID  string
-	Version    string // metadata.resourceVersion
-	Generation int64
-	Problems   []Problem
-	Conditions []metav1.Condition
+type ClusterPolicyState struct {
+	Name, UID       string
+	ResourceVersion string // metadata.resourceVersion
+	Generation      int64
+	Problems        []Problem
+	Conditions      []metav1.Condition
 	// the policy is in audit mode; an annotation sets the mode, so a change of mode does not change Generation
 	Audited bool
-	Term    policy.Term
+	Window  policy.EnforcementWindow
 }
 
-// Status is a status update: the conditions to write to a ClusterNetworkPolicy, provided that the policy's resource
-// version still equals Version.
-type Status struct {
-	Name, Version string
-	Conditions    []metav1.Condition
+// StatusUpdate is a status update: the conditions to write to a ClusterNetworkPolicy, provided that the policy's resource
+// version still equals ResourceVersion.
+type StatusUpdate struct {
+	Name, ResourceVersion string
+	Conditions            []metav1.Condition
 }
 
 // The condition types that Kith sets on a ClusterNetworkPolicy.
@@ -50,15 +50,15 @@ const (
 
 // Digest returns a hash of a set of policies. Nodes with equal digests have the same policies, with the same
 // generations, modes and enforcement windows.
-func Digest(objects []Object) string {
+func Digest(objects []ClusterPolicyState) string {
 	lines := make([]string, len(objects))
 	for i, o := range objects {
 		lines[i] = fmt.Sprintf("%s %s %d\n", o.Name, o.UID, o.Generation)
 		if o.Audited {
 			lines[i] = "audit " + lines[i]
 		}
-		if o.Term != (policy.Term{}) {
-			lines[i] = fmt.Sprintf("%d %d ", o.Term.From.Unix(), o.Term.Until.Unix()) + lines[i]
+		if o.Window != (policy.EnforcementWindow{}) {
+			lines[i] = fmt.Sprintf("%d %d ", o.Window.From.Unix(), o.Window.Until.Unix()) + lines[i]
 		}
 	}
 	slices.Sort(lines)
@@ -66,26 +66,26 @@ func Digest(objects []Object) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-func outdatedStatuses(objects []Object, nodes []conditions.Node, now time.Time) []Status {
+func outdatedStatuses(objects []ClusterPolicyState, nodes []conditions.Node, now time.Time) []StatusUpdate {
 	enforced := enforcedCondition(Digest(objects), nodes)
-	var out []Status
+	var out []StatusUpdate
 	for _, o := range objects {
 		want := []metav1.Condition{acceptedCondition(o.Problems), enforced}
-		switch at := o.Term.Until.Format(time.RFC3339); {
+		switch at := o.Window.Until.Format(time.RFC3339); {
 		case o.Audited:
 			want[1] = notEnforcedCondition("Audit", "in audit mode")
-		case o.Term.Lapsed(now):
+		case o.Window.Expired(now):
 			want[1] = notEnforcedCondition("Lapsed", "expired at "+at)
-		case !o.Term.Covers(now):
-			want[1] = notEnforcedCondition("Audit", "enforced from "+o.Term.From.Format(time.RFC3339))
-		case !o.Term.Until.IsZero() && enforced.Status == metav1.ConditionTrue:
+		case !o.Window.Contains(now):
+			want[1] = notEnforcedCondition("Audit", "enforced from "+o.Window.From.Format(time.RFC3339))
+		case !o.Window.Until.IsZero() && enforced.Status == metav1.ConditionTrue:
 			want[1].Message += ", until " + at
 		}
 		if o.completeConditions(want, now) {
-			out = append(out, Status{Name: o.Name, Version: o.Version, Conditions: want})
+			out = append(out, StatusUpdate{Name: o.Name, ResourceVersion: o.ResourceVersion, Conditions: want})
 		}
 	}
-	slices.SortFunc(out, func(a, b Status) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b StatusUpdate) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
 
@@ -98,7 +98,7 @@ func notEnforcedCondition(reason, why string) metav1.Condition {
 
 // completeConditions fills in the observed generation and transition time of each condition in want. It reports whether
 // the completed conditions differ from o's current conditions.
-func (o Object) completeConditions(want []metav1.Condition, now time.Time) (changed bool) {
+func (o ClusterPolicyState) completeConditions(want []metav1.Condition, now time.Time) (changed bool) {
 	for i := range want {
 		c := &want[i]
 		c.ObservedGeneration, c.LastTransitionTime = o.Generation, metav1.NewTime(now.Truncate(time.Second))
@@ -138,7 +138,7 @@ func enforcedCondition(digest string, nodes []conditions.Node) metav1.Condition 
 	for _, n := range nodes {
 		rollout.Add(n, n.Report.Policies, digest)
 	}
-	return rollout.Enforced(conditions.Wording{
+	return rollout.Enforced(conditions.Reasons{
 		BehindReason: "Waiting", BehindEffect: "this version may not apply",
 		UnresponsiveReason: "AgentDown", UnresponsiveEffect: "the rules no longer follow changes to pods and namespaces",
 	})

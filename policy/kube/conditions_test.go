@@ -58,16 +58,16 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			o := Object{Name: "a", UID: "1", Version: "5", Generation: 2, Problems: tt.problems, Conditions: tt.have}
+			o := ClusterPolicyState{Name: "a", UID: "1", ResourceVersion: "5", Generation: 2, Problems: tt.problems, Conditions: tt.have}
 			digests := map[string]string{}
 			for i, has := range tt.nodes {
-				digests[string(rune('a'+i))] = map[rune]string{'y': Digest([]Object{o}), 'n': "other"}[has]
+				digests[string(rune('a'+i))] = map[rune]string{'y': Digest([]ClusterPolicyState{o}), 'n': "other"}[has]
 			}
-			var want []Status
+			var want []StatusUpdate
 			if tt.want != nil {
-				want = []Status{{Name: "a", Version: "5", Conditions: tt.want}}
+				want = []StatusUpdate{{Name: "a", ResourceVersion: "5", Conditions: tt.want}}
 			}
-			if diff := cmp.Diff(want, statusesWithLiveNodes([]Object{o}, digests, testNow)); diff != "" {
+			if diff := cmp.Diff(want, statusesWithLiveNodes([]ClusterPolicyState{o}, digests, testNow)); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -76,11 +76,11 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 
 // TestAuditedPolicyIsReportedAsNotEnforced also checks that the mode is part of the digest.
 func TestAuditedPolicyIsReportedAsNotEnforced(t *testing.T) {
-	o := Object{Name: "a", UID: "1", Generation: 2, Audited: true}
-	if c := statusesWithLiveNodes([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
+	o := ClusterPolicyState{Name: "a", UID: "1", Generation: 2, Audited: true}
+	if c := statusesWithLiveNodes([]ClusterPolicyState{o}, map[string]string{"one": Digest([]ClusterPolicyState{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
 		t.Errorf("got condition %+v, want Enforced=False with reason Audit", c)
 	}
-	if enforced := (Object{Name: "a", UID: "1", Generation: 2}); Digest([]Object{o}) == Digest([]Object{enforced}) {
+	if enforced := (ClusterPolicyState{Name: "a", UID: "1", Generation: 2}); Digest([]ClusterPolicyState{o}) == Digest([]ClusterPolicyState{enforced}) {
 		t.Error("audit and enforce mode have the same digest")
 	}
 }
@@ -94,11 +94,11 @@ func TestAcceptedConditionMessageIsTruncated(t *testing.T) {
 }
 
 func TestDigestDependsOnUIDAndGenerationNotOrderOrStatus(t *testing.T) {
-	a, b := Object{Name: "a", UID: "1", Generation: 1}, Object{Name: "b", UID: "2", Generation: 1}
+	a, b := ClusterPolicyState{Name: "a", UID: "1", Generation: 1}, ClusterPolicyState{Name: "b", UID: "2", Generation: 1}
 	seen := map[string]bool{}
 	newer, another := a, a
 	newer.Generation, another.UID = 2, "3"
-	for _, set := range [][]Object{{}, {a}, {b}, {a, b}, {newer, b}, {another, b}} {
+	for _, set := range [][]ClusterPolicyState{{}, {a}, {b}, {a, b}, {newer, b}, {another, b}} {
 		seen[Digest(set)] = true
 	}
 	if len(seen) != 6 {
@@ -106,13 +106,13 @@ func TestDigestDependsOnUIDAndGenerationNotOrderOrStatus(t *testing.T) {
 	}
 	other := a
 	other.Conditions, other.Problems = []metav1.Condition{{}}, []Problem{{}}
-	if Digest([]Object{a, b}) != Digest([]Object{b, other}) {
+	if Digest([]ClusterPolicyState{a, b}) != Digest([]ClusterPolicyState{b, other}) {
 		t.Error("the digest depends on order, status or problems")
 	}
 }
 
 // statusesWithLiveNodes returns the outdated statuses if each node of digests is live and has applied that digest.
-func statusesWithLiveNodes(objects []Object, digests map[string]string, now time.Time) []Status {
+func statusesWithLiveNodes(objects []ClusterPolicyState, digests map[string]string, now time.Time) []StatusUpdate {
 	var nodes []conditions.Node
 	for _, name := range slices.Sorted(maps.Keys(digests)) {
 		nodes = append(nodes, conditions.Node{Name: name, Report: conditions.Report{Policies: digests[name]}, Live: true})

@@ -88,7 +88,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 			t.Fatalf("%s: CatchUp: %v", when, err)
 		}
 		want := map[int]metav1.ConditionStatus{0: metav1.ConditionTrue, 1: metav1.ConditionFalse}[problems]
-		if accepted := statusesWithLiveNodes([]Object{*c.Object}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
+		if accepted := statusesWithLiveNodes([]ClusterPolicyState{*c.ClusterPolicy}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
 			t.Errorf("%s: got condition %+v, want Accepted=%s", when, accepted, want)
 		}
 		if problems > 0 && c.Problems[0].Field != "spec.priority" {
@@ -108,7 +108,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 		u := denyAllWithPriority(t, "4"+mode, any([]any{int64(6), "five"}[i]))
 		u.SetAnnotations(map[string]string{identity.ModeKey: mode})
 		update(u)
-		if c := nextChange(t, changes); c.Put == nil || c.Put.Priority != 6 || c.Object.Audited != (mode == "audit") || c.Put.InAudit("") != c.Object.Audited {
+		if c := nextChange(t, changes); c.Put == nil || c.Put.Priority != 6 || c.ClusterPolicy.Audited != (mode == "audit") || c.Put.InAudit("") != c.ClusterPolicy.Audited {
 			t.Errorf("got a change that is not in mode %s with priority 6: %+v", mode, c)
 		}
 	}

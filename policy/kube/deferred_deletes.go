@@ -115,7 +115,7 @@ func (d *deferredDeletes) await(ctx context.Context, namespace string) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("%w: a deleted policy stays in effect until its namespace has been checked: %w", policy.ErrBehind, context.Cause(ctx))
+			return fmt.Errorf("%w: a deleted policy stays in effect until its namespace has been checked: %w", policy.ErrWatchBehind, context.Cause(ctx))
 		}
 	}
 	return nil
@@ -140,11 +140,11 @@ func (d *deferredDeletes) requestRecheckLocked(namespace string) {
 	}
 }
 
-// noteNamespaces records a change from the namespace watch, and rechecks the namespaces that it shows as active or gone.
-func (d *deferredDeletes) noteNamespaces(c identity.NamespaceChange) {
+// recordNamespaces records a change from the namespace watch, and rechecks the namespaces that it shows as active or gone.
+func (d *deferredDeletes) recordNamespaces(c identity.NamespaceChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	note := func(namespace string, terminating bool) {
+	record := func(namespace string, terminating bool) {
 		if terminating {
 			d.terminating[namespace] = true
 			return
@@ -156,14 +156,14 @@ func (d *deferredDeletes) noteNamespaces(c identity.NamespaceChange) {
 		clear(d.terminating)
 	}
 	for _, n := range c.Put {
-		note(n.Name, n.Ends)
+		record(n.Name, n.Terminating)
 	}
 	for _, namespace := range c.Delete {
-		note(namespace, false)
+		record(namespace, false)
 	}
 	if c.All {
 		for namespace := range d.pending {
-			note(namespace, d.terminating[namespace])
+			record(namespace, d.terminating[namespace])
 		}
 	}
 }

@@ -25,7 +25,7 @@ func deletesPodsFirst(server string) bool {
 // of deletesPodsFirst. The check need not be repeated, because a 1.35 cluster that is downgraded by one minor version
 // still deletes pods first.
 func detectOrderedDeletion(ctx context.Context, server discovery.ServerVersionInterface) (ordered bool) {
-	backoff := task.Backoff{Last: maxVersionRetryDelay}
+	backoff := task.Backoff{Max: maxVersionRetryDelay}
 	for {
 		if v, err := server.ServerVersion(); err == nil {
 			return deletesPodsFirst(v.GitVersion)

@@ -23,18 +23,18 @@ const (
 	dnsLabel     = policy.DNSLabel + "=" + policy.DNSLabelValue
 )
 
-// NameServers watches the cluster's DNS Service and its endpoints.
-type NameServers struct {
+// DNSServerWatch watches the cluster's DNS Service and its endpoints.
+type DNSServerWatch struct {
 	onChange       func()
 	services       *apiwatch.Informer
 	endpointSlices *apiwatch.Informer
 }
 
-// NewNameServers returns a watch of the DNS Service; Run starts it. It calls changed, from one goroutine at a time,
+// NewDNSServerWatch returns a watch of the DNS Service; Run starts it. It calls changed, from one goroutine at a time,
 // after each change that may affect Addresses.
-func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, error) {
+func NewDNSServerWatch(client kubernetes.Interface, changed func()) (*DNSServerWatch, error) {
 	var mu sync.Mutex
-	n := &NameServers{}
+	n := &DNSServerWatch{}
 	n.onChange = func() {
 		mu.Lock()
 		defer mu.Unlock()
@@ -49,7 +49,7 @@ func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, 
 }
 
 // Run watches until ctx is canceled.
-func (n *NameServers) Run(ctx context.Context) error {
+func (n *DNSServerWatch) Run(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(func() error { n.services.Run(ctx); return nil })
 	g.Go(func() error { n.endpointSlices.Run(ctx); return nil })
@@ -59,10 +59,12 @@ func (n *NameServers) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-func (n *NameServers) hasSynced() bool { return n.services.HasSynced() && n.endpointSlices.HasSynced() }
+func (n *DNSServerWatch) hasSynced() bool {
+	return n.services.HasSynced() && n.endpointSlices.HasSynced()
+}
 
 // Addresses returns the sorted cluster IPs and endpoint IPs of the DNS Service, and whether the watch has synced.
-func (n *NameServers) Addresses() ([]netip.Addr, bool) {
+func (n *DNSServerWatch) Addresses() ([]netip.Addr, bool) {
 	var out []netip.Addr
 	add := func(texts ...string) {
 		for _, text := range texts {

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 )
 
-// TestDNSServerIPsFollowServiceAndEndpointChanges checks that NameServers.Addresses follows changes to the DNS Service
+// TestDNSServerIPsFollowServiceAndEndpointChanges checks that DNSServerWatch.Addresses follows changes to the DNS Service
 // and its EndpointSlices, and ignores the cluster IP "None" of a headless Service.
 func TestDNSServerIPsFollowServiceAndEndpointChanges(t *testing.T) {
 	meta := func(namespace, name, app string) metav1.ObjectMeta {
@@ -26,7 +26,7 @@ func TestDNSServerIPsFollowServiceAndEndpointChanges(t *testing.T) {
 		&corev1.Service{ObjectMeta: meta("kube-system", "headless", "kube-dns"), Spec: corev1.ServiceSpec{ClusterIP: "None"}},
 		endpointSlice("10.244.0.2", "10.244.1.2"))
 	changed := make(chan struct{}, 100)
-	n, err := NewNameServers(client, func() { changed <- struct{}{} })
+	n, err := NewDNSServerWatch(client, func() { changed <- struct{}{} })
 	if err != nil {
 		t.Fatal(err)
 	}

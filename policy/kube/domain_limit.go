@@ -57,7 +57,7 @@ type limitedPolicy struct {
 // opens. The changes are in the order in which the policies use the limit, after c if it uses none.
 func (l *DomainLimiter) Apply(c Change) (changes []Change) {
 	namespace := c.Name.Namespace
-	namesDomains := c.Put != nil && c.Put.NamesDomains()
+	namesDomains := c.Put != nil && c.Put.HasDomainPeer()
 	if namespace == "" || !namesDomains && len(l.byNamespace[namespace]) == 0 {
 		return []Change{c}
 	}

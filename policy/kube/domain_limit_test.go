@@ -65,12 +65,12 @@ func TestDomainLimiterAgreesWithLimitDomains(t *testing.T) {
 func TestOversizedDomainRuleNamesTheNamespaceLimit(t *testing.T) {
 	for _, names := range []int{policy.MaxNamespaceDomains + 1, 5000} {
 		var limiter DomainLimiter
-		got := limiter.Apply(domainPolicyChange(policy.Name{Namespace: "a", Name: "p"}, 1, 1, names).Bounded(policy.MaxElements))[0]
+		got := limiter.Apply(domainPolicyChange(policy.Name{Namespace: "a", Name: "p"}, 1, 1, names).WithinSizeLimit(policy.MaxElements))[0]
 		want := fmt.Sprintf("a/p: spec.egress[1]: with the domain names of this rule (%d), the namespace's NetworkPolicies exceed their limit of 256", names)
 		if len(got.Problems) != 1 || !strings.Contains(got.Problems[0].Error(), want) {
 			t.Errorf("got problems %v, want %q", got.Problems, want)
 		}
-		if rules := *got.Put.Egress; !rules[0].NamesDomains() || rules[1].NamesDomains() {
+		if rules := *got.Put.Egress; !rules[0].HasDomainPeer() || rules[1].HasDomainPeer() {
 			t.Errorf("%d names: want only the second rule to be closed", names)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TermFields is the common prefix of the field paths of the enforce-from and enforce-until annotations.
-const TermFields = "metadata.annotations.kith.network/enforce-"
+// WindowFieldPrefix is the common prefix of the field paths of the enforce-from and enforce-until annotations.
+const WindowFieldPrefix = "metadata.annotations.kith.network/enforce-"
 
 // maxTimestampBytes limits how many bytes of an enforce-from or enforce-until value are cached and quoted in an error
 // message.
@@ -28,7 +28,7 @@ func relevantAnnotations(all map[string]string) map[string]string {
 	if mode, present := identity.ModeOf(all); present {
 		keep(identity.ModeKey, mode)
 	}
-	for _, key := range []string{policy.FromKey, policy.UntilKey, policy.TrialKey} {
+	for _, key := range []string{policy.EnforceFromKey, policy.EnforceUntilKey, policy.TrialKey} {
 		if text, present := all[key]; present {
 			keep(key, strings.Clone(text[:min(len(text), maxTimestampBytes)]))
 		}
@@ -37,8 +37,8 @@ func relevantAnnotations(all map[string]string) map[string]string {
 }
 
 // parseEnforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records
-// a problem and returns the zero Term (an unbounded window), so that the policy is always enforced.
-func (t *translator) parseEnforcementWindow(annotations map[string]string) policy.Term {
+// a problem and returns the zero Window (an unbounded window), so that the policy is always enforced.
+func (t *translator) parseEnforcementWindow(annotations map[string]string) policy.EnforcementWindow {
 	valid := true
 	read := func(key string) time.Time {
 		text, present := annotations[key]
@@ -53,13 +53,13 @@ func (t *translator) parseEnforcementWindow(annotations map[string]string) polic
 		}
 		return at
 	}
-	term := policy.Term{From: read(policy.FromKey), Until: read(policy.UntilKey)}
+	window := policy.EnforcementWindow{From: read(policy.EnforceFromKey), Until: read(policy.EnforceUntilKey)}
 	if !valid {
-		return policy.Term{}
+		return policy.EnforcementWindow{}
 	}
-	if !term.Until.IsZero() && !term.From.Before(term.Until) {
-		t.addProblem("metadata.annotations."+policy.UntilKey, "use a later time, or remove the annotation", "the end time is not after the start time: the policy is enforced all the time")
-		return policy.Term{}
+	if !window.Until.IsZero() && !window.From.Before(window.Until) {
+		t.addProblem("metadata.annotations."+policy.EnforceUntilKey, "use a later time, or remove the annotation", "the end time is not after the start time: the policy is enforced all the time")
+		return policy.EnforcementWindow{}
 	}
-	return term
+	return window
 }

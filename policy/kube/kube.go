@@ -29,14 +29,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Change is an addition, update or deletion of one policy. Put is nil for a deletion. Object is set only when a
+// Change is an addition, update or deletion of one policy. Put is nil for a deletion. ClusterPolicy is set only when a
 // ClusterNetworkPolicy is added or updated.
 type Change struct {
-	Name     policy.Name
-	UID      string // UID of the added or updated policy
-	Put      *policy.Policy
-	Problems []Problem
-	Object   *Object
+	Name          policy.Name
+	UID           string // UID of the added or updated policy
+	Put           *policy.Policy
+	Problems      []Problem
+	ClusterPolicy *ClusterPolicyState
 }
 
 // Watch watches the NetworkPolicies of all namespaces and delivers their translations to a sink.
@@ -44,30 +44,30 @@ type Watch struct {
 	metadataClient metadata.Getter // lists NetworkPolicy metadata
 	source         *apiwatch.Source
 	store          *forwardingStore
-	// Stays reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
-	// Stays is nil, every policy deletion is delayed until the API server confirms that the policy's namespace is not
+	// IsNamespaceActive reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
+	// IsNamespaceActive is nil, every policy deletion is delayed until the API server confirms that the policy's namespace is not
 	// terminating.
-	Stays func(namespace string) bool
+	IsNamespaceActive func(namespace string) bool
 }
 
 // NewWatch returns a Watch that calls sink from one goroutine at a time. The changes of one call must take effect
 // together, because a part of a list is a state that the API server never had. Run starts the watch. The parameter names
 // is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every pod start could
 // exhaust memory.
-func NewWatch(client kubernetes.Interface, names metadata.Interface, sink func([]Change)) *Watch {
+func NewWatch(client kubernetes.Interface, metadataClient metadata.Interface, sink func([]Change)) *Watch {
 	s := &forwardingStore{known: map[policy.Name]struct{}{}}
-	w := &Watch{metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s}
+	w := &Watch{metadataClient: metadataClient.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s}
 	w.source = apiwatch.New(client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), s, apiwatch.Options{
 		Name: apiwatch.NetworkPolicies, Transform: func(obj any) (any, error) { return s.translate(obj) },
 	})
-	s.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, sink)
+	s.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.IsNamespaceActive != nil && w.IsNamespaceActive(namespace) }, sink)
 	return w
 }
 
-// NoteNamespaces takes a change from a watch of all Namespaces. A caller must pass either every change or none. With
+// RecordNamespaces takes a change from a watch of all Namespaces. A caller must pass either every change or none. With
 // none, the Watch queries each terminating namespace that has deleted policies once a minute, to learn when it is gone.
-// NoteNamespaces must not be called from the sink.
-func (w *Watch) NoteNamespaces(c identity.NamespaceChange) { w.store.deletions.noteNamespaces(c) }
+// RecordNamespaces must not be called from the sink.
+func (w *Watch) RecordNamespaces(c identity.NamespaceChange) { w.store.deletions.recordNamespaces(c) }
 
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
@@ -88,7 +88,7 @@ func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
 // CatchUpIn blocks until the sink has received the current version of every policy in namespace.
 func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
 	if err := apiwatch.CatchUp(ctx, w.source, w.metadataClient.Namespace(namespace), apiwatch.Scope{Namespace: namespace}); err != nil {
-		return markBehind(err)
+		return wrapWatchBehind(err)
 	}
 	return w.store.deletions.await(ctx, namespace)
 }
@@ -103,10 +103,10 @@ func (w *Watch) AwaitDeletions(ctx context.Context) error {
 // check whether a terminating namespace has been recreated.
 func (w *Watch) CatchUpAll(ctx context.Context) error { return w.CatchUpIn(ctx, metav1.NamespaceAll) }
 
-// markBehind adds policy.ErrBehind to the error of a catch-up that timed out.
-func markBehind(err error) error {
+// wrapWatchBehind adds policy.ErrWatchBehind to the error of a catch-up that timed out.
+func wrapWatchBehind(err error) error {
 	if errors.Is(err, apiwatch.ErrBehind) {
-		return fmt.Errorf("%w: %w", policy.ErrBehind, err)
+		return fmt.Errorf("%w: %w", policy.ErrWatchBehind, err)
 	}
 	return err
 }

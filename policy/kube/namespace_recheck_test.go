@@ -41,7 +41,7 @@ func (s *scriptedNamespace) deletePolicy(name string) {
 }
 
 func (s *scriptedNamespace) reportGone() {
-	s.policies.NoteNamespaces(identity.NamespaceChange{Delete: []string{"a"}})
+	s.policies.RecordNamespaces(identity.NamespaceChange{Delete: []string{"a"}})
 }
 
 type scriptedCore struct {
@@ -67,7 +67,7 @@ func withTerminatingNamespace(t *testing.T, test func(*testing.T, *scriptedNames
 		client := scriptedCoreClient{fake.NewClientset(), scriptedCore{namespace: s}}
 		s.policies = NewWatch(client, newFakeMetadataClient(), func(c []Change) { s.deletions.Add(int64(len(c))) })
 		go s.policies.store.deletions.run(t.Context())
-		s.policies.NoteNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "a", Ends: true}}})
+		s.policies.RecordNamespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "a", Terminating: true}}})
 		s.deletePolicy("old")
 		time.Sleep(time.Second)
 		test(t, s)
@@ -175,7 +175,7 @@ func TestPolicyEndsPromptlyAfterLongTermination(t *testing.T) {
 					t.Errorf("got %d queries while the namespace was terminating, want 1", got)
 				}
 				s.current.Store(&corev1.Namespace{})
-				s.policies.NoteNamespaces(ending)
+				s.policies.RecordNamespaces(ending)
 				time.Sleep(time.Second)
 				if got := s.deletions.Load(); got != 1 {
 					t.Errorf("got %d deletions, want 1", got)
@@ -190,7 +190,7 @@ func TestLateNamespaceWatchNeitherReleasesNorStrandsAPolicy(t *testing.T) {
 	for name, ending := range namespaceEndings() {
 		t.Run(name, func(t *testing.T) {
 			withTerminatingNamespace(t, func(t *testing.T, s *scriptedNamespace) {
-				s.policies.NoteNamespaces(ending)
+				s.policies.RecordNamespaces(ending)
 				time.Sleep(time.Hour)
 				if got := s.deletions.Load(); got != 0 {
 					t.Fatalf("got %d deletions while the namespace was terminating, want none", got)

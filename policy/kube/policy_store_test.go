@@ -19,7 +19,7 @@ func TestRelistDeletesMissingPoliciesAfterAddingNewOnes(t *testing.T) {
 			got = append(got, fmt.Sprint(c.Name, " ", c.Put != nil))
 		}
 	})
-	w.Stays, w.store.deletions.orderedDeletion = func(string) bool { return true }, true
+	w.IsNamespaceActive, w.store.deletions.orderedDeletion = func(string) bool { return true }, true
 	for _, names := range [][]string{{"kept", "old"}, {"kept", "new"}, {"kept", "new"}} {
 		var list []any
 		for _, name := range names {

@@ -14,9 +14,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Problems tracks the current validation problems and expiry times of all policies. The zero value is ready to use, and
+// ProblemTracker tracks the current validation problems and expiry times of all policies. The zero value is ready to use, and
 // it is safe for concurrent use.
-type Problems struct {
+type ProblemTracker struct {
 	mu       sync.Mutex
 	byPolicy map[policy.Name]policyProblems
 	// expiries holds the enforced policies that have an end time.
@@ -36,7 +36,7 @@ type policyProblems struct {
 
 // Replace replaces the stored problems and expiry time of the policy that c changes. It returns the problems that the
 // policy did not have before.
-func (p *Problems) Replace(c Change) []Problem {
+func (p *ProblemTracker) Replace(c Change) []Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := make(map[Problem]bool, len(p.byPolicy[c.Name].problems))
@@ -48,8 +48,8 @@ func (p *Problems) Replace(c Change) []Problem {
 	}
 	delete(p.byPolicy, c.Name)
 	delete(p.expiries, c.Name)
-	if c.Put != nil && c.Put.Mode != policy.Audit && !c.Put.Term.Until.IsZero() {
-		p.expiries[c.Name] = policyExpiry{c.UID, c.Put.Term.Until}
+	if c.Put != nil && c.Put.Mode != policy.Audit && !c.Put.Window.Until.IsZero() {
+		p.expiries[c.Name] = policyExpiry{c.UID, c.Put.Window.Until}
 	}
 	if len(c.Problems) > 0 {
 		p.byPolicy[c.Name] = policyProblems{c.UID, c.Problems, refusalCause(c)}
@@ -68,7 +68,7 @@ func refusalCause(c Change) agentapi.Cause {
 }
 
 // Diagnostics returns all current problems, sorted by message.
-func (p *Problems) Diagnostics() (all []agentapi.Problem) {
+func (p *ProblemTracker) Diagnostics() (all []agentapi.Problem) {
 	for _, r := range p.copyProblems() {
 		for _, q := range r.problems {
 			all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePolicyRefused, Cause: r.cause, Detail: q.Error()}))
@@ -79,7 +79,7 @@ func (p *Problems) Diagnostics() (all []agentapi.Problem) {
 }
 
 // List returns the messages of all current problems, sorted.
-func (p *Problems) List() []string {
+func (p *ProblemTracker) List() []string {
 	var out []string
 	for _, d := range p.Diagnostics() {
 		out = append(out, d.Detail)
@@ -89,13 +89,13 @@ func (p *Problems) List() []string {
 
 // Reasons for the Kubernetes Events about a policy.
 const (
-	Refused = "PolicyRefused" // the policy has validation problems
-	Lapsed  = "PolicyLapsed"  // the policy's enforcement window has expired
+	ReasonRefused = "PolicyRefused" // the policy has validation problems
+	ReasonExpired = "PolicyLapsed"  // the policy's enforcement window has expired
 )
 
-// Each calls do for each policy with problems, and then for each expired policy, both sorted by name. text is a
+// ForEachEvent calls do for each policy with problems, and then for each expired policy, both sorted by name. text is a
 // human-readable message.
-func (p *Problems) Each(do func(o policy.Name, uid, reason, text string)) {
+func (p *ProblemTracker) ForEachEvent(do func(o policy.Name, uid, reason, text string)) {
 	all := p.copyProblems()
 	slices.SortFunc(all, func(a, b policyProblems) int {
 		return cmp.Compare(a.problems[0].Policy.String(), b.problems[0].Policy.String())
@@ -105,24 +105,24 @@ func (p *Problems) Each(do func(o policy.Name, uid, reason, text string)) {
 		for _, q := range r.problems {
 			text = append(text, fmt.Sprintf("%s: %s; %s", q.Field, q.Message, q.Fix))
 		}
-		do(r.problems[0].Policy, r.uid, Refused, strings.Join(text, "; "))
+		do(r.problems[0].Policy, r.uid, ReasonRefused, strings.Join(text, "; "))
 	}
 	now, expiries := time.Now(), p.copyExpiries()
 	for _, n := range slices.SortedFunc(maps.Keys(expiries), func(a, b policy.Name) int { return cmp.Compare(a.String(), b.String()) }) {
 		if at := expiries[n].until; !now.Before(at) {
-			do(n, expiries[n].uid, Lapsed, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
-				at.Format(time.RFC3339), policy.UntilKey))
+			do(n, expiries[n].uid, ReasonExpired, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
+				at.Format(time.RFC3339), policy.EnforceUntilKey))
 		}
 	}
 }
 
-func (p *Problems) copyExpiries() map[policy.Name]policyExpiry {
+func (p *ProblemTracker) copyExpiries() map[policy.Name]policyExpiry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return maps.Clone(p.expiries)
 }
 
-func (p *Problems) copyProblems() []policyProblems {
+func (p *ProblemTracker) copyProblems() []policyProblems {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.byPolicy))

@@ -13,7 +13,7 @@ func TestOnlyAnInvalidEnforcedClusterPolicyIsAnError(t *testing.T) {
 		{Name: "audited", Tier: policy.Admin, Mode: policy.Audit}: agentapi.SeverityWarning,
 		{Name: "tenant", Namespace: "shop"}:                       agentapi.SeverityWarning,
 	} {
-		var all Problems
+		var all ProblemTracker
 		all.Replace(Change{Name: p.Key(), Put: p, Problems: []Problem{{Policy: p.Key(), Field: "spec"}}})
 		if got := all.Diagnostics(); len(got) != 1 || got[0].Severity != want {
 			t.Errorf("%s: got %#v, want one %s", p.Name, got, want)

@@ -7,9 +7,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestPolicyChangeReplacesStoredProblems also checks that Problems.Replace returns only the new problems.
+// TestPolicyChangeReplacesStoredProblems also checks that ProblemTracker.Replace returns only the new problems.
 func TestPolicyChangeReplacesStoredProblems(t *testing.T) {
-	var p Problems
+	var p ProblemTracker
 	change := func(namespace, name, uid string, fields ...string) Change {
 		c := Change{Name: policy.Name{Namespace: namespace, Name: name}, UID: uid}
 		for _, field := range fields {
@@ -32,7 +32,7 @@ func TestPolicyChangeReplacesStoredProblems(t *testing.T) {
 			t.Errorf("%s: got new problems %v, want %d", step.change.Name, added, step.wantNew)
 		}
 		var got []string
-		p.Each(func(of policy.Name, uid, _, text string) {
+		p.ForEachEvent(func(of policy.Name, uid, _, text string) {
 			got = append(got, of.Namespace+" "+of.Name+" "+uid+" "+text)
 		})
 		if !slices.Equal(got, step.wantEach) || len(p.List()) != step.wantTotal {

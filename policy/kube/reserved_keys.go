@@ -94,7 +94,7 @@ func (t *translator) parseReservedDomains(field string, r reservedRequirement) [
 			t.addProblem(field, fmt.Sprintf("use a name such as example.com, %s for a wildcard or a longer name, or an ipBlock for an IP", peerkeys.SubdomainsOf), "%v", err)
 			return nil
 		}
-		domains[i] = policy.MakeDomain(wildcard + name)
+		domains[i] = policy.NormalizeDomain(wildcard + name)
 	}
 	return domains
 }
@@ -105,9 +105,9 @@ func (t *translator) checkReservedPeerPorts(field string, r policy.Rule) {
 	numeric := slices.DeleteFunc(slices.Clone(r.Ports), func(p policy.Port) bool { return p.Name != "" })
 	switch {
 	case r.AllPorts:
-	case r.NamesAPIServer() && !slices.ContainsFunc(numeric, func(p policy.Port) bool { return p.Protocol == identity.TCP }):
+	case r.HasAPIServerPeer() && !slices.ContainsFunc(numeric, func(p policy.Port) bool { return p.Protocol == identity.TCP }):
 		t.addProblem(field+".ports", "use port 443, or give the API server its own rule without ports", "the API server is reachable only on a numbered TCP port")
-	case r.NamesDomains() && len(numeric) == 0:
+	case r.HasDomainPeer() && len(numeric) == 0:
 		t.addProblem(field+".ports", "use a port number", "domain names have no named ports")
 	}
 }

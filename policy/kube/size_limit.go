@@ -7,16 +7,16 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Bound applies a size limit to p. The limit is a number of nftables set elements, and rules that would exceed it fail
-// closed (see [policy.Policy.Bounded]). If any rule does, Bound also returns a single problem, which names the first
+// ApplySizeLimit applies a size limit to p. The limit is a number of nftables set elements, and rules that would exceed it fail
+// closed (see [policy.Policy.WithinSizeLimit]). If any rule does, ApplySizeLimit also returns a single problem, which names the first
 // such rule.
-func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
-	bounded, closed := p.Bounded(limit)
+func ApplySizeLimit(p policy.Policy, limit int) (policy.Policy, []Problem) {
+	bounded, closed := p.WithinSizeLimit(limit)
 	if len(closed) == 0 {
 		return p, nil
 	}
 	first := closed[0]
-	r := (*p.In(first.Direction))[first.Rule]
+	r := (*p.RulesFor(first.Direction))[first.Rule]
 	if p.Tier == policy.NetworkPolicy && r.DomainCount() > policy.MaxNamespaceDomains {
 		// Splitting the policy or raising the limit would not help.
 		return bounded, []Problem{domainLimitProblem(p.Key(), first.Rule, r, len(closed)-1)}
@@ -38,19 +38,19 @@ func failClosedEffect(r policy.Rule) string {
 	return "denies all"
 }
 
-// Bounded returns a copy of c with [Bound] applied to its policy, and any resulting problem added.
-func (c Change) Bounded(limit int) Change {
+// WithinSizeLimit returns a copy of c with [ApplySizeLimit] applied to its policy, and any resulting problem added.
+func (c Change) WithinSizeLimit(limit int) Change {
 	if c.Put == nil {
 		return c
 	}
-	p, problems := Bound(*c.Put, limit)
+	p, problems := ApplySizeLimit(*c.Put, limit)
 	if len(problems) == 0 {
 		return c
 	}
 	c.Put, c.Problems = &p, slices.Concat(c.Problems, problems)
-	if c.Object != nil {
-		o := *c.Object
-		o.Problems, c.Object = c.Problems, &o
+	if c.ClusterPolicy != nil {
+		o := *c.ClusterPolicy
+		o.Problems, c.ClusterPolicy = c.Problems, &o
 	}
 	return c
 }

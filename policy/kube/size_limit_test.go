@@ -16,20 +16,20 @@ import (
 // all peers. The reported problem and the policy's Accepted status condition must both identify the rule and explain
 // how to fix it. Bounded must not modify the Change that it is called on.
 func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
-	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}
+	block := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}
 	rules := policy.Rules{
 		{AllPeers: true, AllPorts: true, Action: policy.Pass},
 		{Action: policy.Deny, Peers: []policy.Peer{block, block, block}, AllPorts: true},
 		{Action: policy.Deny, Peers: []policy.Peer{block, block, block}, AllPorts: true},
 	}
 	p := policy.Policy{Tier: policy.Admin, Name: "large", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &rules}
-	in := Change{Name: p.Key(), Put: &p, Object: &Object{Name: "large", Generation: 1}}
-	c := in.Bounded(2)
+	in := Change{Name: p.Key(), Put: &p, ClusterPolicy: &ClusterPolicyState{Name: "large", Generation: 1}}
+	c := in.WithinSizeLimit(2)
 	got := *c.Put.Egress
 	if got[0].Action != policy.Pass || got[1].Action != policy.Deny || !got[1].AllPeers || !got[2].AllPeers {
 		t.Errorf("got rules %+v, want Pass and two deny-all rules", got)
 	}
-	if rules[1].AllPeers || len(in.Object.Problems) > 0 {
+	if rules[1].AllPeers || len(in.ClusterPolicy.Problems) > 0 {
 		t.Error("Bounded modified its input")
 	}
 	if len(c.Problems) != 1 {
@@ -40,14 +40,14 @@ func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 			t.Errorf("%q is not in %q", part, c.Problems[0])
 		}
 	}
-	status := statusesWithLiveNodes([]Object{*c.Object}, nil, time.Unix(0, 0))
+	status := statusesWithLiveNodes([]ClusterPolicyState{*c.ClusterPolicy}, nil, time.Unix(0, 0))
 	if cond := meta.FindStatusCondition(status[0].Conditions, ConditionAccepted); cond == nil || cond.Status != "False" || !strings.Contains(cond.Message, "spec.egress[1]") {
 		t.Errorf("got condition %v, want Accepted=False that names spec.egress[1]", cond)
 	}
-	if same := in.Bounded(7); same.Put != in.Put || len(same.Problems) > 0 {
+	if same := in.WithinSizeLimit(7); same.Put != in.Put || len(same.Problems) > 0 {
 		t.Errorf("at the limit: got problems %v, want the change unmodified", same.Problems)
 	}
-	if gone := (Change{Name: p.Key()}).Bounded(2); gone.Put != nil || len(gone.Problems) > 0 {
+	if gone := (Change{Name: p.Key()}).WithinSizeLimit(2); gone.Put != nil || len(gone.Problems) > 0 {
 		t.Errorf("deletion: got problems %v, want the change unmodified", gone.Problems)
 	}
 }

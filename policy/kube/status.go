@@ -16,35 +16,35 @@ import (
 // (hash) of the policies that were last committed to the kernel. The zero value is ready to use.
 type AppliedPolicies struct {
 	mu              sync.Mutex
-	byName          map[string]Object
+	byName          map[string]ClusterPolicyState
 	dirty           bool // a policy has changed since the last commit
 	committedDigest string
 
 	changed task.Signal
 }
 
-// Take records a change to a ClusterNetworkPolicy, and ignores changes to NetworkPolicies. Call it at the same point at
-// which the change is passed to the compiler, because Written assumes that a commit includes every change recorded
+// Record records a change to a ClusterNetworkPolicy, and ignores changes to NetworkPolicies. Call it at the same point at
+// which the change is passed to the compiler, because MarkCommitted assumes that a commit includes every change recorded
 // before it.
-func (p *AppliedPolicies) Take(c Change) {
+func (p *AppliedPolicies) Record(c Change) {
 	if c.Name.Namespace != "" {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.byName == nil {
-		p.byName = map[string]Object{}
+		p.byName = map[string]ClusterPolicyState{}
 	}
 	p.dirty = true
 	delete(p.byName, c.Name.Name)
-	if c.Object != nil {
-		p.byName[c.Name.Name] = *c.Object
+	if c.ClusterPolicy != nil {
+		p.byName[c.Name.Name] = *c.ClusterPolicy
 	}
 	p.changed.Notify()
 }
 
-// Written records that all changes passed to Take have been committed to the kernel.
-func (p *AppliedPolicies) Written() {
+// MarkCommitted records that all changes passed to Record have been committed to the kernel.
+func (p *AppliedPolicies) MarkCommitted() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.dirty || p.committedDigest == "" {
@@ -60,7 +60,7 @@ func (p *AppliedPolicies) Changed() <-chan struct{} { return p.changed.Subscribe
 func (p *AppliedPolicies) Republish() { p.changed.Notify() }
 
 // List returns the current policies, in no particular order.
-func (p *AppliedPolicies) List() []Object {
+func (p *AppliedPolicies) List() []ClusterPolicyState {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.byName))
@@ -92,7 +92,7 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-task.Beat(republishInterval):
+		case <-task.AfterAligned(republishInterval):
 		}
 		select {
 		case <-ctx.Done():
@@ -106,7 +106,7 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 const debounceDelay = time.Second
 
 // Conditions returns what the agent's writer of conditions needs for ClusterNetworkPolicies. set stores a status.
-func (p *AppliedPolicies) Conditions(set func(context.Context, Status) error) writer.Kind {
+func (p *AppliedPolicies) Conditions(set func(context.Context, StatusUpdate) error) writer.Kind {
 	return writer.Kind{
 		Name: "ClusterNetworkPolicy", Changed: p.Changed(),
 		HasObjects: func() bool {

@@ -19,7 +19,7 @@ func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 		var applied AppliedPolicies
 		polls, writes := 0, 0
 		loop := writer.Loop{
-			Log: slog.New(slog.DiscardHandler), Kind: applied.Conditions(func(context.Context, Status) error { writes++; return nil }),
+			Log: slog.New(slog.DiscardHandler), Kind: applied.Conditions(func(context.Context, StatusUpdate) error { writes++; return nil }),
 			Nodes: func() ([]conditions.Node, bool) { polls++; return []conditions.Node{{Name: "n", Live: true}}, true },
 		}
 		done := make(chan struct{})
@@ -29,8 +29,8 @@ func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 		if polls > 13 {
 			t.Errorf("got %d polls in a minute without policies, want at most 13", polls)
 		}
-		applied.Take(Change{Name: policy.Name{Name: "a"}, Object: &Object{Name: "a", UID: "1", Generation: 1}})
-		applied.Written()
+		applied.Record(Change{Name: policy.Name{Name: "a"}, ClusterPolicy: &ClusterPolicyState{Name: "a", UID: "1", Generation: 1}})
+		applied.MarkCommitted()
 		time.Sleep(3 * time.Second)
 		synctest.Wait()
 		if writes == 0 {
@@ -55,7 +55,7 @@ func TestDigestIsPublishedRightAfterCommit(t *testing.T) {
 			})
 		}()
 		time.Sleep(debounceDelay)
-		applied.Written()
+		applied.MarkCommitted()
 		synctest.Wait()
 		if len(published) != 1 || published[0] != applied.Digest() {
 			t.Errorf("published %q, want %q once", published, applied.Digest())

@@ -61,7 +61,7 @@ func translate(np *networkingv1.NetworkPolicy, selectors *selectorCache) (policy
 	if scopeInvalid {
 		allowNothing(p.Ingress, p.Egress)
 	}
-	p.Mode, p.Term = t.parseMode(np.Annotations), t.parseEnforcementWindow(np.Annotations)
+	p.Mode, p.Window = t.parseMode(np.Annotations), t.parseEnforcementWindow(np.Annotations)
 	p.OnTrial = np.Annotations[policy.TrialKey] != ""
 	p.Created = np.CreationTimestamp.UTC()
 	return p, t.problems
@@ -74,7 +74,7 @@ const ModeField = "metadata.annotations." + identity.ModeKey
 func (t *translator) parseMode(annotations map[string]string) policy.Mode {
 	text, present := identity.ModeOf(annotations)
 	if !present {
-		return policy.Unsaid
+		return policy.ModeUnset
 	}
 	m, known := policy.ParseMode(text)
 	if !known {
@@ -218,8 +218,8 @@ func invalidSelectorPath(s *metav1.LabelSelector) string {
 	return ""
 }
 
-func (t *translator) translateIPBlock(field string, b networkingv1.IPBlock) *policy.Block {
-	out := &policy.Block{CIDR: t.parseCIDR(field+".cidr", b.CIDR)}
+func (t *translator) translateIPBlock(field string, b networkingv1.IPBlock) *policy.IPBlock {
+	out := &policy.IPBlock{CIDR: t.parseCIDR(field+".cidr", b.CIDR)}
 	for i, e := range b.Except {
 		field := fmt.Sprintf("%s.except[%d]", field, i)
 		except := t.parseCIDR(field, e)

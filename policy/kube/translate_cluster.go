@@ -51,7 +51,7 @@ func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, 
 		makeDenyOnly(p.Ingress)
 		makeDenyOnly(p.Egress)
 	}
-	p.Mode, p.Term = t.parseMode(cnp.Annotations), t.parseEnforcementWindow(cnp.Annotations)
+	p.Mode, p.Window = t.parseMode(cnp.Annotations), t.parseEnforcementWindow(cnp.Annotations)
 	p.OnTrial = cnp.Annotations[policy.TrialKey] != ""
 	return p, t.problems
 }
@@ -139,7 +139,7 @@ func (t *translator) translateClusterRule(field, peers string, r clusterRule) po
 		}
 		rule.Ports = append(rule.Ports, t.translateClusterProtocol(field, p)...)
 	}
-	if len(t.problems) == before && rule.Action != policy.Accept && rule.NamesDomains() {
+	if len(t.problems) == before && rule.Action != policy.Accept && rule.HasDomainPeer() {
 		t.addProblem(field+".action", "use Accept, and deny the rest in a later rule", "domain names are only for rules that accept")
 	}
 	switch {
@@ -151,7 +151,7 @@ func (t *translator) translateClusterRule(field, peers string, r clusterRule) po
 	return policy.Rule{Name: r.name, Action: policy.Deny, AllPeers: true, AllPorts: true}
 }
 
-func isOtherThanPods(p policy.Peer) bool { return !p.OfPods() }
+func isOtherThanPods(p policy.Peer) bool { return !p.SelectsPods() }
 
 func (t *translator) parseAction(field string, a policyv1alpha2.ClusterNetworkPolicyRuleAction) policy.Action {
 	switch a {
@@ -192,7 +192,7 @@ func (t *translator) translateClusterPeer(field string, p policyv1alpha2.Cluster
 	}
 	var peers []policy.Peer
 	for i, cidr := range p.Networks {
-		peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: t.parseCIDR(fmt.Sprintf("%s.networks[%d]", field, i), string(cidr))}})
+		peers = append(peers, policy.Peer{Block: &policy.IPBlock{CIDR: t.parseCIDR(fmt.Sprintf("%s.networks[%d]", field, i), string(cidr))}})
 	}
 	return peers
 }
@@ -207,7 +207,7 @@ var domainNamePattern = regexp.MustCompile(`^([a-z0-9_]([-a-z0-9_]*[a-z0-9])?\.)
 func (t *translator) parseDomains(field string, names []policyv1alpha2.DomainName) []policy.Domain {
 	out := make([]policy.Domain, len(names))
 	for i, name := range names {
-		out[i] = policy.MakeDomain(string(name))
+		out[i] = policy.NormalizeDomain(string(name))
 		below := strings.TrimPrefix(string(out[i]), "*.")
 		if len(below) > maxDomainLength || !domainNamePattern.MatchString(below) {
 			t.addProblem(fmt.Sprintf("%s[%d]", field, i), "use a name such as example.com or *.example.com", "%q is not a domain name", name)

@@ -181,7 +181,7 @@ func FuzzTranslateCluster(f *testing.F) {
 			}
 		}
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if rules := p.In(d); rules != nil {
+			if rules := p.RulesFor(d); rules != nil {
 				checkRulesWellFormed(t, *rules)
 			}
 		}

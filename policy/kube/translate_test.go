@@ -59,7 +59,7 @@ func describePolicy(p policy.Policy) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s on %s\n", p.Key(), describeSelector(p.Subject))
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-		rules := p.In(d)
+		rules := p.RulesFor(d)
 		if rules == nil {
 			fmt.Fprintf(&b, "%s: not isolated\n", d)
 			continue
@@ -257,7 +257,7 @@ func FuzzTranslate(f *testing.F) {
 			return strings.HasPrefix(p.Field, "spec.podSelector") || strings.HasPrefix(p.Field, "spec.policyTypes")
 		})
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if rules := p.In(d); rules != nil {
+			if rules := p.RulesFor(d); rules != nil {
 				checkRulesWellFormed(t, *rules)
 				if scopeInvalid && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return !reflect.DeepEqual(r, policy.Rule{}) }) {
 					t.Errorf("a policy with an invalid selector or type allows traffic: %s", describePolicy(p))
@@ -278,7 +278,7 @@ func checkRulesWellFormed(t *testing.T, rules policy.Rules) {
 			t.Errorf("rule has both a list and AllPeers or AllPorts: %+v", r)
 		}
 		for _, p := range r.Peers {
-			if p.Block != nil && !p.Block.CIDR.IsValid() || p.OfPods() && p.Pods == nil {
+			if p.Block != nil && !p.Block.CIDR.IsValid() || p.SelectsPods() && p.Pods == nil {
 				t.Errorf("incomplete peer: %+v", p)
 			}
 		}

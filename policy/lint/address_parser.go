@@ -11,14 +11,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Address is a host that a configuration value may name. It counts only if it is a Service's name, or isEndpoint.
+// Address is a host that a configuration value may name. It counts only if it is a Service's name, or hasHostAndPort.
 type Address struct {
 	Location
 	Setting string // the variable, the ConfigMap's key, "args" or "command"
 	Host    string // empty if the value has a placeholder in its place
 	Port    uint16 // 0 if the value has none
-	// isEndpoint means that a value of one line has the host in a URL, or in a setting for a host with a port.
-	isEndpoint bool
+	// hasHostAndPort means that a value of one line has the host in a URL, or in a setting for a host with a port.
+	hasHostAndPort bool
 	// mayBeCredentials is set for scheme://WORD:NUMBER, which some programs read as a user and a password.
 	mayBeCredentials bool
 	isOneLine        bool
@@ -49,7 +49,7 @@ func (a Address) ports() []policy.Port {
 	case a.Port == 0:
 		return []policy.Port{anyPort(identity.TCP)}
 	}
-	return where(all, func(port policy.Port) bool { return a.mayUse(port.Protocol) })
+	return filter(all, func(port policy.Port) bool { return a.mayUse(port.Protocol) })
 }
 
 func (a Address) String() string {
@@ -80,7 +80,7 @@ func ParseAddresses(setting, value string) (all []Address) {
 		return nil
 	}
 	ofSetting := usageOf(setting)
-	if ofSetting == opaque {
+	if ofSetting == notParsed {
 		return nil
 	}
 	isOneLine := !strings.Contains(strings.TrimSpace(value), "\n")
@@ -102,7 +102,7 @@ func ParseAddresses(setting, value string) (all []Address) {
 		}
 		for _, a := range parseLine(setting, line, ofLine) {
 			a.Setting, a.Line = setting, n
-			a.isOneLine, a.isEndpoint = isOneLine, a.isEndpoint && isOneLine
+			a.isOneLine, a.hasHostAndPort = isOneLine, a.hasHostAndPort && isOneLine
 			if a.Host != "" || isOneLine {
 				all = append(all, a)
 			}
@@ -122,14 +122,14 @@ func parseLine(setting, line string, u usage) (all []Address) {
 	line = comment.ReplaceAllString(line, "")
 	previous := setting
 	for word := range strings.FieldsFuncSeq(line, isSeparator) {
-		if u == opaque {
+		if u == notParsed {
 			break
 		}
 		if a, ok := parseAddress(previous, word); ok {
 			a.mayBeCredentials = a.mayBeCredentials && !strings.Contains(original, "@"+a.String())
-			a.usage, a.isEndpoint = u, a.isEndpoint && !hasCredentials
+			a.usage, a.hasHostAndPort = u, a.hasHostAndPort && !hasCredentials
 			if isImage := strings.Contains(word, "/") && !strings.Contains(word, "://"); isImage && u == ambiguous {
-				a.usage = passive
+				a.usage = notDialed
 			}
 			all = append(all, a)
 		} else {
@@ -139,7 +139,7 @@ func parseLine(setting, line string, u usage) (all []Address) {
 			previous = word
 		}
 	}
-	if len(all) == 0 && u < passive && hasPlaceholderForHost(setting, line) {
+	if len(all) == 0 && u < notDialed && hasPlaceholderForHost(setting, line) {
 		return []Address{{usage: u}}
 	}
 	return all
@@ -187,7 +187,7 @@ func parseAddress(previous, word string) (Address, bool) {
 		return Address{}, false
 	}
 	// The host is cloned so that the rest of the value can be freed.
-	a := Address{Host: strings.Clone(host), Port: uint16(port), isEndpoint: port != 0 && isMarkedAsHost}
+	a := Address{Host: strings.Clone(host), Port: uint16(port), hasHostAndPort: port != 0 && isMarkedAsHost}
 	a.isHTTP, a.isUDP = strings.HasPrefix(scheme, "http"), strings.HasSuffix(strings.TrimRight(scheme, "46"), "udp")
 	a.mayBeCredentials = scheme != "" && err == nil && strings.Count(host, ".") < 2
 	a.isTCP = a.isHTTP || scheme == "tcp"

@@ -29,7 +29,7 @@ func TestParseAddressesFindsOnlyWhatIsDialed(t *testing.T) {
 		{"", "--cors-origin=http://web", "[]"},
 		{"A", "s3://db/dump", "[]"},
 	} {
-		if got := fmt.Sprint(where(ParseAddresses(tt.setting, tt.value), func(a Address) bool { return a.usage < passive })); got != tt.want {
+		if got := fmt.Sprint(filter(ParseAddresses(tt.setting, tt.value), func(a Address) bool { return a.usage < notDialed })); got != tt.want {
 			t.Errorf("%s=%q: got %s, want %s", tt.setting, tt.value, got, tt.want)
 		}
 	}

@@ -10,17 +10,17 @@ import (
 
 // The lists of Report.Unknown for addresses that give no finding, although a policy may deny them.
 const (
-	mayNotBeDialed  = "whether these denied addresses are dialed:"
-	mayLeadAnywhere = "where these addresses lead:"
-	mayNeedUDP      = "whether these addresses need UDP, which is denied:"
-	mayBeForOthers  = "which readers need the addresses in these ConfigMaps:"
+	unknownIfDialed    = "whether these denied addresses are dialed:"
+	unknownDestination = "where these addresses lead:"
+	unknownIfUDPNeeded = "whether these addresses need UDP, which is denied:"
+	unknownReaders     = "which readers need the addresses in these ConfigMaps:"
 )
 
 // checkAddresses finds the Services that a workload's configuration names, and that it may not reach.
 func (l *linter) checkAddresses() {
-	for _, namespace := range l.names {
+	for _, namespace := range l.namespaceNames {
 		readers := map[string][]pod{} // by ConfigMap
-		for _, client := range where(l.pods[namespace], pod.mayDial) {
+		for _, client := range filter(l.pods[namespace], pod.mayDial) {
 			for _, a := range client.workload.Addresses {
 				l.checkAddress(client, a, "")
 			}
@@ -42,11 +42,11 @@ func (l *linter) checkAddresses() {
 }
 
 func (l *linter) checkAddress(client pod, a Address, advice string) {
-	denied, _ := l.dial(client, a)
+	denied, _ := l.evaluateAddress(client, a)
 	if denied == nil {
 		return
 	}
-	shown := l.printable(client, a)
+	shown := l.redacted(client, a)
 	f := Finding{Code: AddressDenied, Location: a.Location, Message: fmt.Sprintf("names %s in %s", shown, a.Setting), Advice: advice}
 	f.key, f.hidesPort = addressKey{client.String(), a.String()}, shown.Port != a.Port
 	if a.Object != client.workload.Object {
@@ -55,8 +55,8 @@ func (l *linter) checkAddress(client pod, a Address, advice string) {
 	l.addDenial(f, denied, client.workload.Object)
 }
 
-// printable removes a number that may be a password, unless the input has the Service and its port.
-func (l *linter) printable(client pod, a Address) Address {
+// redacted removes a number that may be a password, unless the input has the Service and its port.
+func (l *linter) redacted(client pod, a Address) Address {
 	s, found := l.serviceAt(client, a)
 	_, isInInput := l.findService(s.Object.Namespace, s.Object.Name)
 	isConfirmed := found && isInInput && slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Number == a.Port })
@@ -70,10 +70,10 @@ func (l *linter) printable(client pod, a Address) Address {
 // whole ConfigMap may need only some of its keys.
 func (l *linter) checkSharedAddresses(configMap Object, readers []pod) {
 	// All addresses are judged first, because each finding adds a fix that later verdicts must consider.
-	unreached := where(l.ConfigMaps[configMap], func(a Address) bool { return l.isDeniedToAll(readers, a) })
+	unreached := filter(l.ConfigMaps[configMap], func(a Address) bool { return l.isDeniedToAll(readers, a) })
 	for _, a := range unreached {
 		s, _ := l.serviceAt(readers[0], a)
-		clients := where(readers, func(p pod) bool { return p.reads(a) && !p.mayAnnounce(s, a) && !l.isCopiedToJob(p, a) })
+		clients := filter(readers, func(p pod) bool { return p.reads(a) && !p.mayAdvertise(s, a) && !l.isCopiedToJob(p, a) })
 		advice := ""
 		if len(clients) > 1 {
 			advice = fmt.Sprintf("check which of the %d workloads that read the ConfigMap need the rule", len(clients))
@@ -83,7 +83,7 @@ func (l *linter) checkSharedAddresses(configMap Object, readers []pod) {
 			return slices.Contains(p.workload.ConfigMaps, ConfigMapUse{configMap.Name, a.Setting})
 		}
 		if len(clients) == 0 {
-			l.skip(mayNotBeDialed, a)
+			l.addUnknownAddress(unknownIfDialed, a)
 		} else if !slices.ContainsFunc(clients, namesKey) {
 			l.checkAddress(clients[0], a, advice)
 		}
@@ -96,20 +96,20 @@ func (l *linter) isDeniedToAll(readers []pod, a Address) bool {
 	s, _ := l.serviceAt(readers[0], a)
 	d := l.serviceDestination(s, a)
 	// Only a Service with pods in the input is the same destination for all readers.
-	canFilter := a.usage < passive && d.doubt == "" && len(d.servers) > 0 && !slices.ContainsFunc(d.servers, pod.isStandIn)
+	canFilter := a.usage < notDialed && d.unknownReason == "" && len(d.servers) > 0 && !slices.ContainsFunc(d.servers, pod.isSynthetic)
 	var someDenied, someReach bool
 	for _, reader := range readers {
 		switch {
-		case !reader.reads(a) || reader.mayAnnounce(s, a):
+		case !reader.reads(a) || reader.mayAdvertise(s, a):
 		case canFilter && l.lacksRules(reader, d):
 			someDenied = true
 		case canFilter && someReach: // dialing for every reader would take quadratic time
 		default:
-			denied, mayReach := l.dial(reader, a)
+			denied, mayReach := l.evaluateAddress(reader, a)
 			someDenied, someReach = someDenied || denied != nil, someReach || mayReach
 		}
 		if someDenied && someReach {
-			l.addUnknown(mayBeForOthers, a.Object.Namespace+"/"+a.Object.Name)
+			l.addUnknown(unknownReaders, a.Object.Namespace+"/"+a.Object.Name)
 			return false
 		}
 	}
@@ -121,7 +121,7 @@ func (l *linter) isDeniedToAll(readers []pod, a Address) bool {
 func (l *linter) lacksRules(client pod, d destination) bool {
 	for _, server := range d.servers {
 		for _, port := range d.ports {
-			if s := (side{policy.Ingress, server, client, port}); !l.lacksRule(s) && !l.lacksRule(s.otherEnd()) {
+			if s := (connectionSide{policy.Ingress, server, client, port}); !l.lacksRule(s) && !l.lacksRule(s.opposite()) {
 				return false
 			}
 		}
@@ -129,7 +129,7 @@ func (l *linter) lacksRules(client pod, d destination) bool {
 	return true
 }
 
-func (l *linter) lacksRule(s side) bool {
+func (l *linter) lacksRule(s connectionSide) bool {
 	port, exists := s.server().resolve(s.port)
 	hasPort := func(p policy.Port) bool {
 		isInRange := p.First <= port.First && port.First <= p.Last
@@ -142,56 +142,56 @@ func (l *linter) lacksRule(s side) bool {
 			return isForPort && len(s.peer.variantsFor(p, r)) > 0
 		})
 	}
-	isolates := func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.In(s.direction) != nil }
+	isolates := func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.RulesFor(s.direction) != nil }
 	if !exists || s.subject.isHostNetwork() || s.peer.isHostNetwork() || !slices.ContainsFunc(s.subject.policies, isolates) {
 		return false
 	}
 	isFix := func(p policy.Policy) bool { return s.subject.isSelectedBy(p) && hasRule(p) }
 	isFixed := slices.ContainsFunc(l.fixes[s.subject.Namespace], isFix) || slices.ContainsFunc(l.newRules[s.subject.Namespace], isFix)
-	return !isFixed && !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.Foreign, s.isAffectedBy)
+	return !isFixed && !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.ForeignPolicies, s.isAffectedBy)
 }
 
-// dial returns the sides that deny a client's connection to an address. If the denial rests on a guess, dial lists the
+// evaluateAddress returns the sides that deny a client's connection to an address. If the denial rests on a guess, dial lists the
 // address as unknown instead. mayReach means that the client may be one for which the address works.
-func (l *linter) dial(client pod, a Address) (denied []side, mayReach bool) {
+func (l *linter) evaluateAddress(client pod, a Address) (denied []connectionSide, mayReach bool) {
 	d := l.destinationOf(client, a)
 	if len(d.servers) == 0 {
-		if d.doubt != "" && l.mayDeny(client, a) {
-			l.skip(d.doubt, a)
+		if d.unknownReason != "" && l.mayDeny(client, a) {
+			l.addUnknownAddress(d.unknownReason, a)
 		}
 		return nil, true
 	}
-	if d.doubt == "" {
+	if d.unknownReason == "" {
 		l.declare(declaration{by: a.Object, host: a.String()}, declaredConnection{client, d.servers, d.ports})
 	} else if a.usage == dialed && len(d.ports) > 0 { // too doubtful for a finding, but it may need a wide rule
 		l.declared = append(l.declared, declaredConnection{client, d.servers, d.ports})
 	}
-	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.doubt == "" {
+	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.unknownReason == "" {
 		denied = l.deniedOverUDP(client, a, d)
 	}
 	switch {
 	case denied == nil:
 		return nil, true
-	case d.doubt != "":
-		l.skip(d.doubt, a)
+	case d.unknownReason != "":
+		l.addUnknownAddress(d.unknownReason, a)
 		return nil, true
 	case l.isCopiedToJob(client, a):
-		l.skip(mayNotBeDialed, a)
+		l.addUnknownAddress(unknownIfDialed, a)
 		return nil, false
 	}
 	return denied, false
 }
 
-// skip lists an address as unknown. It names only the setting, because the value may be anything.
-func (l *linter) skip(list string, a Address) {
-	if l.Only == "" || l.Only == a.Object.Namespace {
+// addUnknownAddress lists an address as unknown. It names only the setting, because the value may be anything.
+func (l *linter) addUnknownAddress(list string, a Address) {
+	if l.OnlyNamespace == "" || l.OnlyNamespace == a.Object.Namespace {
 		l.addUnknown(list, a.Object.Namespace+"/"+a.Object.Name+" ("+a.Setting+")")
 	}
 }
 
 // mayDeny reports whether a policy could deny an address whose server is unknown.
 func (l *linter) mayDeny(client pod, a Address) bool {
-	isIsolated := len(side{direction: policy.Egress, subject: client}.isolating()) > 0
+	isIsolated := len(connectionSide{direction: policy.Egress, subject: client}.isolating()) > 0
 	if isIsolated && !slices.ContainsFunc(client.rules(policy.Egress), allowsEverything) {
 		return !client.isHostNetwork()
 	}
@@ -203,7 +203,7 @@ func (l *linter) mayDeny(client pod, a Address) bool {
 // application's whole environment, and dials only the database.
 func (l *linter) isCopiedToJob(client pod, a Address) bool {
 	isVariable := a.Setting != "args" && a.Setting != "command"
-	if client.isStandIn() || client.workload.Object.Kind != "Job" || !a.isHTTP || !isVariable {
+	if client.isSynthetic() || client.workload.Object.Kind != "Job" || !a.isHTTP || !isVariable {
 		return false
 	}
 	isSame := func(b Address) bool { return b.Setting == a.Setting && b.Host == a.Host }
@@ -218,7 +218,7 @@ func (l *linter) isCopiedToJob(client pod, a Address) bool {
 	})
 }
 
-func (p pod) mayDial() bool { return !p.isStandIn() && !p.workload.Finished }
+func (p pod) mayDial() bool { return !p.isSynthetic() && !p.workload.Finished }
 
 func (p pod) configMaps() (names []string) {
 	for _, use := range p.workload.ConfigMaps {
@@ -242,7 +242,7 @@ func (l *linter) addressesOf(p pod) []Address {
 	}
 	all := slices.Clone(p.workload.Addresses)
 	for _, name := range p.configMaps() {
-		all = append(all, where(l.ConfigMaps[Object{"ConfigMap", p.Namespace, name}], p.reads)...)
+		all = append(all, filter(l.ConfigMaps[Object{"ConfigMap", p.Namespace, name}], p.reads)...)
 	}
-	return slices.DeleteFunc(all, func(a Address) bool { return a.usage >= passive })
+	return slices.DeleteFunc(all, func(a Address) bool { return a.usage >= notDialed })
 }

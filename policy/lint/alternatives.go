@@ -52,8 +52,8 @@ type Alternative struct {
 	Name  string
 	Files []string // without duplicates
 	Input Input
-	// Wider, if set, is Input with further policies and workloads that the cluster may have.
-	Wider *Input
+	// WiderInput, if set, is Input with further policies and workloads that the cluster may have.
+	WiderInput *Input
 }
 
 // Add checks an alternative.
@@ -103,10 +103,10 @@ func (m *Merger) Add(a Alternative) {
 // other such result becomes unknown.
 func (a Alternative) run() Report {
 	r := runChecks(a.Input)
-	if a.Wider == nil {
-		return condense(withPossibleDenials(r, a.Input))
+	if a.WiderInput == nil {
+		return mergeReportByCause(withPossibleDenials(r, a.Input))
 	}
-	wider := runChecks(*a.Wider)
+	wider := runChecks(*a.WiderInput)
 	confirmed := subjectsOf(slices.Concat(wider.Findings, wider.Warnings))
 	isConfirmed := func(f Finding) bool {
 		if !confirmed[f.subject()] {
@@ -115,22 +115,22 @@ func (a Alternative) run() Report {
 		return confirmed[f.subject()]
 	}
 	r.PossibleDenials = append(r.PossibleDenials, r.Findings...) // withPossibleDenials removes the confirmed ones
-	r.Findings, r.Warnings = where(r.Findings, isConfirmed), where(r.Warnings, isConfirmed)
+	r.Findings, r.Warnings = filter(r.Findings, isConfirmed), filter(r.Warnings, isConfirmed)
 	open := openInBoth(r.Unisolated, wider.Unisolated)
 	if !slices.EqualFunc(open, r.Unisolated, Unisolated.isSame) {
 		r.Unknown = append(r.Unknown, "workloads that only the policies of another alternative isolate: in "+a.Name)
 	}
 	r.Unisolated = open
-	return condense(withPossibleDenials(r, a.Input))
+	return mergeReportByCause(withPossibleDenials(r, a.Input))
 }
 
 // openInBoth returns the workloads of the first list that the second has too.
 func openInBoth(first, second []Unisolated) (both []Unisolated) {
 	common := func(a, b []string) []string {
-		return where(a, func(name string) bool { return slices.Contains(b, name) })
+		return filter(a, func(name string) bool { return slices.Contains(b, name) })
 	}
 	for _, u := range first {
-		for _, other := range where(second, func(other Unisolated) bool { return other.Namespace == u.Namespace }) {
+		for _, other := range filter(second, func(other Unisolated) bool { return other.Namespace == u.Namespace }) {
 			u.Ingress, u.Egress = common(u.Ingress, other.Ingress), common(u.Egress, other.Egress)
 			if len(u.Ingress)+len(u.Egress)+len(u.HostNetwork) > 0 {
 				both = append(both, u)
@@ -162,7 +162,7 @@ func keyAcrossOverlays(f Finding, overlay string) findingKey {
 
 // addWorkloads counts a workload once, and as open if any alternative leaves it open.
 func (m *Merger) addWorkloads(workloads []Workload, open []Unisolated) {
-	for _, w := range where(workloads, func(w Workload) bool { return !w.Finished }) {
+	for _, w := range filter(workloads, func(w Workload) bool { return !w.Finished }) {
 		if m.workloads[w.Pod.Namespace] == nil {
 			m.workloads[w.Pod.Namespace] = map[string]bool{}
 		}
@@ -191,7 +191,7 @@ func (m *Merger) Report() Report {
 		if slices.ContainsFunc(f.Edits, func(e Edit) bool { return e.Op == Replace && len(f.names) < m.clusters[e.File] }) {
 			f.Edits, f.Advice = nil, "correct the policy in a way that suits the other alternatives that use its file"
 		}
-		f.Finding = f.withoutOpenEdits()
+		f.Finding = f.withoutUnsafeEdits()
 		switch {
 		case f.isPossible:
 			r.PossibleDenials = append(r.PossibleDenials, f.Finding)
@@ -208,7 +208,7 @@ func (m *Merger) Report() Report {
 			r.Unisolated = append(r.Unisolated, u)
 		}
 	}
-	r.Unknown = variedFirst(r.Unknown)
+	r.Unknown = distinctPrefixesFirst(r.Unknown)
 	return r
 }
 
@@ -217,11 +217,11 @@ func (m *Merger) Report() Report {
 func (m *Merger) combine(all []Edit) (edits []Edit) {
 	for _, e := range all {
 		isUnneededByOthers := e.target() != "" && m.needs[e.key()] < m.clusters[e.target()]
-		if e.Op != Create && len(where(all, e.isSame)) >= m.copies[e.source] && !m.isUsedElsewhere(e.File) {
+		if e.Op != Create && len(filter(all, e.isSame)) >= m.copies[e.source] && !m.isUsedElsewhere(e.File) {
 			e.Directory, isUnneededByOthers = "", false
 		}
 		if isUnneededByOthers || m.isUsedElsewhere(e.target()) {
-			e.instead = "correct the policies only for the environments that need it, because others share " + e.target()
+			e.replacementAdvice = "correct the policies only for the environments that need it, because others share " + e.target()
 		}
 		if !slices.ContainsFunc(edits, func(known Edit) bool { return known.isSame(e) && known.Directory == e.Directory }) {
 			edits = append(edits, e)
@@ -245,9 +245,9 @@ type editKey struct {
 
 func (e Edit) key() editKey { return editKey{e.target(), fmt.Sprint(e.Value), e.position()} }
 
-// variedFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A reader of
+// distinctPrefixesFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A reader of
 // only the first entries then sees each kind of text.
-func variedFirst(texts []string) []string {
+func distinctPrefixesFirst(texts []string) []string {
 	const leadingWords = 4
 	var first, later []string
 	seen, seenStarts := map[string]bool{}, map[string]bool{}

@@ -15,13 +15,13 @@ func (l *linter) findAddOns() (all []pod) {
 	isAddOn := func(labels map[string]string) bool {
 		return software.IsIngressController(labels) || software.MayScrape(labels)
 	}
-	for _, namespace := range l.names {
-		all = append(all, where(l.pods[namespace], func(p pod) bool {
+	for _, namespace := range l.namespaceNames {
+		all = append(all, filter(l.pods[namespace], func(p pod) bool {
 			return isAddOn(p.Labels) && !p.workload.Finished && !strings.HasSuffix(p.workload.Object.Kind, "Job")
 		})...)
 		for _, p := range l.policies[namespace] {
 			if required, exact := exactLabels(p.Subject); exact && isAddOn(required) && l.locate(p, "").File != "" {
-				all = append(all, where(l.possible(p), pod.isStandIn)...)
+				all = append(all, filter(l.possiblePods(p), pod.isSynthetic)...)
 			}
 		}
 	}
@@ -35,27 +35,27 @@ func (l *linter) knownClients(b Backend) []pod {
 		if b.Object.Kind == "Ingress" {
 			class = cmp.Or(l.IngressClasses[class], class)
 		}
-		return where(l.addOns, func(p pod) bool { return software.ServesClass(p.Labels, class) })
+		return filter(l.addOns, func(p pod) bool { return software.ServesClass(p.Labels, class) })
 	}
 	// A port's name makes no scraper connect, and an operator's Prometheus ignores annotations.
 	isScrapedByAnnotation := b.Service == "" && !l.hasMonitors
 	isTarget := strings.HasSuffix(b.Object.Kind, "Monitor") || isScrapedByAnnotation
-	scrapers := where(l.addOns, func(p pod) bool { return software.IsScraper(p.Labels) })
+	scrapers := filter(l.addOns, func(p pod) bool { return software.IsScraper(p.Labels) })
 	if b.Code != ScrapeDenied || !isTarget || len(scrapers) == 0 {
 		return nil
 	}
-	return append(scrapers, where(l.addOns, func(p pod) bool { return software.MayScrape(p.Labels) && !software.IsScraper(p.Labels) })...)
+	return append(scrapers, filter(l.addOns, func(p pod) bool { return software.MayScrape(p.Labels) && !software.IsScraper(p.Labels) })...)
 }
 
 // deniedAtKnownClients returns the denied sides of the connection from a backend's controller or scraper, if that
 // client's egress is denied and no other such client may connect.
-func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.Port) (first []side) {
+func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.Port) (first []connectionSide) {
 	clients := l.knownClients(b)
 	if len(clients) == 0 && b.Code == RouteDenied && !b.IsLoadBalancer && l.isolatesEgressOutside(b.Namespace) {
 		l.addUnknown("the egress of the controller of", b.Object.String())
 	}
 	for _, client := range clients {
-		isIsolated := len(side{direction: policy.Egress, subject: client}.isolating()) > 0
+		isIsolated := len(connectionSide{direction: policy.Egress, subject: client}.isolating()) > 0
 		isOutsidePodNetwork := len(servers) == 0 || slices.ContainsFunc(servers, pod.isHostNetwork)
 		if isIsolated && isOutsidePodNetwork {
 			l.addUnknown("egress to nodes or outside hosts for", b.Object.String())
@@ -76,14 +76,14 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 // withController completes the result of deniedToAnyClient if the servers deny the only known controller of a route's
 // class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
 // may be a controller that the input lacks, so the denial is only possible.
-func (l *linter) withController(b Backend, denied []side, servers []pod, ports []policy.Port) (_ []side, isPossible bool) {
+func (l *linter) withController(b Backend, denied []connectionSide, servers []pod, ports []policy.Port) (_ []connectionSide, isPossible bool) {
 	hasDefaultClass := b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
 	hasClass := b.Class != "" || hasDefaultClass
 	if b.Code != RouteDenied || !hasClass || b.HasOtherGateways {
 		return denied, false
 	}
 	controllers := l.knownClients(b)
-	isIngress := func(s side) bool { return s.direction == policy.Ingress }
+	isIngress := func(s connectionSide) bool { return s.direction == policy.Ingress }
 	if len(controllers) != 1 || !slices.ContainsFunc(l.deniedSides(controllers[0], servers, ports), isIngress) {
 		return denied, false
 	}
@@ -97,12 +97,12 @@ func (l *linter) withController(b Backend, denied []side, servers []pod, ports [
 
 // deniedToKonnectivity returns the sides that keep Konnectivity's agents from a webhook. That is no finding, because the
 // API server may call webhooks directly.
-func (l *linter) deniedToKonnectivity(b Backend, servers []pod, ports []policy.Port) (denied []side) {
-	isInScope := l.Only == "" || b.Namespace == l.Only
+func (l *linter) deniedToKonnectivity(b Backend, servers []pod, ports []policy.Port) (denied []connectionSide) {
+	isInScope := l.OnlyNamespace == "" || b.Namespace == l.OnlyNamespace
 	if b.Code != WebhookDenied || !isInScope {
 		return nil
 	}
-	for _, agent := range where(l.pods["kube-system"], func(p pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }) {
+	for _, agent := range filter(l.pods["kube-system"], func(p pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }) {
 		client, targets := agent, slices.Clone(servers)
 		if agent.isHostNetwork() { // it may connect from any node, so only a rule for everyone certainly admits it
 			client = pod{}
@@ -120,8 +120,8 @@ func (l *linter) deniedToKonnectivity(b Backend, servers []pod, ports []policy.P
 
 // withoutIngressPeers returns the ingress policies with only their rules for everyone.
 func withoutIngressPeers(policies []policy.Policy) (all []policy.Policy) {
-	for _, p := range where(policies, func(p policy.Policy) bool { return p.Ingress != nil }) {
-		all = append(all, withRules(p, policy.Ingress, where(*p.Ingress, func(r policy.Rule) bool { return r.AllPeers })))
+	for _, p := range filter(policies, func(p policy.Policy) bool { return p.Ingress != nil }) {
+		all = append(all, withRules(p, policy.Ingress, filter(*p.Ingress, func(r policy.Rule) bool { return r.AllPeers })))
 	}
 	return all
 }
@@ -130,8 +130,8 @@ func withoutIngressPeers(policies []policy.Policy) (all []policy.Policy) {
 // namespace. It is then probably a team's own, which ignores the annotations of the rest of the cluster.
 func (p pod) scrapesOnlyOwnNamespace() bool {
 	var peers []policy.Peer
-	for _, r := range where(p.rules(policy.Egress), func(r policy.Rule) bool { return !hasDNS(r) }) {
-		peers = append(peers, where(r.Peers, policy.Peer.OfPods)...)
+	for _, r := range filter(p.rules(policy.Egress), func(r policy.Rule) bool { return !hasDNS(r) }) {
+		peers = append(peers, filter(r.Peers, policy.Peer.SelectsPods)...)
 	}
 	return len(peers) > 0 && !slices.ContainsFunc(peers, func(peer policy.Peer) bool { return !peer.OwnNamespace })
 }

@@ -36,7 +36,7 @@ func (l *linter) inEachNamespace(b Backend) (all []Backend) {
 	if b.Namespace != "" {
 		return []Backend{b}
 	}
-	for _, b.Namespace = range l.names {
+	for _, b.Namespace = range l.namespaceNames {
 		all = append(all, b)
 	}
 	return all
@@ -46,11 +46,11 @@ func (l *linter) inEachNamespace(b Backend) (all []Backend) {
 func (l *linter) checkTargets(b Backend) (found bool) {
 	hasPort := func(p pod) bool {
 		port, exists := p.resolve(b.Port)
-		isUndeclared := b.IsContainerPort && !p.isStandIn() && !slices.Contains(p.workload.Ports, port)
+		isUndeclared := b.IsContainerPort && !p.isSynthetic() && !slices.Contains(p.workload.Ports, port)
 		return exists && !isUndeclared
 	}
 	if b.Pods != nil {
-		for _, server := range where(l.selected(policy.Policy{Namespace: b.Namespace, Subject: b.Pods}), hasPort) {
+		for _, server := range filter(l.selectedPods(policy.Policy{Namespace: b.Namespace, Subject: b.Pods}), hasPort) {
 			l.checkBackend(b, server.workload.Object, []pod{server}, []policy.Port{b.Port})
 			found = true
 		}
@@ -65,8 +65,8 @@ func (l *linter) checkTargets(b Backend) (found bool) {
 		}
 		var ports []policy.Port
 		if !b.IsContainerPort {
-			ports = where(s.targetsOf(b.Port), func(port policy.Port) bool { return port.Protocol == b.Port.Protocol })
-		} else if s.backends = where(s.backends, hasPort); len(s.backends) > 0 {
+			ports = filter(s.targetsOf(b.Port), func(port policy.Port) bool { return port.Protocol == b.Port.Protocol })
+		} else if s.backends = filter(s.backends, hasPort); len(s.backends) > 0 {
 			ports = []policy.Port{b.Port}
 		}
 		l.checkBackend(b, s.Object, s.backends, ports)
@@ -91,21 +91,23 @@ func (sp ServicePort) hasNameOf(port policy.Port) bool {
 
 // addUnknownBackend lists a backend that was not checked, if a policy may deny its ingress or its client's egress.
 func (l *linter) addUnknownBackend(text string, b Backend) {
-	if l.Only != "" && b.Namespace != l.Only && b.Object.Namespace != l.Only {
+	if l.OnlyNamespace != "" && b.Namespace != l.OnlyNamespace && b.Object.Namespace != l.OnlyNamespace {
 		return
 	}
 	policies := slices.Concat(l.policies[b.Namespace], l.policies[""])
 	if b.Namespace == "" {
 		policies = l.Cluster.Policies
-	} else if s, ok := l.findService(b.Namespace, b.Service); ok && !slices.ContainsFunc(s.backends, pod.isStandIn) {
+	} else if s, ok := l.findService(b.Namespace, b.Service); ok && !slices.ContainsFunc(s.backends, pod.isSynthetic) {
 		policies = nil
 		for _, server := range s.backends {
 			policies = append(policies, server.policies...)
 		}
 	}
 	restrictsIngress := slices.ContainsFunc(policies, func(p policy.Policy) bool { return p.Ingress != nil })
-	isConfined := func(client pod) bool { return len(side{direction: policy.Egress, subject: client}.isolating()) > 0 }
-	if restrictsIngress || slices.ContainsFunc(l.knownClients(b), isConfined) {
+	isRestricted := func(client pod) bool {
+		return len(connectionSide{direction: policy.Egress, subject: client}.isolating()) > 0
+	}
+	if restrictsIngress || slices.ContainsFunc(l.knownClients(b), isRestricted) {
 		l.addUnknown(text, b.Object.String())
 	}
 }
@@ -138,7 +140,7 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 
 // deniedToAnyClient returns the servers' side of a connection if they admit no possible client of the backend.
 // Any ipBlock counts as a client, and so does any other namespace that isForOtherClients does not exclude.
-func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port) []side {
+func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port) []connectionSide {
 	if b.Code == WebhookDenied && slices.ContainsFunc(servers, l.sharesNodeWithAPIServer) {
 		return nil
 	}
@@ -146,7 +148,7 @@ func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port
 	if denied == nil {
 		return nil
 	}
-	neighbors, scraper := l.possibleNeighbors(b), l.knownScraper(denied[0].subject)
+	neighbors, scraper := l.sameNamespaceClients(b), l.knownScraper(denied[0].subject)
 	if b.Code == ScrapeDenied && !l.hasScraper && scraper.Namespace == "" {
 		// A future scraper may run in this namespace, but will not have the labels of another client.
 		neighbors = append(neighbors, l.newPod(identity.Pod{Namespace: b.Namespace}, &Workload{}))
@@ -184,16 +186,16 @@ func (l *linter) knownScraper(server pod) pod {
 		for _, peer := range r.Peers {
 			namespace := withRequired(nil, peer.Namespaces)[identity.NameLabel]
 			if r.Action == policy.Accept && namespace != server.Namespace && scraperWords.occursIn(namespace) {
-				return l.standIn(namespace, withRequired(nil, peer.Pods))
+				return l.syntheticPod(namespace, withRequired(nil, peer.Pods))
 			}
 		}
 	}
 	return pod{}
 }
 
-// possibleNeighbors returns the pods of a backend's own namespace that may be its client. A pod may be a route's
+// sameNamespaceClients returns the pods of a backend's own namespace that may be its client. A pod may be a route's
 // controller if it has a role or is named like a proxy. It needs both if it is itself behind such a route.
-func (l *linter) possibleNeighbors(b Backend) []pod {
+func (l *linter) sameNamespaceClients(b Backend) []pod {
 	namespace, isForProxy := b.Namespace, false
 	namesClient, labelsClient := proxyWords.occursIn, proxyWords.occursIn
 	switch {
@@ -207,14 +209,14 @@ func (l *linter) possibleNeighbors(b Backend) []pod {
 		isForProxy = true
 	}
 	// An installer's name tells what it installs. The name of any other resource tells only what it is for.
-	mayCreateClient := func(g Generator) bool {
+	mayCreateClient := func(g PodGenerator) bool {
 		installsClient := g.IsInstaller && namesClient(g.Name)
 		return installsClient || namesClient(g.Kind)
 	}
-	if namesClient(namespace) || slices.ContainsFunc(l.Generators[namespace], mayCreateClient) {
-		return []pod{l.standIn(namespace, nil)}
+	if namesClient(namespace) || slices.ContainsFunc(l.PodGenerators[namespace], mayCreateClient) {
+		return []pod{l.syntheticPod(namespace, nil)}
 	}
-	all := where(l.pods[namespace], func(p pod) bool {
+	all := filter(l.pods[namespace], func(p pod) bool {
 		hasName := namesClient(p.String()) || labelsClient(labels.Set(p.Labels).String())
 		// A controller under any other name still needs a role, to find the routes.
 		hasRole := isForProxy && l.Roles[Object{"ServiceAccount", namespace, p.workload.ServiceAccount}] != nil
@@ -225,8 +227,8 @@ func (l *linter) possibleNeighbors(b Backend) []pod {
 	})
 	for _, p := range l.policies[namespace] {
 		for _, peer := range p.AllPeers() {
-			if peer.OwnNamespace && isNamed(peer) && namesClient(peer.Pods.String()) {
-				all = append(all, l.standIn(namespace, withRequired(nil, peer.Pods)))
+			if peer.OwnNamespace && requiresLabels(peer) && namesClient(peer.Pods.String()) {
+				all = append(all, l.syntheticPod(namespace, withRequired(nil, peer.Pods)))
 			}
 		}
 	}

@@ -15,16 +15,18 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// side is a connection at one of its ends: subject is the pod whose policies apply.
-type side struct {
+// connectionSide is a connection at one of its ends: subject is the pod whose policies apply.
+type connectionSide struct {
 	direction     policy.Direction
 	subject, peer pod
 	port          policy.Port
 }
 
-func (s side) otherEnd() side { return side{1 - s.direction, s.peer, s.subject, s.port} }
+func (s connectionSide) opposite() connectionSide {
+	return connectionSide{1 - s.direction, s.peer, s.subject, s.port}
+}
 
-func (s *side) server() *pod {
+func (s *connectionSide) server() *pod {
 	if s.direction == policy.Egress {
 		return &s.peer
 	}
@@ -47,11 +49,11 @@ func (p pod) resolve(port policy.Port) (policy.Port, bool) {
 	if numbers := identity.PortNumbers(p.Ports, port.Protocol, port.Name); len(numbers) > 0 {
 		return onePort(port.Protocol, numbers[0]), true
 	}
-	return anyPort(port.Protocol), p.isStandIn()
+	return anyPort(port.Protocol), p.isSynthetic()
 }
 
 // decide evaluates the side on one port, in a cluster that has only its two pods and the given policies.
-func (s side) decide(policies []policy.Policy, port uint16) policy.Decision {
+func (s connectionSide) decide(policies []policy.Policy, port uint16) policy.Decision {
 	if s.peer.host != nil {
 		policies = s.peer.host.widen(policies)
 	}
@@ -74,19 +76,19 @@ func (s side) decide(policies []policy.Policy, port uint16) policy.Decision {
 }
 
 // decision evaluates the side on its first port, with only what the input states.
-func (s side) decision() policy.Decision {
+func (s connectionSide) decision() policy.Decision {
 	port, _ := s.server().resolve(s.port)
 	return s.decide(s.subject.policies, port.First)
 }
 
-// deniesLikeKith reports whether the subject's policies deny all ports of the side, whatever the input leaves open.
-func (l *linter) deniesLikeKith(s side) bool {
+// deniesUnderKith reports whether the subject's policies deny all ports of the side, whatever the input leaves open.
+func (l *linter) deniesUnderKith(s connectionSide) bool {
 	port, exists := s.server().resolve(s.port)
 	if !exists || s.subject.isHostNetwork() || s.peer.isHostNetwork() {
 		return false
 	}
 	d := s.decision()
-	if d.Allowed || slices.ContainsFunc(l.Foreign, s.isAffectedBy) {
+	if d.Allowed || slices.ContainsFunc(l.ForeignPolicies, s.isAffectedBy) {
 		return false
 	}
 	hasManyPortsOrPeers := port.First != port.Last || s.peer.Namespace == ""
@@ -94,7 +96,7 @@ func (l *linter) deniesLikeKith(s side) bool {
 		return false // a Deny rule says nothing about other ports and peers
 	}
 	candidates := slices.Concat(s.subject.policies, l.policies[""], l.fixes[s.subject.Namespace])
-	if s.subject.isStandIn() {
+	if s.subject.isSynthetic() {
 		candidates = append(candidates, l.policies[s.subject.Namespace]...)
 	}
 	isFix := func(p policy.Policy) bool { return s.mayBeAllowedBy(p) && s.isPeerOf(p) }
@@ -103,12 +105,12 @@ func (l *linter) deniesLikeKith(s side) bool {
 
 // isPeerOf reports whether the rule of a fix is known to be for the side's peer. An unknown client, such as an ingress
 // controller, might have any labels. But the fix for another client is no evidence that it has that client's.
-func (s side) isPeerOf(fix policy.Policy) bool {
-	isForOtherPods := func(peer policy.Peer) bool { return peer.OfPods() && !s.peer.isSelectedBy(scopeOf(fix, peer)) }
+func (s connectionSide) isPeerOf(fix policy.Policy) bool {
+	isForOtherPods := func(peer policy.Peer) bool { return peer.SelectsPods() && !s.peer.isSelectedBy(scopeOf(fix, peer)) }
 	return !slices.ContainsFunc(fix.AllPeers(), isForOtherPods)
 }
 
-func (s side) isAffectedBy(f ForeignPolicy) bool {
+func (s connectionSide) isAffectedBy(f ForeignPolicy) bool {
 	isForOtherNamespace := f.Namespace != "" && f.Namespace != s.subject.Namespace
 	if f.OnlyDenies || f.Direction != s.direction || isForOtherNamespace {
 		return false
@@ -117,26 +119,26 @@ func (s side) isAffectedBy(f ForeignPolicy) bool {
 	if f.Namespaces != nil {
 		scope = policy.Policy{Tier: policy.Admin, Namespaces: f.Namespaces, Subject: f.Pods}
 	}
-	_, selected := s.subject.assuming(scope)
+	_, selected := s.subject.withAssumedLabels(scope)
 	isForPod := s.peer.host == nil && s.port.First != dnsPort // a node may have a DNS cache
 	return selected && !(f.OnlyHosts && isForPod)
 }
 
 // mayBeAllowedBy reports whether the side is allowed on any port if the unknown labels, port names and IPs are those
 // that a rule of p asks for.
-func (s side) mayBeAllowedBy(p policy.Policy) bool {
+func (s connectionSide) mayBeAllowedBy(p policy.Policy) bool {
 	rules := rulesOf(p, s.direction)
 	if len(rules) == 0 {
 		return false
 	}
 	var selected bool
-	if s.subject, selected = s.subject.assuming(p); !selected {
+	if s.subject, selected = s.subject.withAssumedLabels(p); !selected {
 		return false
 	}
 	policies := append(slices.Clip(s.subject.policies), p)
 	for _, rule := range rules {
 		for _, peer := range s.peer.variantsFor(p, rule) {
-			if (side{s.direction, s.subject, peer, s.port}).allowsAPortOf(rule, policies) {
+			if (connectionSide{s.direction, s.subject, peer, s.port}).allowsAPortOf(rule, policies) {
 				return true
 			}
 		}
@@ -145,11 +147,11 @@ func (s side) mayBeAllowedBy(p policy.Policy) bool {
 }
 
 // allowsAPortOf evaluates one port of each range that the side has in common with a rule.
-func (s side) allowsAPortOf(rule policy.Rule, policies []policy.Policy) bool {
+func (s connectionSide) allowsAPortOf(rule policy.Rule, policies []policy.Policy) bool {
 	server := s.server()
 	wanted, _ := server.resolve(s.port)
 	for _, port := range portsOf(rule) {
-		if port.Name != "" && server.isStandIn() {
+		if port.Name != "" && server.isSynthetic() {
 			server.Ports = []identity.NamedPort{{Name: port.Name, Protocol: port.Protocol, Number: wanted.First}}
 		}
 		port, _ = server.resolve(port)
@@ -176,7 +178,7 @@ func (p pod) variantsFor(owner policy.Policy, rule policy.Rule) (all []pod) {
 				all = append(all, variant)
 			}
 			all = append(all, p)
-		} else if variant, selected := p.assuming(scopeOf(owner, peer)); selected {
+		} else if variant, selected := p.withAssumedLabels(scopeOf(owner, peer)); selected {
 			all = append(all, variant)
 		}
 	}
@@ -185,13 +187,13 @@ func (p pod) variantsFor(owner policy.Policy, rule policy.Rule) (all []pod) {
 
 // possibleIPs returns the IPs with which the pod might match a block. If its real IPs are unknown, any large private
 // block may be the pod network.
-func (p pod) possibleIPs(b policy.Block) []netip.Addr {
+func (p pod) possibleIPs(b policy.IPBlock) []netip.Addr {
 	const longestPodNetwork = 22
 	first := b.CIDR.Addr()
 	isPrivate := first.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(first)
 	isLarge := first.Is6() || b.CIDR.Bits() <= longestPodNetwork
 	mayBePodNetwork := isPrivate && isLarge
-	hasRealIP := !p.isStandIn() && p.workload.HasRealIP
+	hasRealIP := !p.isSynthetic() && p.workload.HasRealIP
 	keepsOwnIPs := hasRealIP || !mayBePodNetwork
 	if p.Namespace != "" && keepsOwnIPs {
 		return p.Addresses
@@ -200,11 +202,11 @@ func (p pod) possibleIPs(b policy.Block) []netip.Addr {
 	for _, except := range b.Except {
 		ips = append(ips, except.Addr().Prev(), netipx.PrefixLastIP(except).Next())
 	}
-	return where(ips, b.Contains)
+	return filter(ips, b.Contains)
 }
 
 func rulesOf(p policy.Policy, d policy.Direction) policy.Rules {
-	if rules := p.In(d); rules != nil {
+	if rules := p.RulesFor(d); rules != nil {
 		return *rules
 	}
 	return nil
@@ -218,17 +220,17 @@ func portsOf(rule policy.Rule) []policy.Port {
 }
 
 // isolating returns the NetworkPolicies that isolate the subject.
-func (s side) isolating() []policy.Policy {
-	return where(s.subject.policies, func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.In(s.direction) != nil })
+func (s connectionSide) isolating() []policy.Policy {
+	return filter(s.subject.policies, func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.RulesFor(s.direction) != nil })
 }
 
 // deniedSides returns the sides that deny the client's connection to the first server and port. It returns nil if the
 // client may reach any of the servers on any of the ports.
-func (l *linter) deniedSides(client pod, servers []pod, ports []policy.Port) (first []side) {
+func (l *linter) deniedSides(client pod, servers []pod, ports []policy.Port) (first []connectionSide) {
 	for _, server := range servers {
 		for _, port := range ports {
-			egress := side{policy.Egress, client, server, port}
-			denied := where([]side{egress, egress.otherEnd()}, l.denies)
+			egress := connectionSide{policy.Egress, client, server, port}
+			denied := filter([]connectionSide{egress, egress.opposite()}, l.denies)
 			if n := len(denied); l.mayBeFromChart(server) && n > 0 && denied[n-1].direction == policy.Ingress {
 				denied, l.lacksPods[server.Namespace] = denied[:n-1], true
 			}
@@ -244,7 +246,7 @@ func (l *linter) deniedSides(client pod, servers []pod, ports []policy.Port) (fi
 }
 
 // addDenial completes a finding with the evidence and the fix for the denied sides of one connection, and reports it.
-func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
+func (l *linter) addDenial(f Finding, denied []connectionSide, related ...Object) {
 	// Later checks cannot assume a fix that has no edit, so they find its connection again.
 	if f.Connection = connectionOf(denied...); l.reported[f.Connection.key()] {
 		return
@@ -262,7 +264,7 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 			f.Advice = fmt.Sprintf("accept the connection before spec.%s[%d] of ClusterNetworkPolicy %s", s.direction, d.Rule, d.Policy)
 			continue
 		}
-		if unlabeled := where([]pod{s.subject, s.peer}, l.lacksLabels); len(unlabeled) > 0 {
+		if unlabeled := filter([]pod{s.subject, s.peer}, l.lacksLabels); len(unlabeled) > 0 {
 			f.Advice = fmt.Sprintf("give the pods of %s a label, and allow the connection for that label", unlabeled[0])
 			continue
 		}
@@ -271,11 +273,11 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 			f.Advice = "allow the connection on the server's port, which the input does not show"
 			continue
 		}
-		edit := l.allow(s)
+		edit := l.editToAllow(s)
 		if f.hidesPort {
-			edit.instead = "allow the connection on the port in the value, which is withheld because it may be a password"
+			edit.replacementAdvice = "allow the connection on the port in the value, which is withheld because it may be a password"
 		}
-		if f.Edits = append(f.Edits, edit); edit.instead == "" && !strings.HasSuffix(edit.Field, ".ports") {
+		if f.Edits = append(f.Edits, edit); edit.replacementAdvice == "" && !strings.HasSuffix(edit.Field, ".ports") {
 			f.Advice = cmp.Or(f.Advice, s.peer.advice(), s.subject.advice())
 		}
 	}
@@ -285,7 +287,7 @@ func (l *linter) addDenial(f Finding, denied []side, related ...Object) {
 }
 
 // reason describes the denial for the message of f.
-func (s side) reason(f Finding) string {
+func (s connectionSide) reason(f Finding) string {
 	var names []string
 	for _, p := range s.isolating() {
 		names = append(names, p.Name)
@@ -301,10 +303,10 @@ func (s side) reason(f Finding) string {
 	return fmt.Sprintf("%s denies that %s%s (%s)", s.subject, s.direction, onPort, cause)
 }
 
-func connectionOf(denied ...side) *Connection {
+func connectionOf(denied ...connectionSide) *Connection {
 	s := denied[0]
 	if s.direction == policy.Ingress {
-		s = s.otherEnd()
+		s = s.opposite()
 	}
 	port, _ := s.peer.resolve(s.port)
 	c := &Connection{From: s.subject.endpoint(), To: s.peer.endpoint(), Protocol: port.Protocol.String(), Port: port.First}

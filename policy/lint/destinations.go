@@ -14,26 +14,26 @@ import (
 type destination struct {
 	servers []pod // empty if they are unknown, or if the client does not dial the address
 	ports   []policy.Port
-	// doubt, if set, is the list of Report.Unknown that gets the address instead of a finding.
-	doubt string
+	// unknownReason, if set, is the list of Report.Unknown that gets the address instead of a finding.
+	unknownReason string
 }
 
 func (l *linter) destinationOf(client pod, a Address) destination {
 	s, found := l.serviceAt(client, a)
 	switch {
-	case found && client.mayAnnounce(s, a), a.usage == passive && s.Object.Name == "":
+	case found && client.mayAdvertise(s, a), a.usage == notDialed && s.Object.Name == "":
 		return destination{}
 	case found:
 		d := l.serviceDestination(s, a)
-		if a.usage == passive {
-			d.doubt = mayNotBeDialed
+		if a.usage == notDialed {
+			d.unknownReason = unknownIfDialed
 		}
 		return d
 	case a.Host == "":
-		return destination{doubt: mayLeadAnywhere}
+		return destination{unknownReason: unknownDestination}
 	case a.Host == apiServerName || strings.HasPrefix(a.Host, apiServerName+".svc"):
 		server, ports := l.apiServer()
-		return destination{[]pod{server}, ports, mayNotBeDialed}
+		return destination{[]pod{server}, ports, unknownIfDialed}
 	}
 	return l.hostDestination(client, a)
 }
@@ -44,7 +44,7 @@ func (l *linter) serviceDestination(s service, a Address) (d destination) {
 		switch {
 		case a.Port != 0 && a.Port != sp.Number, !a.mayUse(sp.Target.Protocol):
 		case len(s.Selector) == 0 && len(l.Endpoints[s.Object]) > 0:
-			for _, e := range where(l.Endpoints[s.Object], func(e ServiceEndpoint) bool { return e.PortName == sp.Name }) {
+			for _, e := range filter(l.Endpoints[s.Object], func(e ServiceEndpoint) bool { return e.PortName == sp.Name }) {
 				d.servers, d.ports = append(d.servers, externalHost(e.IP.String(), e.IP)), append(d.ports, e.Port)
 			}
 		case a.Port != 0 && s.ClusterIP == "None": // the ports of a headless Service are not translated
@@ -55,14 +55,14 @@ func (l *linter) serviceDestination(s service, a Address) (d destination) {
 	}
 	// The Service lacks the port, has the type ExternalName, or has endpoints outside the input.
 	if len(d.ports) == 0 || len(d.servers) == 0 {
-		d.ports, d.doubt = a.ports(), mayLeadAnywhere
+		d.ports, d.unknownReason = a.ports(), unknownDestination
 	}
 	return d
 }
 
-// mayAnnounce reports whether an address of a Service may be the workload's own, which it announces and does not dial.
-func (p pod) mayAnnounce(s service, a Address) bool {
-	namesSecondReplica := !p.isStandIn() && p.workload.Replicated && strings.HasPrefix(a.Host, p.workload.Object.Name+"-1.")
+// mayAdvertise reports whether an address of a Service may be the workload's own, which it announces and does not dial.
+func (p pod) mayAdvertise(s service, a Address) bool {
+	namesSecondReplica := !p.isSynthetic() && p.workload.Replicated && strings.HasPrefix(a.Host, p.workload.Object.Name+"-1.")
 	return !namesSecondReplica && slices.ContainsFunc(s.backends, p.isSame)
 }
 
@@ -73,7 +73,7 @@ func (l *linter) serviceAt(client pod, a Address) (service, bool) {
 	podName, _, _ := strings.Cut(a.Host, ".")
 	owner := Object{"StatefulSet", s.Object.Namespace, strings.TrimSuffix(strings.TrimRight(podName, "0123456789"), "-")}
 	if s.ClusterIP == "None" && podName != s.Object.Name {
-		if named := where(s.backends, func(p pod) bool { return !p.isStandIn() && p.workload.Object == owner }); named != nil {
+		if named := filter(s.backends, func(p pod) bool { return !p.isSynthetic() && p.workload.Object == owner }); named != nil {
 			s.backends = named
 		}
 	}
@@ -90,7 +90,7 @@ func (l *linter) resolveService(client pod, a Address) (service, bool) {
 	if s, ok := l.findService(client.Namespace, parts[last]); ok && !isQualified && s.resolvesWith(last) {
 		return s, true
 	}
-	if last == 0 && a.isEndpoint && a.usage == dialed && mayBeServiceName(a.Host) {
+	if last == 0 && a.hasHostAndPort && a.usage == dialed && mayBeServiceName(a.Host) {
 		// The Service is not in the input, and may also be an alias of an outside host.
 		return l.unknownService(client, Object{"Service", client.Namespace, a.Host}, a, externalHost(a.Host)), true
 	}
@@ -114,7 +114,7 @@ func (s service) resolvesWith(leadingLabels int) bool {
 	return leadingLabels == 0 || namesPod
 }
 
-func (l *linter) hasNamespace(name string) bool { return slices.Contains(l.names, name) }
+func (l *linter) hasNamespace(name string) bool { return slices.Contains(l.namespaceNames, name) }
 
 // mayBeTopLevelDomain reports whether a label is as short as the common top-level domains.
 func mayBeTopLevelDomain(label string) bool { return len(label) <= len("info") }
@@ -132,12 +132,12 @@ func (l *linter) possibleTargets(client pod, namespace string, a Address) (all [
 	targets := a.ports()
 	for _, p := range slices.Concat(client.policies, l.policies[namespace]) {
 		for r := range eachRule(p) {
-			if p.Namespace != namespace && a.Port >= 1024 && !slices.ContainsFunc(r.Peers, policy.Peer.OfPods) {
+			if p.Namespace != namespace && a.Port >= 1024 && !slices.ContainsFunc(r.Peers, policy.Peer.SelectsPods) {
 				continue
 			}
 			// Many policies allow DNS to every destination, which says nothing about this Service.
-			mayBeResolver := a.Port == 0 && r.leadsInto(namespace)
-			targets = append(targets, where(r.Ports, func(target policy.Port) bool { return target.First != dnsPort || mayBeResolver })...)
+			mayBeResolver := a.Port == 0 && r.targetsNamespace(namespace)
+			targets = append(targets, filter(r.Ports, func(target policy.Port) bool { return target.First != dnsPort || mayBeResolver })...)
 		}
 	}
 	for _, target := range targets {
@@ -146,8 +146,8 @@ func (l *linter) possibleTargets(client pod, namespace string, a Address) (all [
 	return all
 }
 
-// leadsInto reports whether a rule is meant for servers in one namespace.
-func (r rule) leadsInto(namespace string) bool {
+// targetsNamespace reports whether a rule is meant for servers in one namespace.
+func (r rule) targetsNamespace(namespace string) bool {
 	if r.direction == policy.Ingress {
 		return r.policy.Namespace == namespace
 	}
@@ -174,30 +174,30 @@ func (l *linter) hostDestination(client pod, a Address) destination {
 		if !a.isOneLine && !strings.Contains(a.Host+".", ".svc.") {
 			return destination{} // many words of a file resemble a host
 		}
-		return destination{doubt: mayLeadAnywhere}
+		return destination{unknownReason: unknownDestination}
 	case mayBeCountryDomain(domain): // it may also be a namespace
-		d.servers = append(d.servers, l.standIn(domain, nil))
+		d.servers = append(d.servers, l.syntheticPod(domain, nil))
 	}
 	isName := err != nil
 	switch {
-	case !a.isEndpoint || a.usage != dialed:
-		d.doubt = mayNotBeDialed
-	case isName && l.isForOthers(client, a):
-		d.doubt = mayNotBeDialed
-	case l.OwnHosts[a.Host] || l.OwnHosts["*."+domain] || l.usesProxy(client):
-		d.doubt = mayLeadAnywhere
-	case isName && client.mayMeanOwnHost(a):
-		d.doubt = mayLeadAnywhere
+	case !a.hasHostAndPort || a.usage != dialed:
+		d.unknownReason = unknownIfDialed
+	case isName && l.isAdvertisedAddress(client, a):
+		d.unknownReason = unknownIfDialed
+	case l.ClusterHosts[a.Host] || l.ClusterHosts["*."+domain] || l.usesProxy(client):
+		d.unknownReason = unknownDestination
+	case isName && client.mayResolveIntoCluster(a):
+		d.unknownReason = unknownDestination
 	}
 	return d
 }
 
-// isForOthers reports whether a workload probably gives an outside address to browsers or to its own clients.
-func (l *linter) isForOthers(client pod, a Address) bool {
+// isAdvertisedAddress reports whether a workload probably gives an outside address to browsers or to its own clients.
+func (l *linter) isAdvertisedAddress(client pod, a Address) bool {
 	if a.Port == 80 || a.Port == 443 {
 		return linkSetting.MatchString(settingWords(a.Setting))
 	}
-	return l.serves(client, onePort(identity.TCP, a.Port)) || l.serves(client, onePort(identity.UDP, a.Port))
+	return l.listensOn(client, onePort(identity.TCP, a.Port)) || l.listensOn(client, onePort(identity.UDP, a.Port))
 }
 
 // usesProxy reports whether a workload has a variable such as HTTPS_PROXY.
@@ -210,8 +210,8 @@ func (l *linter) usesProxy(p pod) bool {
 	return uses
 }
 
-// mayMeanOwnHost reports whether an outside name may lead back into the cluster, or is an example that will be replaced.
-func (p pod) mayMeanOwnHost(a Address) bool {
+// mayResolveIntoCluster reports whether an outside name may lead back into the cluster, or is an example that will be replaced.
+func (p pod) mayResolveIntoCluster(a Address) bool {
 	return strings.Contains(a.Host, "example.") || p.mayReachIngressController()
 }
 

@@ -19,19 +19,19 @@ func (l *linter) checkDNS() {
 		if p.Tier != policy.NetworkPolicy || p.Egress == nil {
 			continue
 		}
-		for _, client := range l.possible(p) {
-			s := side{policy.Egress, client, server, port}
-			if !client.isStandIn() {
+		for _, client := range l.possiblePods(p) {
+			s := connectionSide{policy.Egress, client, server, port}
+			if !client.isSynthetic() {
 				l.declare(declaration{by: client.workload.Object, host: "DNS"}, declaredConnection{client, []pod{server}, []policy.Port{port}})
 			}
 			if client.isSame(server) || !l.denies(s) || s.decision().Policy.Name != "" || l.hasOtherResolver(s) {
 				continue
 			}
-			sign := l.signOfNames(client)
-			if sign == "" || l.mayBeFromChart(client) {
+			evidence := l.dnsUseEvidence(client)
+			if evidence == "" || l.mayBeFromChart(client) {
 				continue
 			}
-			cause := widest(s.isolating()) // the cause that the most pods share
+			cause := widestPolicy(s.isolating()) // the cause that the most pods share
 			e := client.endpoint()
 			workload := Object{e.Kind, e.Namespace, e.Name}
 			if l.ignores(workload, DNSDenied) {
@@ -39,7 +39,7 @@ func (l *linter) checkDNS() {
 			}
 			f := Finding{
 				Code: DNSDenied, Location: l.locate(cause, "spec.egress"), Connection: connectionOf(s),
-				Message: "keeps " + client.String() + " from reaching DNS over UDP, although " + sign,
+				Message: "keeps " + client.String() + " from reaching DNS over UDP, although " + evidence,
 				Edits:   l.allowDNS(cause, s), isPossible: l.extendsUnknownBaseline(s),
 			}
 			if f.isPossible {
@@ -54,12 +54,12 @@ func (l *linter) checkDNS() {
 }
 
 // allowDNS returns the edits that let the pods of a policy reach the DNS server, at both ends.
-func (l *linter) allowDNS(p policy.Policy, egress side) []Edit {
+func (l *linter) allowDNS(p policy.Policy, egress connectionSide) []Edit {
 	ports := []policy.Port{egress.port, onePort(identity.TCP, egress.port.First)}
 	edits := []Edit{l.addRule(p, egress, ports...)}
-	server, ingress := egress.peer, egress.otherEnd()
+	server, ingress := egress.peer, egress.opposite()
 	if l.denies(ingress) && ingress.decision().Policy.Name == "" && !l.mayBeFromChart(server) {
-		ingress.peer = l.standIn(p.Namespace, withRequired(nil, p.Subject))
+		ingress.peer = l.syntheticPod(p.Namespace, withRequired(nil, p.Subject))
 		edits = append(edits, l.addRule(policy.Policy{Namespace: server.Namespace, Subject: l.shortLabels(server).AsSelector()}, ingress, ports...))
 	}
 	return edits
@@ -73,13 +73,13 @@ func (l *linter) checkDNSServer(p policy.Policy, server pod, port policy.Port) {
 		}
 		var clients []pod
 		for _, peer := range r.Peers {
-			clients = append(clients, l.possible(scopeOf(p, peer))...)
+			clients = append(clients, l.possiblePods(scopeOf(p, peer))...)
 		}
 		if r.AllPeers {
 			clients = []pod{{}}
 		}
 		for _, client := range clients {
-			if s := (side{policy.Ingress, server, client, port}); !client.isSame(server) && l.denies(s) && s.decision().Policy.Name == "" {
+			if s := (connectionSide{policy.Ingress, server, client, port}); !client.isSame(server) && l.denies(s) && s.decision().Policy.Name == "" {
 				l.add(Finding{
 					Code: DNSDenied, Location: l.locate(p, r.field+".ports"), Connection: connectionOf(s), key: "ingress",
 					Message: "admits the clients of " + server.String() + " only over TCP, although DNS uses UDP", Edits: []Edit{l.addPort(r, port)},
@@ -92,7 +92,7 @@ func (l *linter) checkDNSServer(p policy.Policy, server pod, port policy.Port) {
 
 // extendsUnknownBaseline reports whether files have several namespace-wide egress policies, but no default deny and no
 // rule for DNS. A platform team then usually provides both from another repository.
-func (l *linter) extendsUnknownBaseline(s side) bool {
+func (l *linter) extendsUnknownBaseline(s connectionSide) bool {
 	all := s.isolating()
 	return len(all) > 1 && !slices.ContainsFunc(all, func(p policy.Policy) bool {
 		return l.locate(p, "").File == "" || !p.Subject.Empty() || len(*p.Egress) == 0 || slices.ContainsFunc(*p.Egress, hasDNS)
@@ -116,20 +116,20 @@ func (l *linter) dnsServer() (pod, policy.Port) {
 			}
 		}
 	}
-	return l.standIn(dnsNamespace, usualDNSLabels()), onePort(identity.UDP, dnsPort)
+	return l.syntheticPod(dnsNamespace, usualDNSLabels()), onePort(identity.UDP, dnsPort)
 }
 
 // hasOtherResolver reports whether the subject may use a DNS server other than the side's peer, such as a node's cache.
-func (l *linter) hasOtherResolver(s side) bool {
-	if !s.subject.isStandIn() && s.subject.workload.CustomDNS {
+func (l *linter) hasOtherResolver(s connectionSide) bool {
+	if !s.subject.isSynthetic() && s.subject.workload.CustomDNS {
 		return true
 	}
 	isDNS := func(port policy.Port) bool {
 		return port == onePort(identity.UDP, dnsPort) || port == onePort(identity.UDP, openShiftDNSPort)
 	}
 	mayBeResolver := func(peer policy.Peer) bool {
-		mayBeUnknownServer := !peer.OwnNamespace && s.peer.isStandIn()
-		return !peer.OfPods() || mayBeUnknownServer
+		mayBeUnknownServer := !peer.OwnNamespace && s.peer.isSynthetic()
+		return !peer.SelectsPods() || mayBeUnknownServer
 	}
 	isResolver := func(peer policy.Peer) bool {
 		if peer.Block != nil {
@@ -146,11 +146,11 @@ func (l *linter) hasOtherResolver(s side) bool {
 	})
 }
 
-// signOfNames describes the evidence that a pod resolves names, or returns "".
-func (l *linter) signOfNames(p pod) string {
+// dnsUseEvidence describes the evidence that a pod resolves names, or returns "".
+func (l *linter) dnsUseEvidence(p pod) string {
 	for _, a := range l.addressesOf(p) {
-		if s, isService := l.serviceAt(p, a); isService && !p.mayAnnounce(s, a) {
-			return "it names " + l.printable(p, a).String()
+		if s, isService := l.serviceAt(p, a); isService && !p.mayAdvertise(s, a) {
+			return "it names " + l.redacted(p, a).String()
 		}
 	}
 	// Where DNS is granted pod by pod, a rule for the whole namespace does not show which pods are clients.
@@ -161,11 +161,11 @@ func (l *linter) signOfNames(p pod) string {
 		for _, r := range rulesOf(owner, policy.Egress) {
 			switch {
 			case owner.Tier != policy.NetworkPolicy:
-			case r.NamesDomains():
+			case r.HasDomainPeer():
 				return "its egress rules name a domain"
 			case isGrantedByPod && owner.Subject.Empty() && !hasDNS(r):
 			case software.DialsPodIPs(p.Labels) && !hasDNS(r):
-			case slices.ContainsFunc(r.Peers, isNamed) && !slices.ContainsFunc(r.Peers, isOpenShiftAPIServer):
+			case slices.ContainsFunc(r.Peers, requiresLabels) && !slices.ContainsFunc(r.Peers, isOpenShiftAPIServer):
 				return "it is a client of other pods"
 			case slices.Contains(r.Ports, onePort(identity.TCP, dnsPort)):
 				return "its egress rules allow port 53 over TCP"
@@ -173,8 +173,8 @@ func (l *linter) signOfNames(p pod) string {
 		}
 	}
 	for _, a := range l.addressesOf(p) {
-		if d := l.hostDestination(p, a); d.doubt == "" && len(d.servers) > 0 && len(d.servers[0].host.ips) == 0 {
-			return "it names " + l.printable(p, a).String()
+		if d := l.hostDestination(p, a); d.unknownReason == "" && len(d.servers) > 0 && len(d.servers[0].host.ips) == 0 {
+			return "it names " + l.redacted(p, a).String()
 		}
 	}
 	return ""

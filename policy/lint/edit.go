@@ -33,8 +33,8 @@ type Edit struct {
 	Field string `json:"-"`
 	// source is the manifest of the changed policy.
 	source position
-	// instead, if set, is the advice that replaces the edit, because the edit would admit too much.
-	instead string
+	// replacementAdvice, if set, is the advice that replaces the edit, because the edit would admit too much.
+	replacementAdvice string
 }
 
 // position is a line of a file. The overlays of one base make several objects from the manifest at one position.
@@ -70,7 +70,7 @@ func (l *linter) edit(p policy.Policy, op, field string, value any) Edit {
 	if isOverlay := dir != path.Dir(e.File) && path.Base(dir) != "templates"; isOverlay {
 		e.Directory = dir // Merger removes it if all overlays need the edit
 	}
-	e.instead = l.adviceForOpenRule(p, e)
+	e.replacementAdvice = l.adviceForOpenRule(p, e)
 	return e
 }
 
@@ -94,14 +94,14 @@ func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.P
 	return p
 }
 
-// allow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload, or
+// editToAllow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload, or
 // if a rule evidently lacks UDP.
-func (l *linter) allow(s side) Edit {
+func (l *linter) editToAllow(s connectionSide) Edit {
 	if r, found := l.ruleWithoutUDP(s); found && !r.isForAnyone() {
 		return l.addPort(r, s.port)
 	}
 	for _, p := range s.isolating() {
-		isForOneWorkload := !p.Subject.Empty() && len(l.selected(p)) <= 1
+		isForOneWorkload := !p.Subject.Empty() && len(l.selectedPods(p)) <= 1
 		isForUnlabeledPods := p.Subject.Empty() && len(s.subject.Labels) == 0
 		isDedicated := isForOneWorkload || isForUnlabeledPods
 		if !isDedicated || len(rulesOf(p, s.direction)) == 0 {
@@ -123,27 +123,31 @@ func (l *linter) addPort(r rule, port policy.Port) Edit {
 }
 
 // hasUnknownPort reports whether an edit for the side would have to open all ports.
-func (s side) hasUnknownPort() bool { return s.port.Name == "" && s.port.First != s.port.Last }
+func (s connectionSide) hasUnknownPort() bool {
+	return s.port.Name == "" && s.port.First != s.port.Last
+}
 
-func (p pod) isWholeNamespace() bool { return p.isStandIn() && p.Namespace != "" && len(p.Labels) == 0 }
+func (p pod) isWholeNamespace() bool {
+	return p.isSynthetic() && p.Namespace != "" && len(p.Labels) == 0
+}
 
 // hasOutdatedPort reports whether r admits the side's client, but only on ports that the server does not declare.
-func (l *linter) hasOutdatedPort(r rule, s side) bool {
-	if s.direction != policy.Ingress || r.direction != policy.Ingress || s.subject.isStandIn() || !l.serves(s.subject, s.port) {
+func (l *linter) hasOutdatedPort(r rule, s connectionSide) bool {
+	if s.direction != policy.Ingress || r.direction != policy.Ingress || s.subject.isSynthetic() || !l.listensOn(s.subject, s.port) {
 		return false
 	}
-	isForOneClient := len(r.Peers) == 1 && isNamed(r.Peers[0])
-	isForAnyone := r.AllPeers || len(where(r.Peers, isSpecific)) < len(r.Peers)
+	isForOneClient := len(r.Peers) == 1 && requiresLabels(r.Peers[0])
+	isForAnyone := r.AllPeers || len(filter(r.Peers, isSpecific)) < len(r.Peers)
 	if isForAnyone || s.peer.Namespace != "" && !isForOneClient {
 		return false // the rule would open the port to other clients too
 	}
-	isServed := func(port policy.Port) bool { return l.serves(s.subject, port) }
+	isServed := func(port policy.Port) bool { return l.listensOn(s.subject, port) }
 	return !slices.ContainsFunc(portsOf(r.Rule), isServed) && s.mayBeAllowedBy(withRules(r.policy, r.direction, policy.Rules{r.onPort(s.port)}))
 }
 
 // addRule returns an edit that allows the side's peer for all pods that p selects. If p has no list of rules to append
 // to, the edit creates a policy.
-func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
+func (l *linter) addRule(p policy.Policy, s connectionSide, ports ...policy.Port) Edit {
 	peers, peerList := l.peersFor(s.peer, p.Namespace)
 	if peers == nil {
 		// Later checks assume a rule for the API server, which also matches an unknown client, but no pod. An outside host
@@ -151,7 +155,7 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 		if s.peer.host == nil || s.peer.isUnknownAPIServer() {
 			l.assumeNewRule(p, s.direction, policy.Rule{Peers: []policy.Peer{{APIServer: true}}, Ports: ports})
 		}
-		return Edit{Location: Location{Object: Object{"NetworkPolicy", p.Namespace, p.Name}}, instead: s.adviceForUnknownPeer()}
+		return Edit{Location: Location{Object: Object{"NetworkPolicy", p.Namespace, p.Name}}, replacementAdvice: s.adviceForUnknownPeer()}
 	}
 	model, text := policy.Rule{Peers: peers, Ports: ports}, fields{peersField(s.direction): peerList}
 	var portList []fields
@@ -176,7 +180,7 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": fields{"namespace": p.Namespace, "name": name}, "spec": spec,
 	}}
 	if isolating := s.isolating(); len(isolating) > 0 {
-		cause := widest(isolating)
+		cause := widestPolicy(isolating)
 		at := l.locate(cause, "")
 		e.IsolatedBy, e.Directory = &at.Object, l.PolicyDirectories[cause.Key()]
 		if l.PolicyDirectories == nil && path.Ext(at.File) != "" { // a pipe or a cluster has no directory
@@ -186,8 +190,8 @@ func (l *linter) addRule(p policy.Policy, s side, ports ...policy.Port) Edit {
 	return e
 }
 
-// widest returns the policy whose pod selector has the fewest requirements.
-func widest(policies []policy.Policy) policy.Policy {
+// widestPolicy returns the policy whose pod selector has the fewest requirements.
+func widestPolicy(policies []policy.Policy) policy.Policy {
 	return slices.MinFunc(policies, func(a, b policy.Policy) int {
 		return cmp.Compare(len(requirements(a.Subject)), len(requirements(b.Subject)))
 	})
@@ -203,7 +207,7 @@ func (l *linter) peersFor(p pod, namespace string) (peers []policy.Peer, texts [
 		}
 	}
 	for _, cidr := range cidrs {
-		peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: cidr}})
+		peers = append(peers, policy.Peer{Block: &policy.IPBlock{CIDR: cidr}})
 		texts = append(texts, fields{"ipBlock": fields{"cidr": cidr.String()}})
 	}
 	if p.Namespace == "" {
@@ -233,7 +237,7 @@ func (p pod) advice() string {
 
 // shortLabels returns the labels by which a rule should select a pod. It prefers those that outlast an upgrade.
 func (l *linter) shortLabels(p pod) labels.Set {
-	if p.isStandIn() {
+	if p.isSynthetic() {
 		return p.Labels
 	}
 	all := labels.Set(identity.WorkloadLabels(p.Labels))
@@ -245,7 +249,7 @@ func (l *linter) shortLabels(p pod) labels.Set {
 		return !slices.Contains([]string{"app", "k8s-app", "name", "instance", "component"}, strings.TrimPrefix(key, "app.kubernetes.io/"))
 	})
 	count := func(set labels.Set) int {
-		return len(l.selected(policy.Policy{Namespace: p.Namespace, Subject: set.AsSelector()}))
+		return len(l.selectedPods(policy.Policy{Namespace: p.Namespace, Subject: set.AsSelector()}))
 	}
 	if len(short) == 0 || len(short) == len(all) || count(short) > count(all) {
 		return all
@@ -254,7 +258,7 @@ func (l *linter) shortLabels(p pod) labels.Set {
 }
 
 // lacksLabels reports whether a workload has no label that its next pod will have too.
-func (l *linter) lacksLabels(p pod) bool { return !p.isStandIn() && len(l.shortLabels(p)) == 0 }
+func (l *linter) lacksLabels(p pod) bool { return !p.isSynthetic() && len(l.shortLabels(p)) == 0 }
 
 func selectorFields(set labels.Set) fields {
 	if len(set) == 0 {

@@ -43,7 +43,7 @@ func externalHost(name string, ips ...netip.Addr) pod {
 		if peer.Block != nil && len(ips) > 0 {
 			return slices.ContainsFunc(ips, peer.Block.Contains)
 		}
-		return !peer.OfPods()
+		return !peer.SelectsPods()
 	}}}
 }
 
@@ -60,7 +60,7 @@ func (l *linter) apiServer() (server pod, ports []policy.Port) {
 	for _, n := range apiServerPorts() {
 		ports = append(ports, onePort(identity.TCP, n))
 	}
-	if slices.ContainsFunc(l.Cluster.Policies, showsUsualAPIPort) {
+	if slices.ContainsFunc(l.Cluster.Policies, usesUsualAPIPort) {
 		ports = ports[:1]
 	}
 	return pod{host: &host{name: apiServerName, mayMatch: func(peer policy.Peer) bool {
@@ -73,11 +73,11 @@ func isOpenShiftAPIServer(peer policy.Peer) bool {
 	return requiresWord(peer, openShiftAPIServerWords)
 }
 
-// showsUsualAPIPort reports whether a policy relies on usualAPIPort. A policy for any cluster also allows port 443.
-func showsUsualAPIPort(p policy.Policy) bool {
+// usesUsualAPIPort reports whether a policy relies on usualAPIPort. A policy for any cluster also allows port 443.
+func usesUsualAPIPort(p policy.Policy) bool {
 	has := func(n uint16) bool {
 		return slices.ContainsFunc(rulesOf(p, policy.Egress), func(r policy.Rule) bool {
-			return slices.Contains(r.Ports, onePort(identity.TCP, n)) && !slices.ContainsFunc(r.Peers, policy.Peer.OfPods)
+			return slices.Contains(r.Ports, onePort(identity.TCP, n)) && !slices.ContainsFunc(r.Peers, policy.Peer.SelectsPods)
 		})
 	}
 	for _, peer := range p.AllPeers() {
@@ -112,14 +112,14 @@ func isForFirstIP(block, serviceRange netip.Prefix) bool {
 
 // sharesNodeWithAPIServer reports whether a pod runs on an API server's node, which may always reach it.
 func (l *linter) sharesNodeWithAPIServer(p pod) bool {
-	return !p.isStandIn() && slices.ContainsFunc(l.Cluster.APIServer, func(e netip.AddrPort) bool { return e.Addr().String() == p.workload.NodeIP })
+	return !p.isSynthetic() && slices.ContainsFunc(l.Cluster.APIServer, func(e netip.AddrPort) bool { return e.Addr().String() == p.workload.NodeIP })
 }
 
 // checkAPIServer finds the ServiceAccounts that have a role, although none of their pods may reach the API server.
 func (l *linter) checkAPIServer() {
 	server, ports := l.apiServer()
 	mayReach := func(p pod) bool { return l.deniedSides(p, []pod{server}, ports) == nil }
-	for _, namespace := range l.names {
+	for _, namespace := range l.namespaceNames {
 		for _, client := range l.pods[namespace] {
 			account := Object{"ServiceAccount", namespace, client.workload.ServiceAccount}
 			hasRole := slices.ContainsFunc(l.Roles[account], func(role Object) bool { return !l.ConfigReaders[role] })
@@ -128,7 +128,7 @@ func (l *linter) checkAPIServer() {
 				continue
 			}
 			l.declare(declaration{by: client.workload.Object, host: apiServerName}, declaredConnection{client, []pod{server}, ports})
-			users := where(l.pods[namespace], func(p pod) bool { return p.workload.ServiceAccount == account.Name })
+			users := filter(l.pods[namespace], func(p pod) bool { return p.workload.ServiceAccount == account.Name })
 			if !slices.ContainsFunc(users, mayReach) {
 				message := "has a role on the API server through ServiceAccount " + account.Name
 				l.addDenial(Finding{Code: APIServerDenied, Location: client.workload.Location, Message: message}, l.deniedSides(client, []pod{server}, ports))
@@ -145,8 +145,8 @@ func (l *linter) checkServiceIPs(p policy.Policy) {
 				continue
 			}
 			name, servers, ports := l.serviceInBlock(peer.Block.CIDR, r.Rule)
-			var denied []side
-			for _, client := range l.possible(p) {
+			var denied []connectionSide
+			for _, client := range l.possiblePods(p) {
 				if denied = l.deniedSides(client, servers, ports); denied == nil || denied[0].direction != policy.Egress {
 					denied = nil
 					break

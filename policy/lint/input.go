@@ -33,8 +33,8 @@ type Input struct {
 	IngressClasses map[string]string
 	// Ignored has the value of IgnoreKey for each object with that annotation.
 	Ignored map[Object]string
-	// Generators lists, by namespace, the charts and custom resources that may create pods which the input lacks.
-	Generators map[string][]Generator
+	// PodGenerators lists, by namespace, the charts and custom resources that may create pods which the input lacks.
+	PodGenerators map[string][]PodGenerator
 	// HasChart is the set of namespaces with a chart that is not rendered. Its pods may come with their own policies.
 	HasChart map[string]bool
 	// ChartValues has the addresses in the values of those charts, by namespace.
@@ -46,11 +46,11 @@ type Input struct {
 	ConfigReaders, WithoutToken map[Object]bool
 	// Endpoints holds the endpoints that are not pods, by Service.
 	Endpoints map[Object][]ServiceEndpoint
-	// OwnHosts is the set of host names and IPs that lead into the cluster, such as those of Ingresses.
-	OwnHosts map[string]bool
-	Foreign  []ForeignPolicy
-	Plugins  PluginSigns
-	// OtherPluginPolicies counts the policies of other plugins, including those that have no entry in Foreign.
+	// ClusterHosts is the set of host names and IPs that lead into the cluster, such as those of Ingresses.
+	ClusterHosts    map[string]bool
+	ForeignPolicies []ForeignPolicy
+	PluginEvidence  PluginEvidence
+	// OtherPluginPolicies counts the policies of other plugins, including those that have no entry in ForeignPolicies.
 	OtherPluginPolicies int
 	// LacksForeignPolicies means that another plugin may have policies which could not be read.
 	LacksForeignPolicies bool
@@ -58,13 +58,13 @@ type Input struct {
 	Unread []string
 	// HasUnreadObjects means that Unread has more than files without any sign of an object.
 	HasUnreadObjects bool
-	// Only, if set, limits the report to the findings that involve this namespace.
-	Only string
+	// OnlyNamespace, if set, limits the report to the findings that involve this namespace.
+	OnlyNamespace string
 }
 
 // IsEmpty reports whether the input has no policy and no pod, and no sign of one in what was not read.
 func (in Input) IsEmpty() bool {
-	return len(in.Policies)+len(in.Workloads)+len(in.Generators)+len(in.Foreign) == 0 && !in.HasUnreadObjects
+	return len(in.Policies)+len(in.Workloads)+len(in.PodGenerators)+len(in.ForeignPolicies) == 0 && !in.HasUnreadObjects
 }
 
 // Object identifies an API object.
@@ -119,15 +119,15 @@ type Workload struct {
 	MountsToken    bool
 }
 
-// Generator is a custom resource whose controller may create pods.
-type Generator struct {
+// PodGenerator is a custom resource whose controller may create pods.
+type PodGenerator struct {
 	Object
 	// IsInstaller is set if the resource applies manifests from elsewhere, so that its pods may have any labels.
 	IsInstaller bool
 	// IsUnread means that the generator is no resource, but stands for files that were not read.
 	IsUnread bool
-	// Marks holds the lowercase texts of which the labels of any other resource's pods probably contain one.
-	Marks []string
+	// LabelSubstrings holds the lowercase texts of which the labels of any other resource's pods probably contain one.
+	LabelSubstrings []string
 	// Labels are the resource's own, which many operators copy to its pods.
 	Labels labels.Set
 }
@@ -214,7 +214,7 @@ func (in Input) WithPolicies(from Input, now time.Time) Input {
 	c := in.Cluster.AllEnforced()
 	c.Policies = append(slices.DeleteFunc(c.Policies, isReplaced), from.Cluster.AllEnforced().Policies...)
 	slices.SortFunc(c.Policies, func(a, b policy.Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
-	in.Cluster = c.SetAside(now)
+	in.Cluster = c.SeparateUnenforced(now)
 	in.Policies, in.Ignored = maps.Clone(in.Policies), maps.Clone(in.Ignored)
 	for name, source := range from.Policies {
 		object := source.Locate("").Object

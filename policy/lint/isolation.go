@@ -24,11 +24,11 @@ func (u Unisolated) isSame(v Unisolated) bool {
 
 // summarizeIsolation counts the workloads, and lists those that are open.
 func (l *linter) summarizeIsolation() {
-	for _, namespace := range l.names {
-		if l.Only != "" && namespace != l.Only {
+	for _, namespace := range l.namespaceNames {
+		if l.OnlyNamespace != "" && namespace != l.OnlyNamespace {
 			continue
 		}
-		namesOf := func(keep func(pod) bool) []string { return workloadNames(where(l.pods[namespace], keep)) }
+		namesOf := func(keep func(pod) bool) []string { return workloadNames(filter(l.pods[namespace], keep)) }
 		u := Unisolated{
 			Namespace: namespace, Workloads: len(namesOf(pod.isActive)),
 			Ingress:     namesOf(func(p pod) bool { return l.isOpen(p, policy.Ingress) }),
@@ -56,13 +56,13 @@ func (p pod) isActive() bool { return !p.workload.Finished }
 // isOpen reports whether no policy restricts a direction of a workload. A policy that allows everything does not count,
 // and a ClusterNetworkPolicy counts if it denies a pod that it does not know. The result is false if it is unknown.
 func (l *linter) isOpen(p pod, d policy.Direction) bool {
-	stranger := pod{Pod: identity.Pod{Namespace: "*"}, namespaceLabels: map[string]string{identity.NameLabel: "*"}}
-	s := side{d, p, stranger, anyPort(identity.TCP)}
+	unknownPod := pod{Pod: identity.Pod{Namespace: "*"}, namespaceLabels: map[string]string{identity.NameLabel: "*"}}
+	s := connectionSide{d, p, unknownPod, anyPort(identity.TCP)}
 	mayBeSelected := func(f ForeignPolicy) bool {
 		f.OnlyHosts, f.OnlyDenies = false, false // such a policy isolates the pod too
 		return s.isAffectedBy(f)
 	}
-	if !p.isActive() || p.isHostNetwork() || l.LacksForeignPolicies || slices.ContainsFunc(l.Foreign, mayBeSelected) {
+	if !p.isActive() || p.isHostNetwork() || l.LacksForeignPolicies || slices.ContainsFunc(l.ForeignPolicies, mayBeSelected) {
 		return false
 	}
 	if len(s.isolating()) > 0 && !slices.ContainsFunc(p.rules(d), allowsEverything) {

@@ -7,9 +7,9 @@
 // Invariants:
 //   - A connection counts as denied only if no label, port name or IP that the input lacks could allow it, and no
 //     policy that lint cannot read or evaluate.
-//   - A finding that such a doubt withholds is listed as a possible denial (doubts.go).
+//   - A finding that such a doubt withholds is listed as a possible denial (possible_denials.go).
 //   - One cause gives one finding, because later checks assume that the earlier findings are fixed.
-//   - No edit adds, extends or activates a rule without peers (open_edits.go).
+//   - No edit adds, extends or activates a rule without peers (unsafe_edits.go).
 //   - A finding contains no part of a configuration value except a host and a port.
 //
 // Out of scope: reading objects (cli/manifest) and printing (cli/lintcmd/lintreport).
@@ -102,33 +102,33 @@ type Endpoint struct {
 // linter holds the indexes and the result of one run. Its maps are keyed by namespace, unless they say otherwise.
 type linter struct {
 	Input
-	report        Report
-	names         []string // of all namespaces that the input mentions, sorted
-	namespaces    map[string]identity.Namespace
-	pods          map[string][]pod
-	services      map[string][]service
-	servicesByPod map[*Workload][]service
-	policies      map[string][]policy.Policy // the ClusterNetworkPolicies have the key ""
-	fixes         map[string][]policy.Policy // what the fixes of the findings so far would allow
-	newRules      map[string][]policy.Policy // the same for the fixes that add a rule
-	lacksPods     map[string]bool            // set if a policy refers to pods that may exist outside the input
-	unchecked     map[string][]string        // the names of other unknown things, by the text that introduces them
-	reported      map[connectionKey]bool
-	declared      []declaredConnection
-	counted       map[declaration][][]policy.Port // the ports of each counted connection
-	hasProxy      map[*Workload]bool              // caches usesProxy
-	hasMonitors   bool                            // the input has a ServiceMonitor or a PodMonitor
-	addOns        []pod                           // the ingress controllers and scrapers
-	hasScraper    bool                            // the input has a monitor, or a namespace for monitoring
+	report         Report
+	namespaceNames []string // of all namespaces that the input mentions, sorted
+	namespaces     map[string]identity.Namespace
+	pods           map[string][]pod
+	services       map[string][]service
+	servicesByPod  map[*Workload][]service
+	policies       map[string][]policy.Policy // the ClusterNetworkPolicies have the key ""
+	fixes          map[string][]policy.Policy // what the fixes of the findings so far would allow
+	newRules       map[string][]policy.Policy // the same for the fixes that add a rule
+	lacksPods      map[string]bool            // set if a policy refers to pods that may exist outside the input
+	unchecked      map[string][]string        // the names of other unknown things, by the text that introduces them
+	reported       map[connectionKey]bool
+	declared       []declaredConnection
+	countedPorts   map[declaration][][]policy.Port // the ports of each counted connection
+	hasProxy       map[*Workload]bool              // caches usesProxy
+	hasMonitors    bool                            // the input has a ServiceMonitor or a PodMonitor
+	addOns         []pod                           // the ingress controllers and scrapers
+	hasScraper     bool                            // the input has a monitor, or a namespace for monitoring
 
 	missingServices map[Object]bool // caches findMissingServices
 }
 
 // Run checks the enforced policies.
-func Run(in Input) Report { return condense(withPossibleDenials(runChecks(in), in)) }
+func Run(in Input) Report { return mergeReportByCause(withPossibleDenials(runChecks(in), in)) }
 
-// condense reports each cause once.
-func condense(r Report) Report {
+// mergeReportByCause reports each cause once.
+func mergeReportByCause(r Report) Report {
 	r.Findings, r.Warnings = mergeByCause(r.Findings), mergeByCause(r.Warnings)
 	return r
 }
@@ -157,7 +157,7 @@ func (l *linter) findDenials() []Finding {
 			l.checkDatabase(db)
 		}
 		l.checkBackends()
-		l.checkEachPolicy(l.checkOtherEnds, l.checkUndeclaredPorts)
+		l.checkEachPolicy(l.checkOneSidedRules, l.checkUndeclaredPorts)
 	}
 	slices.SortStableFunc(l.report.Findings, compareLocations)
 	return l.report.Findings
@@ -187,8 +187,8 @@ func compareLocations(a, b Finding) int {
 	return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Object.Namespace, b.Object.Namespace))
 }
 
-// Introduced returns the findings of after that before does not have.
-func Introduced(before, after Input) []Finding {
+// NewFindings returns the findings of after that before does not have.
+func NewFindings(before, after Input) []Finding {
 	found := newLinter(after).findDenials()
 	if len(found) == 0 {
 		return nil
@@ -216,7 +216,7 @@ func newLinter(in Input) *linter {
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
 		servicesByPod: map[*Workload][]service{}, reported: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
-		newRules: map[string][]policy.Policy{}, counted: map[declaration][][]policy.Port{},
+		newRules: map[string][]policy.Policy{}, countedPorts: map[declaration][][]policy.Port{},
 	}
 	l.report.UncheckedPolicies = in.OtherPluginPolicies + len(in.Cluster.Audited)
 	names := map[string]bool{}
@@ -237,14 +237,14 @@ func newLinter(in Input) *linter {
 			l.servicesByPod[p.workload] = append(l.servicesByPod[p.workload], resolved)
 		}
 	}
-	if in.Only != "" {
-		l.report.Policies = len(l.policies[in.Only]) + len(l.policies[""])
+	if in.OnlyNamespace != "" {
+		l.report.Policies = len(l.policies[in.OnlyNamespace]) + len(l.policies[""])
 	}
 	delete(names, "")
-	l.names = slices.Sorted(maps.Keys(names))
+	l.namespaceNames = slices.Sorted(maps.Keys(names))
 	l.addOns = l.findAddOns()
 	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
-	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.names, scraperWords.occursIn)
+	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.namespaceNames, scraperWords.occursIn)
 	return l
 }
 
@@ -256,8 +256,8 @@ func (l *linter) add(f Finding, related ...Object) {
 	for _, e := range f.Edits {
 		related = append(related, e.Object)
 	}
-	related, f = append(related, f.Object), f.withoutOpenEdits()
-	if l.Only != "" && !slices.ContainsFunc(related, func(o Object) bool { return o.Namespace == l.Only }) {
+	related, f = append(related, f.Object), f.withoutUnsafeEdits()
+	if l.OnlyNamespace != "" && !slices.ContainsFunc(related, func(o Object) bool { return o.Namespace == l.OnlyNamespace }) {
 		return
 	}
 	for _, o := range related {
@@ -290,7 +290,7 @@ func (l *linter) addUnknown(text, name string) {
 }
 
 func (l *linter) unknown() (texts []string) {
-	for _, f := range l.Foreign {
+	for _, f := range l.ForeignPolicies {
 		if f.OnlyDenies {
 			l.addUnknown("which pods are isolated by", f.String())
 		} else {

@@ -52,10 +52,10 @@ func policiesAllowingClusterIPs(c policy.Cluster, podCIDRs []netip.Prefix) (pods
 	}
 	for _, p := range c.Policies {
 		blocks := allowedIngressBlocks(p)
-		if slices.ContainsFunc(blocks, func(b policy.Block) bool { return blockContainsPods(c, b, ranges) }) {
+		if slices.ContainsFunc(blocks, func(b policy.IPBlock) bool { return blockContainsPods(c, b, ranges) }) {
 			pods = append(pods, p.Key().String())
 		}
-		if slices.ContainsFunc(blocks, func(b policy.Block) bool { return blockContainsNodes(c, b) }) {
+		if slices.ContainsFunc(blocks, func(b policy.IPBlock) bool { return blockContainsNodes(c, b) }) {
 			nodes = append(nodes, p.Key().String())
 		}
 	}
@@ -63,11 +63,11 @@ func policiesAllowingClusterIPs(c policy.Cluster, podCIDRs []netip.Prefix) (pods
 }
 
 // allowedIngressBlocks returns the ipBlocks from which a policy accepts ingress, except for /0 blocks.
-func allowedIngressBlocks(p policy.Policy) []policy.Block {
+func allowedIngressBlocks(p policy.Policy) []policy.IPBlock {
 	if p.Ingress == nil {
 		return nil
 	}
-	var blocks []policy.Block
+	var blocks []policy.IPBlock
 	for _, rule := range *p.Ingress {
 		for _, peer := range rule.Peers {
 			if peer.Block != nil && peer.Block.CIDR.Bits() > 0 && rule.Action == policy.Accept {
@@ -80,7 +80,7 @@ func allowedIngressBlocks(p policy.Policy) []policy.Block {
 
 // blockContainsPods reports whether b contains the IP of a known pod, or could contain the IP of a future pod. The
 // latter is assumed if b overlaps one of the pod CIDRs in ranges, and none of b's exceptions overlaps that CIDR.
-func blockContainsPods(c policy.Cluster, b policy.Block, ranges []netip.Prefix) bool {
+func blockContainsPods(c policy.Cluster, b policy.IPBlock, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(cidr netip.Prefix) bool {
 		return b.CIDR.Overlaps(cidr) && !slices.ContainsFunc(b.Except, cidr.Overlaps)
 	}) || slices.ContainsFunc(c.Pods, func(p identity.Pod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
@@ -88,9 +88,9 @@ func blockContainsPods(c policy.Cluster, b policy.Block, ranges []netip.Prefix) 
 
 // blockContainsNodes reports whether an Accept rule with ipBlock b would allow traffic that a node itself sends to pods
 // through the WireGuard mesh.
-func blockContainsNodes(c policy.Cluster, b policy.Block) bool {
+func blockContainsNodes(c policy.Cluster, b policy.IPBlock) bool {
 	return slices.ContainsFunc(c.Nodes, func(n policy.Node) bool {
-		return slices.ContainsFunc(n.Mesh, func(mesh netip.Addr) bool { return b.Contains(n.Behind(mesh, policy.Accept)) })
+		return slices.ContainsFunc(n.MeshIPs, func(mesh netip.Addr) bool { return b.Contains(n.NodeIPForMeshIP(mesh, policy.Accept)) })
 	})
 }
 

@@ -18,14 +18,14 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 	}
 	for r := range eachRule(p) {
 		for i, peer := range r.Peers {
-			evidence, other := l.signOfSplit(r, i)
+			evidence, other := l.splitPeerEvidence(r, i)
 			if evidence == "" {
 				continue
 			}
 			joined := r.Rule
 			joined.Peers = slices.Clone(r.Peers)
 			joined.Peers[other].Pods = peer.Pods
-			if l.isNeeded(r, joined, l.selected(p)) {
+			if l.isNeeded(r, joined, l.selectedPods(p)) {
 				continue
 			}
 			l.add(Finding{
@@ -37,21 +37,21 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 	}
 }
 
-// signOfSplit describes the evidence that peer i of a rule belongs to the namespaceSelector beside it, or returns "".
+// splitPeerEvidence describes the evidence that peer i of a rule belongs to the namespaceSelector beside it, or returns "".
 // It also returns the index of that other peer.
-func (l *linter) signOfSplit(r rule, i int) (evidence string, index int) {
+func (l *linter) splitPeerEvidence(r rule, i int) (evidence string, index int) {
 	peer, namespace := r.Peers[i], r.policy.Namespace
-	if !peer.OwnNamespace || !namesPods(peer) || misspelledKey(peer) != "" || len(l.selected(scopeOf(r.policy, peer))) > 0 {
+	if !peer.OwnNamespace || !requiresPodLabel(peer) || misspelledKey(peer) != "" || len(l.selectedPods(scopeOf(r.policy, peer))) > 0 {
 		return "", 0
 	}
 	dnsServer, _ := l.dnsServer()
 	for j, other := range r.Peers {
-		if isAdjacent := j == i-1 || j == i+1; !isAdjacent || !other.OfPods() || other.OwnNamespace || !other.Pods.Empty() {
+		if isAdjacent := j == i-1 || j == i+1; !isAdjacent || !other.SelectsPods() || other.OwnNamespace || !other.Pods.Empty() {
 			continue
 		}
 		other.Pods = peer.Pods
 		joined := scopeOf(r.policy, other)
-		matches := append(l.selected(joined), where([]pod{dnsServer}, func(p pod) bool { return p.isSelectedBy(joined) })...)
+		matches := append(l.selectedPods(joined), filter([]pod{dnsServer}, func(p pod) bool { return p.isSelectedBy(joined) })...)
 		if len(matches) > 0 {
 			return fmt.Sprintf("it matches no pod in namespace %s, but would match %s", namespace, matches[0]), j
 		}
@@ -68,7 +68,7 @@ func (l *linter) signOfSplit(r rule, i int) (evidence string, index int) {
 
 // checkNamespaceSpelling finds a policy or a peer for a namespace that differs by a typo from one that the input has.
 func (l *linter) checkNamespaceSpelling(p policy.Policy) {
-	if p.Tier == policy.NetworkPolicy && !l.exists(p.Namespace) {
+	if p.Tier == policy.NetworkPolicy && !l.namespaceExists(p.Namespace) {
 		l.checkOwnNamespace(p)
 	}
 	for r := range eachRule(p) {
@@ -77,10 +77,10 @@ func (l *linter) checkNamespaceSpelling(p policy.Policy) {
 			if p.Tier != policy.NetworkPolicy || peer.OwnNamespace || !exact || l.mentionsAny(l.namespacesOf(scopeOf(p, peer))) {
 				continue
 			}
-			if name, meant := l.similarNamespace(wanted); meant != nil && !l.hasPeerFor(r, name) {
+			if name, intended := l.similarNamespace(wanted); intended != nil && !l.hasPeerFor(r, name) {
 				l.add(Finding{
 					Code: MisspelledNamespace, Location: l.locate(p, r.peerField(i)+".namespaceSelector"), key: wanted.String(),
-					Message: fmt.Sprintf("selects namespaces with %s, which no namespace of the input has; %s has %s", wanted, name, meant),
+					Message: fmt.Sprintf("selects namespaces with %s, which no namespace of the input has; %s has %s", wanted, name, intended),
 					Advice:  "correct the label if it is meant for that namespace",
 				})
 			}
@@ -90,10 +90,10 @@ func (l *linter) checkNamespaceSpelling(p policy.Policy) {
 
 // checkOwnNamespace reports the only policy of a namespace that the input lacks, if that name seems misspelled.
 func (l *linter) checkOwnNamespace(p policy.Policy) {
-	if _, isUnprotected := l.openNamesake(p); isUnprotected || len(l.policies[p.Namespace]) > 1 || p.Namespace == "default" {
+	if _, isUnprotected := l.openMatchInOtherNamespace(p); isUnprotected || len(l.policies[p.Namespace]) > 1 || p.Namespace == "default" {
 		return
 	}
-	if name, meant := l.similarNamespace(labels.Set{identity.NameLabel: p.Namespace}); meant.Has(identity.NameLabel) && name != p.Namespace {
+	if name, intended := l.similarNamespace(labels.Set{identity.NameLabel: p.Namespace}); intended.Has(identity.NameLabel) && name != p.Namespace {
 		l.add(Finding{
 			Code: MisspelledNamespace, Location: l.locate(p, "metadata.namespace"), Advice: "correct the name if the policy is meant for that namespace",
 			Message: "is the only object of its namespace, whose name resembles " + name,
@@ -103,20 +103,22 @@ func (l *linter) checkOwnNamespace(p policy.Policy) {
 
 // mentionsAny reports whether an object of the input belongs to one of the namespaces.
 func (l *linter) mentionsAny(namespaces []string) bool {
-	return slices.ContainsFunc(namespaces, func(name string) bool { return name == dnsNamespace || l.exists(name) || len(l.policies[name]) > 0 })
+	return slices.ContainsFunc(namespaces, func(name string) bool {
+		return name == dnsNamespace || l.namespaceExists(name) || len(l.policies[name]) > 0
+	})
 }
 
 // similarNamespace returns a namespace with labels that differ from the wanted ones only by typos, and those labels.
-func (l *linter) similarNamespace(wanted labels.Set) (name string, meant labels.Set) {
-	for _, name := range append(where(l.names, l.exists), dnsNamespace) {
+func (l *linter) similarNamespace(wanted labels.Set) (name string, intended labels.Set) {
+	for _, name := range append(filter(l.namespaceNames, l.namespaceExists), dnsNamespace) {
 		all, _ := l.labelsOf(name)
-		meant := corrected(wanted, all)
+		intended := correctedLabels(wanted, all)
 		// An equal value under an unrelated key, such as "enabled", is no typo.
 		isUnrelated := func(key string) bool {
-			return !slices.ContainsFunc(slices.Collect(maps.Keys(meant)), func(other string) bool { return isTypo(key, other) })
+			return !slices.ContainsFunc(slices.Collect(maps.Keys(intended)), func(other string) bool { return isTypo(key, other) })
 		}
-		if meant != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(wanted)), isUnrelated) {
-			return name, meant
+		if intended != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(wanted)), isUnrelated) {
+			return name, intended
 		}
 	}
 	return "", nil

@@ -26,8 +26,8 @@ const (
 	unknownOnAmazon = "egress to Services, which Amazon's plugin evaluates before DNAT, from"
 )
 
-// PluginSigns is the evidence for the plugin that enforces the policies.
-type PluginSigns struct {
+// PluginEvidence is the evidence for the plugin that enforces the policies.
+type PluginEvidence struct {
 	Installed    Plugins // the input has their DaemonSet, chart or configuration
 	WithPolicies Plugins // the input has policies of their own kinds
 	// HasSystemDaemonSets means that a cluster's DaemonSets were read. Policies of a plugin without one are left over.
@@ -35,24 +35,24 @@ type PluginSigns struct {
 }
 
 // mayEnforce reports whether a plugin other than Kith may enforce the policies.
-func (s PluginSigns) mayEnforce(plugin Plugins) bool {
+func (s PluginEvidence) mayEnforce(plugin Plugins) bool {
 	hasCurrentPolicies := s.WithPolicies&plugin != 0 && !s.HasSystemDaemonSets
 	isUsed := s.Installed&plugin != 0 || hasCurrentPolicies
 	return isUsed && s.Installed&Kith == 0
 }
 
-// denies corrects the result of deniesLikeKith for the cluster's plugin. It lists a side as unknown if that plugin may
+// denies corrects the result of deniesUnderKith for the cluster's plugin. It lists a side as unknown if that plugin may
 // decide otherwise.
-func (l *linter) denies(s side) bool {
-	denied := l.deniesLikeKith(s)
+func (l *linter) denies(s connectionSide) bool {
+	denied := l.deniesUnderKith(s)
 	isAPIServer := s.peer.host != nil && s.peer.host.name == apiServerName
 	isPodOrNode := s.peer.host == nil || isAPIServer
-	if l.Plugins.mayEnforce(Cilium) && !denied && isPodOrNode && l.deniesLikeKith(s.withoutBlocks()) {
+	if l.PluginEvidence.mayEnforce(Cilium) && !denied && isPodOrNode && l.deniesUnderKith(s.withoutBlocks()) {
 		l.addUnknownFor(unknownOnCilium, s.subject)
 	}
 	mayDependOnDNAT := denied || isAPIServer
-	if l.Plugins.mayEnforce(AmazonVPC) && s.direction == policy.Egress && mayDependOnDNAT {
-		isAllowed := func(before side) bool { return !l.deniesLikeKith(before) }
+	if l.PluginEvidence.mayEnforce(AmazonVPC) && s.direction == policy.Egress && mayDependOnDNAT {
+		isAllowed := func(before connectionSide) bool { return !l.deniesUnderKith(before) }
 		if slices.ContainsFunc(l.beforeDNAT(s), isAllowed) == denied {
 			l.addUnknownFor(unknownOnAmazon, s.subject)
 			return false
@@ -63,25 +63,25 @@ func (l *linter) denies(s side) bool {
 
 // seesServicePorts reports whether the cluster's plugin may apply a rule before a Service's port is translated.
 func (l *linter) seesServicePorts(r rule) bool {
-	return r.direction == policy.Egress && l.Plugins.mayEnforce(AmazonVPC)
+	return r.direction == policy.Egress && l.PluginEvidence.mayEnforce(AmazonVPC)
 }
 
 func (l *linter) addUnknownFor(text string, p pod) {
-	if l.Only == "" || l.Only == p.Namespace {
+	if l.OnlyNamespace == "" || l.OnlyNamespace == p.Namespace {
 		l.addUnknown(text, p.String())
 	}
 }
 
 // withoutBlocks returns the side as if no ipBlock of the subject's NetworkPolicies matched.
-func (s side) withoutBlocks() side {
+func (s connectionSide) withoutBlocks() connectionSide {
 	s.subject.policies = slices.Clone(s.subject.policies)
 	for i, p := range s.subject.policies {
-		if p.Tier != policy.NetworkPolicy || p.In(s.direction) == nil {
+		if p.Tier != policy.NetworkPolicy || p.RulesFor(s.direction) == nil {
 			continue
 		}
 		rules := slices.Clone(rulesOf(p, s.direction))
 		for j, r := range rules {
-			rules[j].Peers = where(r.Peers, func(peer policy.Peer) bool { return peer.Block == nil })
+			rules[j].Peers = filter(r.Peers, func(peer policy.Peer) bool { return peer.Block == nil })
 		}
 		s.subject.policies[i] = withRules(p, s.direction, rules)
 	}
@@ -89,8 +89,10 @@ func (s side) withoutBlocks() side {
 }
 
 // beforeDNAT returns the forms that an egress side may have while its destination is still a Service.
-func (l *linter) beforeDNAT(s side) (all []side) {
-	add := func(peer pod, port policy.Port) { all = append(all, side{policy.Egress, s.subject, peer, port}) }
+func (l *linter) beforeDNAT(s connectionSide) (all []connectionSide) {
+	add := func(peer pod, port policy.Port) {
+		all = append(all, connectionSide{policy.Egress, s.subject, peer, port})
+	}
 	if h := s.peer.host; h != nil {
 		if h.name == apiServerName {
 			api, _ := l.findService("default", "kubernetes")
@@ -101,11 +103,11 @@ func (l *linter) beforeDNAT(s side) (all []side) {
 		return all
 	}
 	services := l.servicesOf(s.peer)
-	if len(services) == 0 && s.peer.isStandIn() {
+	if len(services) == 0 && s.peer.isSynthetic() {
 		add(serviceIP(""), s.port)
 	}
 	wanted, _ := s.peer.resolve(s.port)
-	for _, service := range where(services, func(service service) bool { return service.ClusterIP != "None" }) {
+	for _, service := range filter(services, func(service service) bool { return service.ClusterIP != "None" }) {
 		for _, sp := range service.Ports {
 			target, _ := s.peer.resolve(sp.Target)
 			if target.Protocol == wanted.Protocol && max(target.First, wanted.First) <= min(target.Last, wanted.Last) {
@@ -151,11 +153,11 @@ func (l *linter) adaptToPlugin(f *Finding) bool {
 		return true
 	}
 	isAPIServer := c.To.Host == apiServerName
-	mayBeNode := isAPIServer || l.OwnHosts[c.To.Host]
+	mayBeNode := isAPIServer || l.ClusterHosts[c.To.Host]
 	switch {
-	case l.Plugins.mayEnforce(Cilium) && mayBeNode:
+	case l.PluginEvidence.mayEnforce(Cilium) && mayBeNode:
 		f.Edits, f.Advice = nil, "allow the connection with toEntities in a CiliumNetworkPolicy, because Cilium by default matches no node with an ipBlock"
-	case !l.Plugins.mayEnforce(AmazonVPC):
+	case !l.PluginEvidence.mayEnforce(AmazonVPC):
 	case f.Code == ServiceIPInRule:
 		l.addUnknown(unknownOnAmazon, c.From.shortName())
 		return false

@@ -45,7 +45,7 @@ func (l *linter) newPod(from identity.Pod, w *Workload) pod {
 	return p
 }
 
-func (l *linter) standIn(namespace string, podLabels labels.Set) pod {
+func (l *linter) syntheticPod(namespace string, podLabels labels.Set) pod {
 	return l.newPod(identity.Pod{Namespace: namespace, Labels: podLabels}, nil)
 }
 
@@ -54,7 +54,7 @@ func (l *linter) labelsOf(namespace string) (all labels.Set, known bool) {
 	return labels.Merge(ns.Labels, labels.Set{identity.NameLabel: namespace}), known
 }
 
-func (p pod) isStandIn() bool     { return p.workload == nil }
+func (p pod) isSynthetic() bool   { return p.workload == nil }
 func (p pod) isHostNetwork() bool { return p.workload != nil && p.workload.HostNetwork }
 
 func (p pod) isSelectedBy(scope policy.Policy) bool {
@@ -70,14 +70,14 @@ func (p pod) rules(d policy.Direction) (all policy.Rules) {
 }
 
 // mayBeFromChart reports whether a pod may come from an unrendered chart, and thus have policies that the input lacks.
-func (l *linter) mayBeFromChart(p pod) bool { return p.isStandIn() && l.HasChart[p.Namespace] }
+func (l *linter) mayBeFromChart(p pod) bool { return p.isSynthetic() && l.HasChart[p.Namespace] }
 
 func (p pod) endpoint() Endpoint {
 	if p.host != nil {
 		return Endpoint{Host: p.host.name}
 	}
 	e := Endpoint{Namespace: p.Namespace, Labels: identity.WorkloadLabels(p.Labels)}
-	if !p.isStandIn() {
+	if !p.isSynthetic() {
 		e.Kind, e.Name = p.workload.Object.Kind, p.workload.Object.Name
 	}
 	return e
@@ -85,7 +85,7 @@ func (p pod) endpoint() Endpoint {
 
 func (p pod) String() string {
 	switch {
-	case !p.isStandIn():
+	case !p.isSynthetic():
 		return p.Namespace + "/" + p.workload.Object.Name
 	case len(p.Labels) == 0:
 		return "namespace " + p.Namespace
@@ -93,12 +93,12 @@ func (p pod) String() string {
 	return p.Namespace + "/{" + labels.Set(p.Labels).String() + "}"
 }
 
-// assuming gives the pod the unknown labels that scope requires, and reports whether scope then selects it.
-func (p pod) assuming(scope policy.Policy) (pod, bool) {
+// withAssumedLabels gives the pod the unknown labels that scope requires, and reports whether scope then selects it.
+func (p pod) withAssumedLabels(scope policy.Policy) (pod, bool) {
 	if p.cannotMatch != nil && p.cannotMatch(scope) {
 		return p, false
 	}
-	if p.isStandIn() {
+	if p.isSynthetic() {
 		p.Labels = withRequired(p.Labels, scope.Subject)
 	}
 	if !p.knowsNamespace && scope.Namespaces != nil {
@@ -179,27 +179,27 @@ func (l *linter) namespacesOf(scope policy.Policy) []string {
 	if scope.Namespaces == nil {
 		return nil
 	}
-	candidates := l.names
+	candidates := l.namespaceNames
 	if name, ok := scope.Namespaces.RequiresExactMatch(identity.NameLabel); ok {
 		candidates = []string{name}
 	}
-	return where(candidates, func(name string) bool {
+	return filter(candidates, func(name string) bool {
 		all, _ := l.labelsOf(name)
 		return scope.Namespaces.Matches(all)
 	})
 }
 
-// selected returns the pods of the input that scope selects.
-func (l *linter) selected(scope policy.Policy) (all []pod) {
+// selectedPods returns the pods of the input that scope selects.
+func (l *linter) selectedPods(scope policy.Policy) (all []pod) {
 	for _, namespace := range l.namespacesOf(scope) {
-		all = append(all, where(l.pods[namespace], func(p pod) bool { return p.isSelectedBy(scope) })...)
+		all = append(all, filter(l.pods[namespace], func(p pod) bool { return p.isSelectedBy(scope) })...)
 	}
 	return all
 }
 
-// possible is like selected, and adds a stand-in for each namespace in which scope may mean pods outside the input.
-func (l *linter) possible(scope policy.Policy) []pod {
-	all := l.selected(scope)
+// possiblePods is like selected, and adds a stand-in for each namespace in which scope may mean pods outside the input.
+func (l *linter) possiblePods(scope policy.Policy) []pod {
+	all := l.selectedPods(scope)
 	if scope.Subject == nil {
 		return all
 	}
@@ -215,7 +215,7 @@ func (l *linter) possible(scope policy.Policy) []pod {
 	}
 	for _, namespace := range l.namespacesOf(scope) {
 		if !l.hasAllPods(namespace) {
-			all = append(all, l.standIn(namespace, required))
+			all = append(all, l.syntheticPod(namespace, required))
 		}
 	}
 	return all
@@ -223,21 +223,21 @@ func (l *linter) possible(scope policy.Policy) []pod {
 
 // hasAllPods reports whether a namespace has pods in the input, and no sign of others.
 func (l *linter) hasAllPods(namespace string) bool {
-	return len(l.Generators[namespace]) == 0 && l.hasAllPodsWith(namespace, nil)
+	return len(l.PodGenerators[namespace]) == 0 && l.hasAllPodsWith(namespace, nil)
 }
 
 // hasAllPodsWith is like hasAllPods, but ignores the custom resources whose pods would not have the given labels.
 func (l *linter) hasAllPodsWith(namespace string, podLabels labels.Set) bool {
-	mayCreate := func(g Generator) bool { return g.mayCreate(podLabels) }
-	lacksBackends := func(s service) bool { return slices.ContainsFunc(s.backends, pod.isStandIn) }
-	return len(l.pods[namespace]) > 0 && !slices.ContainsFunc(l.Generators[namespace], mayCreate) && !slices.ContainsFunc(l.services[namespace], lacksBackends)
+	mayCreate := func(g PodGenerator) bool { return g.mayCreate(podLabels) }
+	lacksBackends := func(s service) bool { return slices.ContainsFunc(s.backends, pod.isSynthetic) }
+	return len(l.pods[namespace]) > 0 && !slices.ContainsFunc(l.PodGenerators[namespace], mayCreate) && !slices.ContainsFunc(l.services[namespace], lacksBackends)
 }
 
 // mayCreate reports whether a chart or a custom resource may create pods with the given labels.
-func (g Generator) mayCreate(podLabels labels.Set) bool {
+func (g PodGenerator) mayCreate(podLabels labels.Set) bool {
 	text := strings.ToLower(podLabels.String())
 	areCopied := len(podLabels) > 0 && podLabels.AsSelector().Matches(g.Labels)
-	return g.IsInstaller || areCopied || slices.ContainsFunc(g.Marks, func(mark string) bool { return strings.Contains(text, mark) })
+	return g.IsInstaller || areCopied || slices.ContainsFunc(g.LabelSubstrings, func(substring string) bool { return strings.Contains(text, substring) })
 }
 
 // service is a Service with its pods. It has a stand-in if its selector matches no pod of the input.
@@ -250,9 +250,9 @@ func (l *linter) newService(s Service) service {
 	if len(s.Selector) == 0 {
 		return service{Service: s}
 	}
-	backends := l.selected(policy.Policy{Namespace: s.Object.Namespace, Subject: labels.SelectorFromSet(s.Selector)})
+	backends := l.selectedPods(policy.Policy{Namespace: s.Object.Namespace, Subject: labels.SelectorFromSet(s.Selector)})
 	if len(backends) == 0 {
-		backends = []pod{l.standIn(s.Object.Namespace, s.Selector)}
+		backends = []pod{l.syntheticPod(s.Object.Namespace, s.Selector)}
 	}
 	return service{s, backends}
 }
@@ -268,15 +268,15 @@ func (l *linter) findService(namespace, name string) (service, bool) {
 
 // servicesOf returns the Services that select a pod.
 func (l *linter) servicesOf(p pod) []service {
-	return where(l.servicesByPod[p.workload], func(s service) bool { return slices.ContainsFunc(s.backends, p.isSame) })
+	return filter(l.servicesByPod[p.workload], func(s service) bool { return slices.ContainsFunc(s.backends, p.isSame) })
 }
 
 func (p pod) isSame(q pod) bool {
 	return p.workload == q.workload && p.Namespace == q.Namespace && maps.Equal(p.Labels, q.Labels)
 }
 
-// where returns the items for which keep is true.
-func where[T any](items []T, keep func(T) bool) (kept []T) {
+// filter returns the items for which keep is true.
+func filter[T any](items []T, keep func(T) bool) (kept []T) {
 	for _, item := range items {
 		if keep(item) {
 			kept = append(kept, item)

@@ -12,19 +12,19 @@ func (l *linter) checkPorts(p policy.Policy) {
 	if p.Tier != policy.NetworkPolicy {
 		return
 	}
-	subjects := l.possible(p)
+	subjects := l.possiblePods(p)
 	for r := range eachRule(p) {
 		if r.AllPorts {
 			continue
 		}
 		var peers []pod
 		for _, peer := range r.Peers {
-			peers = append(peers, l.possible(scopeOf(p, peer))...)
+			peers = append(peers, l.possiblePods(scopeOf(p, peer))...)
 		}
 		clients, servers := subjects, peers
 		if r.direction == policy.Ingress {
 			clients, servers = peers, subjects
-		} else if slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool { return !peer.OfPods() }) {
+		} else if slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool { return !peer.SelectsPods() }) {
 			continue // the ports may be those of hosts outside the cluster
 		}
 		if len(clients) == 0 && r.direction == policy.Ingress {
@@ -32,12 +32,12 @@ func (l *linter) checkPorts(p policy.Policy) {
 		}
 		for i, port := range r.Ports {
 			mayServe := func(server pod) bool {
-				if l.serves(server, port) {
+				if l.listensOn(server, port) {
 					return true
 				}
 				// A Service shows the numbers of a stand-in's ports, but not their names.
 				isPortUnknown := port.Name != "" || l.servicesOf(server) == nil
-				return server.isStandIn() && isPortUnknown
+				return server.isSynthetic() && isPortUnknown
 			}
 			if len(servers) > 0 && !slices.ContainsFunc(servers, mayServe) && !injectedPort.MatchString(port.Name) {
 				l.checkUnservedPort(r, i, clients, servers)
@@ -62,13 +62,13 @@ func (l *linter) checkUnservedPort(r rule, i int, clients, servers []pod) {
 		}
 		if isServicePortName := port.Name != "" && service != (Object{}); isServicePortName && l.seesServicePorts(r) {
 			l.assumeFixed(r.policy, r.direction, r.onPort(target))
-			l.addUnknownFor(unknownOnAmazon, l.standIn(r.policy.Namespace, nil))
+			l.addUnknownFor(unknownOnAmazon, l.syntheticPod(r.policy.Namespace, nil))
 			return
 		}
 		for _, client := range clients {
-			s := side{policy.Egress, client, server, target}
+			s := connectionSide{policy.Egress, client, server, target}
 			if r.direction == policy.Ingress {
-				s = s.otherEnd()
+				s = s.opposite()
 			}
 			if client.isSame(server) || !l.denies(s) {
 				continue
@@ -105,7 +105,7 @@ func (l *linter) hasAllServers(r rule) bool {
 		namespaces := l.namespacesOf(scope)
 		isFixedList := scope.Namespaces == nil || selectsByName(scope.Namespaces)
 		isOneNamespace := isFixedList && len(namespaces) == 1
-		return isOneNamespace && len(l.selected(scope)) > 0 && l.hasAllPodsWith(namespaces[0], withRequired(nil, scope.Subject))
+		return isOneNamespace && len(l.selectedPods(scope)) > 0 && l.hasAllPodsWith(namespaces[0], withRequired(nil, scope.Subject))
 	}
 	if r.direction == policy.Ingress {
 		return hasAll(r.policy)
@@ -132,13 +132,13 @@ func (l *linter) intendedPort(server pod, port policy.Port) (target policy.Port,
 // checkUndeclaredPorts finds the ingress rules that allow only ports which their one workload does not declare, while
 // no client may reach the ports of that workload's Services.
 func (l *linter) checkUndeclaredPorts(p policy.Policy) {
-	servers := l.selected(p)
+	servers := l.selectedPods(p)
 	if p.Tier != policy.NetworkPolicy || len(servers) != 1 || p.Subject.Empty() {
 		return
 	}
 	server := servers[0]
 	mayServe := func(port policy.Port) bool {
-		return port.Name != "" || slices.Contains(meshTunnelPorts(), port.First) || l.serves(server, port)
+		return port.Name != "" || slices.Contains(meshTunnelPorts(), port.First) || l.listensOn(server, port)
 	}
 	var targets []policy.Port
 	for _, s := range l.servicesOf(server) {
@@ -147,7 +147,7 @@ func (l *linter) checkUndeclaredPorts(p policy.Policy) {
 		}
 	}
 	mayBeReached := func(port policy.Port) bool {
-		return !l.denies(side{policy.Ingress, server, pod{}, port}) || !l.denies(side{policy.Ingress, server, l.standIn(p.Namespace, nil), port})
+		return !l.denies(connectionSide{policy.Ingress, server, pod{}, port}) || !l.denies(connectionSide{policy.Ingress, server, l.syntheticPod(p.Namespace, nil), port})
 	}
 	hasUsedRule := slices.ContainsFunc(rulesOf(p, policy.Ingress), func(r policy.Rule) bool { return slices.ContainsFunc(portsOf(r), mayServe) })
 	if hasUsedRule || len(targets) == 0 {
@@ -157,7 +157,7 @@ func (l *linter) checkUndeclaredPorts(p policy.Policy) {
 		if r.direction != policy.Ingress || len(r.Ports) == 0 || slices.ContainsFunc(r.Peers, isMonitoring) || slices.ContainsFunc(targets, mayBeReached) {
 			continue
 		}
-		c := connectionOf(side{policy.Ingress, server, pod{}, targets[0]})
+		c := connectionOf(connectionSide{policy.Ingress, server, pod{}, targets[0]})
 		l.assumeFixed(p, r.direction, r.onPort(targets[0]))
 		l.add(Finding{
 			Code: UndeclaredPort, Location: l.locate(p, r.field+".ports"), Connection: c,

@@ -52,7 +52,7 @@ func selectsPod(p policy.Policy, ns identity.Namespace, pod identity.Pod) bool {
 // haveDifferentActions reports whether p and q have rules with different actions for the same direction.
 func haveDifferentActions(p, q policy.Policy) bool {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-		a, b := p.In(d), q.In(d)
+		a, b := p.RulesFor(d), q.RulesFor(d)
 		if a == nil || b == nil {
 			continue
 		}

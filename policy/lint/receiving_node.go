@@ -14,21 +14,21 @@ func (l *linter) checkReceivingNodes() {
 	}
 	c := l.Cluster
 	c.Pods = nil
-	for _, namespace := range l.names {
+	for _, namespace := range l.namespaceNames {
 		for _, p := range l.pods[namespace] {
-			hasForeignRules := slices.ContainsFunc(l.Foreign, side{direction: policy.Ingress, subject: p}.isAffectedBy)
+			hasForeignRules := slices.ContainsFunc(l.ForeignPolicies, connectionSide{direction: policy.Ingress, subject: p}.isAffectedBy)
 			if !p.isHostNetwork() && !p.workload.Finished && !hasForeignRules {
 				c.Pods = append(c.Pods, p.Pod)
 			}
 		}
 	}
 	for _, d := range frontend.NodeDependences(c, l.Frontends) {
-		if l.Plugins.mayEnforce(Cilium) {
-			l.addUnknownFor(unknownOnCilium, l.standIn(d.Namespace, nil))
+		if l.PluginEvidence.mayEnforce(Cilium) {
+			l.addUnknownFor(unknownOnCilium, l.syntheticPod(d.Namespace, nil))
 			continue
 		}
 		l.add(Finding{
-			Code: DependsOnNode, Location: l.Policies[d.Policies[0]].Locate("spec.ingress"), Message: d.Effect, Advice: d.Remedy(),
+			Code: DependsOnNode, Location: l.Policies[d.Policies[0]].Locate("spec.ingress"), Message: d.Effect, Advice: d.Fix(),
 			key: frontendKey{d.Service, d.Target}, policies: d.Policies,
 		}, Object{"Service", d.Namespace, d.Service})
 	}
@@ -42,7 +42,7 @@ func WarningsOfChange(before, after Input, changed []policy.Name) []Finding {
 		return l.report.Warnings
 	}
 	old := warningsOf(before)
-	return where(warningsOf(after), func(f Finding) bool {
+	return filter(warningsOf(after), func(f Finding) bool {
 		isChanged := slices.ContainsFunc(f.policies, func(name policy.Name) bool { return slices.Contains(changed, name) })
 		return isChanged || !slices.ContainsFunc(old, f.isSame)
 	})

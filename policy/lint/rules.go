@@ -39,24 +39,24 @@ func (r rule) onPort(port policy.Port) policy.Rule {
 	return r.Rule
 }
 
-// checkOtherEnds finds the peers of a NetworkPolicy whose own policies deny everything that the rule allows.
-func (l *linter) checkOtherEnds(p policy.Policy) {
+// checkOneSidedRules finds the peers of a NetworkPolicy whose own policies deny everything that the rule allows.
+func (l *linter) checkOneSidedRules(p policy.Policy) {
 	if p.Tier != policy.NetworkPolicy {
 		return
 	}
-	subjects := l.possible(p)
+	subjects := l.possiblePods(p)
 	for r := range eachRule(p) {
 		for i, peer := range r.Peers {
 			isForAnyScraper := r.direction == policy.Ingress && isMonitoring(peer) && peer.Pods.Empty() // a common default
-			if !isNamed(peer) || isOwnNamespace(p, peer) || isForAnyScraper {
+			if !requiresLabels(peer) || isOwnNamespace(p, peer) || isForAnyScraper {
 				continue
 			}
-			if s, ok := l.deniedAtOtherEnd(r, subjects, l.meantPeers(r, peer)); ok && !l.mayBeUnused(s) {
+			if s, ok := l.deniedAtPeers(r, subjects, l.intendedPeers(r, peer)); ok && !l.mayBeUnused(s) {
 				l.addDenial(Finding{
 					Code: OneSidedRule, Location: l.locate(p, r.peerField(i)),
 					key:     rulePeerKey{r.direction, keyOfSelector(peer.Namespaces), keyOfSelector(peer.Pods)},
 					Message: fmt.Sprintf("allows %s %s %s", r.direction, peersField(r.direction), s.subject),
-				}, []side{s})
+				}, []connectionSide{s})
 			}
 		}
 	}
@@ -64,42 +64,42 @@ func (l *linter) checkOtherEnds(p policy.Policy) {
 
 // mayBeUnused reports whether a rule is too little evidence for a connection that its other end denies. Rules for
 // an operator's pods are often guessed, and rules often outlast their server.
-func (l *linter) mayBeUnused(s side) bool {
+func (l *linter) mayBeUnused(s connectionSide) bool {
 	client, server := s.peer, s.subject
 	if s.direction == policy.Egress {
 		client, server = server, client
 	}
-	isFromOperator := client.isStandIn() && len(client.Labels) > 0 && len(l.Generators[client.Namespace]) > 0 && !l.mayBeFromChart(client)
-	isMissing := server.isStandIn() && len(server.Labels) > 0 && len(l.pods[server.Namespace]) > 0
+	isFromOperator := client.isSynthetic() && len(client.Labels) > 0 && len(l.PodGenerators[client.Namespace]) > 0 && !l.mayBeFromChart(client)
+	isMissing := server.isSynthetic() && len(server.Labels) > 0 && len(l.pods[server.Namespace]) > 0
 	hasOwnPolicy := slices.ContainsFunc(server.policies, func(p policy.Policy) bool { return !p.Subject.Empty() })
-	hasNoReplica := client.isSame(server) && !client.isStandIn() && client.workload.Object.Kind == "Deployment" && !client.workload.Replicated
+	hasNoReplica := client.isSame(server) && !client.isSynthetic() && client.workload.Object.Kind == "Deployment" && !client.workload.Replicated
 	mayBeRemoved := isMissing && !hasOwnPolicy && l.servicesOf(server) == nil
 	return isFromOperator || hasNoReplica || mayBeRemoved
 }
 
-// meantPeers returns the pods for which a rule has a peer. A stand-in replaces the pods of a whole namespace if none of
+// intendedPeers returns the pods for which a rule has a peer. A stand-in replaces the pods of a whole namespace if none of
 // them serves a port of an egress rule.
-func (l *linter) meantPeers(r rule, peer policy.Peer) []pod {
+func (l *linter) intendedPeers(r rule, peer policy.Peer) []pod {
 	scope := scopeOf(r.policy, peer)
-	all := l.possible(scope)
+	all := l.possiblePods(scope)
 	if r.direction == policy.Ingress && slices.ContainsFunc(all, l.mayBeFromChart) {
 		slices.Reverse(all) // the chart's pods become the example, instead of a job beside them
 	}
 	isServer := func(p pod) bool {
-		return slices.ContainsFunc(portsOf(r.Rule), func(port policy.Port) bool { return l.serves(p, port) })
+		return slices.ContainsFunc(portsOf(r.Rule), func(port policy.Port) bool { return l.listensOn(p, port) })
 	}
 	if r.direction == policy.Ingress || !peer.Pods.Empty() || slices.ContainsFunc(all, isServer) {
 		return all
 	}
 	all = nil
 	for _, namespace := range l.namespacesOf(scope) {
-		all = append(all, l.standIn(namespace, nil))
+		all = append(all, l.syntheticPod(namespace, nil))
 	}
 	return all
 }
 
-// isNamed reports whether a peer selects particular pods or namespaces.
-func isNamed(peer policy.Peer) bool {
+// requiresLabels reports whether a peer selects particular pods or namespaces.
+func requiresLabels(peer policy.Peer) bool {
 	return len(withRequired(nil, peer.Pods))+len(withRequired(nil, peer.Namespaces)) > 0
 }
 
@@ -107,10 +107,10 @@ func isMonitoring(peer policy.Peer) bool {
 	return requiresWord(peer, monitoringWords)
 }
 
-// isConfinedController reports whether the subject is an ingress controller with a route into the peer's namespace, and
+// isRestrictedController reports whether the subject is an ingress controller with a route into the peer's namespace, and
 // with egress rules for other backends. Its chart then has no policy that allows all backends.
-func (l *linter) isConfinedController(s side) bool {
-	isForBackend := func(r policy.Rule) bool { return !hasDNS(r) && slices.ContainsFunc(r.Peers, isNamed) }
+func (l *linter) isRestrictedController(s connectionSide) bool {
+	isForBackend := func(r policy.Rule) bool { return !hasDNS(r) && slices.ContainsFunc(r.Peers, requiresLabels) }
 	isRoute := func(b Backend) bool { return b.Code == RouteDenied && b.Namespace == s.peer.Namespace }
 	return s.direction == policy.Egress && hasValue(controllerWords, s.subject.namespaceLabels, s.subject.Labels) &&
 		slices.ContainsFunc(s.subject.rules(policy.Egress), isForBackend) && slices.ContainsFunc(l.Backends, isRoute)
@@ -122,9 +122,9 @@ func isOwnNamespace(p policy.Policy, peer policy.Peer) bool {
 	return peer.Pods.Empty() && withRequired(nil, peer.Namespaces)[identity.NameLabel] == p.Namespace
 }
 
-// deniedAtOtherEnd returns one of the rule's connections, if NetworkPolicies deny all of them at the peers. A Deny rule
+// deniedAtPeers returns one of the rule's connections, if NetworkPolicies deny all of them at the peers. A Deny rule
 // of a ClusterNetworkPolicy does not count, because it is meant to override other rules.
-func (l *linter) deniedAtOtherEnd(r rule, subjects, peers []pod) (example side, found bool) {
+func (l *linter) deniedAtPeers(r rule, subjects, peers []pod) (example connectionSide, found bool) {
 	ports := r.Ports
 	if r.AllPorts {
 		// Many policies allow DNS to every destination, which is not the other half of this rule.
@@ -137,15 +137,15 @@ func (l *linter) deniedAtOtherEnd(r rule, subjects, peers []pod) (example side, 
 	for _, peer := range peers {
 		for _, subject := range subjects {
 			for _, port := range ports {
-				s := side{r.direction, subject, peer, port}.otherEnd()
+				s := connectionSide{r.direction, subject, peer, port}.opposite()
 				if subject.isHostNetwork() || peer.isHostNetwork() {
 					continue // no selector matches it
 				}
-				mayBeAllowedByChart := l.mayBeFromChart(peer) && !l.isConfinedController(s)
+				mayBeAllowedByChart := l.mayBeFromChart(peer) && !l.isRestrictedController(s)
 				if mayBeAllowedByChart || !l.denies(s) {
-					return side{}, false
+					return connectionSide{}, false
 				}
-				isBetterExample := found && !l.serves(*example.server(), example.port) && l.serves(*s.server(), port)
+				isBetterExample := found && !l.listensOn(*example.server(), example.port) && l.listensOn(*s.server(), port)
 				if !found || isBetterExample {
 					example, found = s, true
 				}
@@ -153,21 +153,21 @@ func (l *linter) deniedAtOtherEnd(r rule, subjects, peers []pod) (example side, 
 		}
 	}
 	if server := example.server(); r.AllPorts {
-		if example.port = anyPort(identity.TCP); !server.isStandIn() && len(server.workload.Ports) == 1 {
+		if example.port = anyPort(identity.TCP); !server.isSynthetic() && len(server.workload.Ports) == 1 {
 			example.port = server.workload.Ports[0]
 		}
 	}
 	return example, found && len(example.isolating()) > 0 && example.decision().Policy.Name == ""
 }
 
-// serves reports whether a container port or a Service shows that a pod listens on a port of the range.
-func (l *linter) serves(p pod, port policy.Port) bool {
+// listensOn reports whether a container port or a Service shows that a pod listens on a port of the range.
+func (l *linter) listensOn(p pod, port policy.Port) bool {
 	port, exists := p.resolve(port)
 	overlaps := func(declared policy.Port) bool {
 		declared, ok := p.resolve(declared)
 		return exists && ok && declared.Protocol == port.Protocol && max(declared.First, port.First) <= min(declared.Last, port.Last)
 	}
-	if !p.isStandIn() && slices.ContainsFunc(p.workload.Ports, overlaps) {
+	if !p.isSynthetic() && slices.ContainsFunc(p.workload.Ports, overlaps) {
 		return true
 	}
 	return slices.ContainsFunc(l.servicesOf(p), func(s service) bool {

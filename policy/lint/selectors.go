@@ -21,8 +21,8 @@ func (l *linter) checkSelectors(p policy.Policy) {
 	if l.HasChart[p.Namespace] {
 		l.lacksPods[p.Namespace] = true
 	}
-	if meant := l.checkPodSelector(p, p, "spec.podSelector", rulesOf(p, policy.Ingress)); meant != nil {
-		p.Subject = meant
+	if intended := l.checkPodSelector(p, p, "spec.podSelector", rulesOf(p, policy.Ingress)); intended != nil {
+		p.Subject = intended
 		l.fixes[p.Namespace] = append(l.fixes[p.Namespace], p)
 	}
 	for r := range eachRule(p) {
@@ -31,13 +31,13 @@ func (l *linter) checkSelectors(p policy.Policy) {
 			inbound = policy.Rules{r.Rule}
 		}
 		for i, peer := range r.Peers {
-			if !peer.OfPods() || misspelledKey(peer) != "" || l.hasAlternative(r, peer) {
+			if !peer.SelectsPods() || misspelledKey(peer) != "" || l.hasAlternative(r, peer) {
 				continue
 			}
-			if meant := l.checkNamespaceSelector(p, peer, r.peerField(i)+".namespaceSelector"); meant != nil {
-				peer.Namespaces = meant
-			} else if meant := l.checkCopiedLabels(p, peer, r.peerField(i)+".podSelector"); meant != nil {
-				peer.Pods = meant
+			if intended := l.checkNamespaceSelector(p, peer, r.peerField(i)+".namespaceSelector"); intended != nil {
+				peer.Namespaces = intended
+			} else if intended := l.checkCopiedLabels(p, peer, r.peerField(i)+".podSelector"); intended != nil {
+				peer.Pods = intended
 			} else if peer.Pods = l.checkPodSelector(p, scopeOf(p, peer), r.peerField(i)+".podSelector", inbound); peer.Pods == nil {
 				continue
 			}
@@ -50,53 +50,53 @@ func (l *linter) checkSelectors(p policy.Policy) {
 func (l *linter) hasAlternative(r rule, peer policy.Peer) bool {
 	return slices.ContainsFunc(r.Peers, func(other policy.Peer) bool {
 		isAlike := requiredValues(other.Namespaces) == requiredValues(peer.Namespaces) && requiredValues(other.Pods) == requiredValues(peer.Pods)
-		return isAlike && !isSamePodPeer(other, peer) && len(l.possible(scopeOf(r.policy, other))) > 0
+		return isAlike && !isSamePodPeer(other, peer) && len(l.possiblePods(scopeOf(r.policy, other))) > 0
 	})
 }
 
 // isSamePodPeer reports whether two peers select pods, and do so with the same selectors.
 func isSamePodPeer(a, b policy.Peer) bool {
 	hasSameNamespaces := a.OwnNamespace == b.OwnNamespace && keyOfSelector(a.Namespaces) == keyOfSelector(b.Namespaces)
-	return a.OfPods() && b.OfPods() && hasSameNamespaces && keyOfSelector(a.Pods) == keyOfSelector(b.Pods)
+	return a.SelectsPods() && b.SelectsPods() && hasSameNamespaces && keyOfSelector(a.Pods) == keyOfSelector(b.Pods)
 }
 
 // checkCopiedLabels finds a peer for DNS servers, an ingress controller or the pods of another namespace that also requires
 // the policy's own labels. It returns the selector without those labels.
 func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field string) labels.Selector {
 	wanted, exact := exactLabels(peer.Pods)
-	meant, own := maps.Clone(wanted), l.Policies[p.Key()].Labels
-	maps.DeleteFunc(meant, func(key, value string) bool {
+	intended, own := maps.Clone(wanted), l.Policies[p.Key()].Labels
+	maps.DeleteFunc(intended, func(key, value string) bool {
 		return own[key] == value && !slices.Contains([]string{"controller", "Helm"}, value) && !proxyWords.occursIn(value)
 	})
-	if !exact || peer.OwnNamespace || len(meant) == len(wanted) || len(meant) == 0 || len(l.selected(scopeOf(p, peer))) > 0 {
+	if !exact || peer.OwnNamespace || len(intended) == len(wanted) || len(intended) == 0 || len(l.selectedPods(scopeOf(p, peer))) > 0 {
 		return nil
 	}
 	corrected := peer
-	corrected.Pods = meant.AsSelector()
-	isMeant := func(other pod) bool {
-		isCopied := func(key string) bool { return wanted.Has(key) && !meant.Has(key) }
+	corrected.Pods = intended.AsSelector()
+	isIntended := func(other pod) bool {
+		isCopied := func(key string) bool { return wanted.Has(key) && !intended.Has(key) }
 		return !slices.ContainsFunc(slices.Collect(maps.Keys(other.Labels)), isCopied) && l.hasAllPodsWith(other.Namespace, wanted)
 	}
-	isForAddOn := usualDNSLabels().AsSelector().Matches(meant) || hasValue(controllerWords, withRequired(nil, peer.Namespaces), meant)
+	isForAddOn := usualDNSLabels().AsSelector().Matches(intended) || hasValue(controllerWords, withRequired(nil, peer.Namespaces), intended)
 	isForOtherNamespace := selectsByName(peer.Namespaces) && !slices.Contains(l.namespacesOf(scopeOf(p, peer)), p.Namespace)
-	if !isForAddOn && !(isForOtherNamespace && slices.ContainsFunc(l.selected(scopeOf(p, corrected)), isMeant)) {
+	if !isForAddOn && !(isForOtherNamespace && slices.ContainsFunc(l.selectedPods(scopeOf(p, corrected)), isIntended)) {
 		return nil
 	}
-	key := copiedLabelsKey{p.Namespace, meant.String()}
+	key := copiedLabelsKey{p.Namespace, intended.String()}
 	l.add(Finding{
 		Code: SelectorMatchesNone, Location: l.locate(p, field), key: key, cause: key,
-		Message: fmt.Sprintf("selects %s only together with the policy's own labels", meant),
-		Edits:   []Edit{l.edit(p, Replace, field, selectorFields(meant))},
+		Message: fmt.Sprintf("selects %s only together with the policy's own labels", intended),
+		Edits:   []Edit{l.edit(p, Replace, field, selectorFields(intended))},
 		Advice:  "if a kustomization adds those labels, use labels with includeTemplates there, instead of commonLabels or includeSelectors",
 	})
-	return meant.AsSelector()
+	return intended.AsSelector()
 }
 
 // checkPodSelector checks the pod selector of scope, which is a field of p. inbound holds the rules in which the selected
 // pods are the servers. It returns the selector that later checks should assume instead, if any.
 func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound policy.Rules) labels.Selector {
 	namespaces := l.namespacesOf(scope)
-	if len(namespaces) != 1 || selectsAllNamespaces(scope) || len(l.selected(scope)) > 0 {
+	if len(namespaces) != 1 || selectsAllNamespaces(scope) || len(l.selectedPods(scope)) > 0 {
 		return nil
 	}
 	namespace := namespaces[0]
@@ -128,13 +128,15 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 		Message: fmt.Sprintf("selects %s, which matches no pod in namespace %s", scope.Subject, namespace),
 	}
 	f.cause = f.key
-	fitOf := func(candidate pod) fit { return l.fitOf(candidate, wanted, inbound) }
-	similar := where(l.pods[namespace], func(candidate pod) bool {
-		return exact && corrected(wanted, candidate.Labels) != nil && fitOf(candidate) != contradicted
+	likelihoodOf := func(candidate pod) likelihood { return l.likelihoodOf(candidate, wanted, inbound) }
+	similar := filter(l.pods[namespace], func(candidate pod) bool {
+		return exact && correctedLabels(wanted, candidate.Labels) != nil && likelihoodOf(candidate) != contradicted
 	})
 	if len(similar) == 0 {
 		// Without a workload that it may mean, the selector is unused, or is for pods that are started by hand.
-		similar = where(l.pods[namespace], func(candidate pod) bool { return resembles(wanted, candidate) && fitOf(candidate) != contradicted })
+		similar = filter(l.pods[namespace], func(candidate pod) bool {
+			return resembles(wanted, candidate) && likelihoodOf(candidate) != contradicted
+		})
 		if _, isDefinedHere := l.namespaces[namespace]; !isDefinedHere || maySelectOtherPods(scope, wanted) || similar == nil {
 			markUnknown()
 			return nil
@@ -143,21 +145,21 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 		l.add(f)
 		return nil
 	}
-	best := slices.MaxFunc(similar, func(a, b pod) int { return cmp.Compare(fitOf(a), fitOf(b)) })
-	meant := corrected(wanted, best.Labels)
-	f.Message += fmt.Sprintf("; %s has %s", best, meant)
+	best := slices.MaxFunc(similar, func(a, b pod) int { return cmp.Compare(likelihoodOf(a), likelihoodOf(b)) })
+	intended := correctedLabels(wanted, best.Labels)
+	f.Message += fmt.Sprintf("; %s has %s", best, intended)
 	f.Advice = fmt.Sprintf("correct the labels if they are meant for %s, and not for pods that are installed separately", best)
-	if fitOf(best) == confirmed {
-		f.Edits, f.Advice = []Edit{l.edit(p, Replace, field, selectorFields(meant))}, isolationAdvice(p, field, best)
+	if likelihoodOf(best) == confirmed {
+		f.Edits, f.Advice = []Edit{l.edit(p, Replace, field, selectorFields(intended))}, isolationAdvice(p, field, best)
 	}
 	l.add(f)
-	return meant.AsSelector()
+	return intended.AsSelector()
 }
 
 // isolationAdvice returns a caution if a field of p would isolate a workload by selecting it, or "".
 func isolationAdvice(p policy.Policy, field string, workload pod) string {
 	wouldIsolate := func(d policy.Direction) bool {
-		return p.In(d) != nil && len(side{direction: d, subject: workload}.isolating()) == 0
+		return p.RulesFor(d) != nil && len(connectionSide{direction: d, subject: workload}.isolating()) == 0
 	}
 	isolatesAnew := wouldIsolate(policy.Ingress) || wouldIsolate(policy.Egress)
 	if field == "spec.podSelector" && isolatesAnew {
@@ -208,25 +210,25 @@ func (l *linter) checkNamespaceSelector(p policy.Policy, peer policy.Peer, field
 		l.addUnknown("whether a namespace has the label", wanted.String())
 		return nil
 	}
-	meant := labels.Set{identity.NameLabel: name}
+	intended := labels.Set{identity.NameLabel: name}
 	f := Finding{
 		Code: SelectorMatchesNone, Location: l.locate(p, field), key: wanted.String(),
 		Message: fmt.Sprintf("selects namespaces with %s, but Namespace %s lacks that label", wanted, name),
 	}
 	// Namespaces outside the files may share a label such as environment=prod.
 	if f.File == "" || selectsByName(peer.Namespaces) {
-		f.Edits = []Edit{l.edit(p, Replace, field, selectorFields(meant))}
+		f.Edits = []Edit{l.edit(p, Replace, field, selectorFields(intended))}
 	} else {
-		f.Advice = fmt.Sprintf("give the Namespace that label, or select %s if no other namespace has the label", meant)
+		f.Advice = fmt.Sprintf("give the Namespace that label, or select %s if no other namespace has the label", intended)
 	}
 	l.add(f)
-	return meant.AsSelector()
+	return intended.AsSelector()
 }
 
-// corrected returns the labels of have that wanted seems to mean, or nil. Each wanted label needs a counterpart with
+// correctedLabels returns the labels of have that wanted seems to mean, or nil. Each wanted label needs a counterpart with
 // the same key and nearly the same value, or with the same value under another key.
-func corrected(wanted, have labels.Set) labels.Set {
-	meant := labels.Set{}
+func correctedLabels(wanted, have labels.Set) labels.Set {
+	intended := labels.Set{}
 	keys := slices.Sorted(maps.Keys(have))
 	for key, value := range wanted {
 		i := slices.IndexFunc(keys, func(other string) bool {
@@ -239,9 +241,9 @@ func corrected(wanted, have labels.Set) labels.Set {
 		if i < 0 {
 			return nil
 		}
-		meant[keys[i]] = have[keys[i]]
+		intended[keys[i]] = have[keys[i]]
 	}
-	return meant
+	return intended
 }
 
 // isTypo reports whether two words differ at most in case, and in one letter or the order of two adjacent letters.
@@ -258,6 +260,6 @@ func isTypo(a, b string) bool {
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
 	isSwap := len(a) == 2 && b == a[1:]+a[:1]
-	isOneSlip := isSwap || max(len(a), len(b)) <= 1
-	return isOneSlip && !strings.ContainsAny(a+b, "0123456789")
+	isOneEdit := isSwap || max(len(a), len(b)) <= 1
+	return isOneEdit && !strings.ContainsAny(a+b, "0123456789")
 }

@@ -13,8 +13,8 @@ type usage uint8
 const (
 	dialed    usage = iota
 	ambiguous       // dialed if it names a Service, as in IMAGE_SERVICE_URL
-	passive         // compared, displayed or passed on, as in CORS_ORIGIN
-	opaque          // a secret or a document, which is not parsed
+	notDialed       // compared, displayed or passed on, as in CORS_ORIGIN
+	notParsed       // a secret or a document, which is not parsed
 )
 
 const hostWords = "host|hostname|addr|address|server|endpoint|broker|url|uri"
@@ -24,17 +24,17 @@ var (
 	// secretSetting also matches inside a word, as in PGPASSWORD, because a miss could print a secret.
 	secretSetting   = regexp.MustCompile(`passw|secret|(token| key|pwd)$`)
 	documentSetting = regexp.MustCompile(`\b(md|html?|css)$`)
-	// passiveSetting matches the words that say what else an address is for.
-	passiveSetting = wholeWords(`non? ?proxy|allowed|trusted|(white|allow) ?list(ed)?|cors|origin|issuer|audience|advertised?|redirect(ion)?|callback|` +
+	// notDialedSetting matches the words that say what else an address is for.
+	notDialedSetting = wholeWords(`non? ?proxy|allowed|trusted|(white|allow) ?list(ed)?|cors|origin|issuer|audience|advertised?|redirect(ion)?|callback|` +
 		`listen(er|ing)?|description|image (registry|repo|repository)|(public|external) ?(base ?)?(host|hostname|addr|address|endpoint|url|uri)|` +
 		`^(href|echo)$|^(vite|react app|(next|nuxt|expo) public)`)
-	// subjectSetting matches the words that are passive alone, but may also be part of a server's name.
-	subjectSetting = wholeWords(`image|public|external`)
+	// ambiguousSetting matches the words that are passive alone, but may also be part of a server's name.
+	ambiguousSetting = wholeWords(`image|public|external`)
 	// serviceSetting matches the names that end with a Service, whatever that Service is called.
 	serviceSetting = regexp.MustCompile(`\b(service|svc)( base)?( (` + hostWords + `))?$`)
 	serverSetting  = regexp.MustCompile(`\b(` + hostWords + `)s?$`)
-	// partSetting matches the names of an application's parts and of configuration files.
-	partSetting = regexp.MustCompile(`\b(api|backend|upstream|database|db|conf|ya?ml|json|toml|ini|properties)$`)
+	// componentSetting matches the names of an application's parts and of configuration files.
+	componentSetting = regexp.MustCompile(`\b(api|backend|upstream|database|db|conf|ya?ml|json|toml|ini|properties)$`)
 	// linkSetting matches the settings whose URL is usually for browsers, if it has a default port.
 	linkSetting = wholeWords(`^url$|base|root|\w*(site|app|ui|domain|link)|(store|cloud)?front(end)?|web|home(page)?|` +
 		`logo|docs|portal|cdn|asset|authoriz(e|ation)|log(in|out)|hostname|js$`)
@@ -76,27 +76,27 @@ func usageOf(setting string) usage {
 	isSecret := secretSetting.MatchString(words) || secretSetting.MatchString(strings.ToLower(setting))
 	switch {
 	case isSecret && !endsWith(serverSetting, serviceSetting), documentSetting.MatchString(words) && strings.Contains(setting, "."):
-		return opaque
+		return notParsed
 	case strings.Contains(strings.ToLower(setting), "server_name"): // a virtual host, or the name in a certificate
-		return passive
-	case passiveSetting.MatchString(words):
-		if namesPassiveService(words) {
+		return notDialed
+	case notDialedSetting.MatchString(words):
+		if namesServiceAfterKeyword(words) {
 			return ambiguous
 		}
-		return passive
-	case !isSecret && !subjectSetting.MatchString(words):
+		return notDialed
+	case !isSecret && !ambiguousSetting.MatchString(words):
 		return dialed
-	case endsWith(serverSetting, serviceSetting, partSetting):
+	case endsWith(serverSetting, serviceSetting, componentSetting):
 		return ambiguous
 	}
-	return passive
+	return notDialed
 }
 
-// namesPassiveService reports whether a passive word is the name of a Service, as in CALLBACK_SERVICE_URL.
-func namesPassiveService(words string) bool {
-	word, service := passiveSetting.FindStringIndex(words), serviceSetting.FindStringIndex(words)
+// namesServiceAfterKeyword reports whether a passive word is the name of a Service, as in CALLBACK_SERVICE_URL.
+func namesServiceAfterKeyword(words string) bool {
+	word, service := notDialedSetting.FindStringIndex(words), serviceSetting.FindStringIndex(words)
 	return service != nil && service[0] == word[1]+1
 }
 
-// IsPassive reports whether the addresses in a setting are not dialed.
-func IsPassive(setting string) bool { return usageOf(setting) >= passive }
+// IsNeverDialed reports whether the addresses in a setting are not dialed.
+func IsNeverDialed(setting string) bool { return usageOf(setting) >= notDialed }

@@ -10,28 +10,28 @@ import (
 
 // checkUnprotected finds a NetworkPolicy that selects no pod, while a workload that it seems to be meant for is open.
 func (l *linter) checkUnprotected(p policy.Policy) {
-	if p.Tier != policy.NetworkPolicy || len(l.selected(p)) > 0 || l.maySelectMissingPods(p) {
+	if p.Tier != policy.NetworkPolicy || len(l.selectedPods(p)) > 0 || l.maySelectMissingPods(p) {
 		return
 	}
 	f := Finding{Code: UnprotectedWorkload, Location: l.locate(p, "spec.podSelector")}
 	if l.ignores(f.Object, SelectorMatchesNone) {
 		return
 	}
-	if meant, found := l.openNamesake(p); found {
-		f.Message = fmt.Sprintf("selects no pod in namespace %s, while %s matches its selector and is not isolated", p.Namespace, meant)
+	if intended, found := l.openMatchInOtherNamespace(p); found {
+		f.Message = fmt.Sprintf("selects no pod in namespace %s, while %s matches its selector and is not isolated", p.Namespace, intended)
 		f.Advice = "put both in one namespace if the policy is meant for that workload"
-		l.add(f, meant.workload.Object)
+		l.add(f, intended.workload.Object)
 	} else if servers := l.openServers(p); len(servers) > 0 {
-		meant, target := servers[0], "the intended pods"
+		intended, target := servers[0], "the intended pods"
 		if len(servers) == 1 {
-			target = l.shortLabels(meant).String()
+			target = l.shortLabels(intended).String()
 		}
-		if slices.ContainsFunc(p.AllPeers(), func(peer policy.Peer) bool { return peer.OfPods() && peer.Pods.String() == p.Subject.String() }) {
+		if slices.ContainsFunc(p.AllPeers(), func(peer policy.Peer) bool { return peer.SelectsPods() && peer.Pods.String() == p.Subject.String() }) {
 			target += ", also in the peers with the same labels,"
 		}
-		f.Message = fmt.Sprintf("selects no pod, while %s fits its ingress rules and is not isolated", meant)
+		f.Message = fmt.Sprintf("selects no pod, while %s fits its ingress rules and is not isolated", intended)
 		f.Advice = fmt.Sprintf("select %s if the policy is meant for a workload of the input", target)
-		l.add(f, meant.workload.Object)
+		l.add(f, intended.workload.Object)
 	}
 }
 
@@ -39,11 +39,11 @@ func (l *linter) checkUnprotected(p policy.Policy) {
 // pods outside the input.
 func (l *linter) maySelectMissingPods(p policy.Policy) bool {
 	isForSubject := func(s service) bool {
-		return slices.ContainsFunc(s.backends, func(b pod) bool { return b.isStandIn() && b.isSelectedBy(p) })
+		return slices.ContainsFunc(s.backends, func(b pod) bool { return b.isSynthetic() && b.isSelectedBy(p) })
 	}
 	wanted := withRequired(nil, p.Subject)
-	mayCreate := func(g Generator) bool { return len(wanted) == 0 || g.mayCreate(wanted) }
-	return slices.ContainsFunc(l.Generators[p.Namespace], mayCreate) || slices.ContainsFunc(l.services[p.Namespace], isForSubject) ||
+	mayCreate := func(g PodGenerator) bool { return len(wanted) == 0 || g.mayCreate(wanted) }
+	return slices.ContainsFunc(l.PodGenerators[p.Namespace], mayCreate) || slices.ContainsFunc(l.services[p.Namespace], isForSubject) ||
 		maySelectOtherPods(p, wanted) || l.namesMissingService(p.Namespace, wanted)
 }
 
@@ -54,33 +54,33 @@ func (l *linter) openServers(p policy.Policy) []pod {
 	isMentioned := func(server pod) bool {
 		return strings.Contains(text, " "+settingWords(server.workload.Object.Name)+" ")
 	}
-	all := where(l.pods[p.Namespace], func(server pod) bool {
+	all := filter(l.pods[p.Namespace], func(server pod) bool {
 		return slices.ContainsFunc(rulesOf(p, policy.Ingress), func(r policy.Rule) bool {
-			isServed := func(port policy.Port) bool { return l.serves(server, port) }
-			isClient := func(peer policy.Peer) bool { return namesPods(peer) && server.isSelectedBy(scopeOf(p, peer)) }
+			isServed := func(port policy.Port) bool { return l.listensOn(server, port) }
+			isClient := func(peer policy.Peer) bool { return requiresPodLabel(peer) && server.isSelectedBy(scopeOf(p, peer)) }
 			hasEvidence := !r.AllPorts || isMentioned(server)
 			return hasEvidence && slices.ContainsFunc(portsOf(r), isServed) && !slices.ContainsFunc(r.Peers, isClient)
 		}) && l.isOpen(server, policy.Ingress)
 	})
-	if mentioned := where(all, isMentioned); mentioned != nil {
+	if mentioned := filter(all, isMentioned); mentioned != nil {
 		return mentioned
 	}
 	return all
 }
 
-// openNamesake returns an open workload that p would isolate if p were in that workload's namespace. A policy for all
+// openMatchInOtherNamespace returns an open workload that p would isolate if p were in that workload's namespace. A policy for all
 // pods fits every namespace, so it counts only if its own namespace is misspelled or missing.
-func (l *linter) openNamesake(p policy.Policy) (pod, bool) {
-	for _, namespace := range l.names {
-		isMisspelled := !l.exists(p.Namespace) && isTypo(p.Namespace, namespace)
-		isSlip := l.Policies[p.Key()].LacksNamespace || isMisspelled
-		if len(withRequired(nil, p.Subject)) == 0 && !isSlip {
+func (l *linter) openMatchInOtherNamespace(p policy.Policy) (pod, bool) {
+	for _, namespace := range l.namespaceNames {
+		isMisspelled := !l.namespaceExists(p.Namespace) && isTypo(p.Namespace, namespace)
+		isWrongNamespace := l.Policies[p.Key()].LacksNamespace || isMisspelled
+		if len(withRequired(nil, p.Subject)) == 0 && !isWrongNamespace {
 			continue
 		}
 		moved := p
 		moved.Namespace = namespace
-		for _, candidate := range l.selected(moved) {
-			wouldIsolate := func(d policy.Direction) bool { return p.In(d) != nil && l.isOpen(candidate, d) }
+		for _, candidate := range l.selectedPods(moved) {
+			wouldIsolate := func(d policy.Direction) bool { return p.RulesFor(d) != nil && l.isOpen(candidate, d) }
 			if wouldIsolate(policy.Ingress) || wouldIsolate(policy.Egress) {
 				return candidate, true
 			}
@@ -89,11 +89,11 @@ func (l *linter) openNamesake(p policy.Policy) (pod, bool) {
 	return pod{}, false
 }
 
-// exists reports whether the input has a namespace's object, or anything but policies in it.
-func (l *linter) exists(namespace string) bool {
+// namespaceExists reports whether the input has a namespace's object, or anything but policies in it.
+func (l *linter) namespaceExists(namespace string) bool {
 	_, hasObject := l.namespaces[namespace]
-	return hasObject || len(l.pods[namespace])+len(l.services[namespace])+len(l.Generators[namespace]) > 0
+	return hasObject || len(l.pods[namespace])+len(l.services[namespace])+len(l.PodGenerators[namespace]) > 0
 }
 
-// namesPods reports whether a peer requires a pod label.
-func namesPods(peer policy.Peer) bool { return len(withRequired(nil, peer.Pods)) > 0 }
+// requiresPodLabel reports whether a peer requires a pod label.
+func requiresPodLabel(peer policy.Peer) bool { return len(withRequired(nil, peer.Pods)) > 0 }

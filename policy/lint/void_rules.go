@@ -18,13 +18,13 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 	if p.Tier != policy.NetworkPolicy || l.LacksForeignPolicies {
 		return
 	}
-	subjects, rules := l.selected(p), slices.Collect(eachRule(p))
+	subjects, rules := l.selectedPods(p), slices.Collect(eachRule(p))
 	for i, r := range rules {
-		if !slices.ContainsFunc(r.Peers, isSpecific) || l.isSplit(r) {
+		if !slices.ContainsFunc(r.Peers, isSpecific) || l.hasSplitPeer(r) {
 			continue
 		}
-		isOtherHalf := func(other rule) bool { return l.isOtherHalf(r, other, subjects) }
-		if halves := where(rules[max(i-1, 0):min(i+2, len(rules))], isOtherHalf); halves != nil {
+		isSplitRule := func(other rule) bool { return l.isSplitRule(r, other, subjects) }
+		if halves := filter(rules[max(i-1, 0):min(i+2, len(rules))], isSplitRule); halves != nil {
 			joined := policy.Rule{Action: r.Action, Peers: r.Peers, Ports: halves[0].Ports}
 			if l.isNeeded(halves[0], joined, subjects) || l.isNeeded(r, joined, subjects) {
 				continue
@@ -43,7 +43,7 @@ func (l *linter) checkVoidRules(p policy.Policy) {
 	if p.Ingress == nil {
 		d = policy.Egress
 	}
-	if p.In(d) != nil && len(rulesOf(p, d)) == 0 {
+	if p.RulesFor(d) != nil && len(rulesOf(p, d)) == 0 {
 		l.checkVoidDeny(p, d, subjects)
 	}
 }
@@ -81,7 +81,7 @@ func (l *linter) checkEmptyLists(p policy.Policy) {
 // checkVoidExceptions finds the exceptions of ipBlocks that another peer allows as a whole: on the same ports, or
 // with a wider block on any of them.
 func (l *linter) checkVoidExceptions(p policy.Policy) {
-	subjects := l.selected(p)
+	subjects := l.selectedPods(p)
 	if len(subjects) == 0 {
 		subjects = []pod{{policies: []policy.Policy{p}}} // the other policies may select other pods
 	}
@@ -92,7 +92,7 @@ func (l *linter) checkVoidExceptions(p policy.Policy) {
 			}
 			for _, cidr := range peer.Block.Except {
 				// This block contains nothing, so a peer for exactly the same CIDR also counts as wider.
-				excluded := policy.Peer{Block: &policy.Block{CIDR: cidr, Except: []netip.Prefix{cidr}}}
+				excluded := policy.Peer{Block: &policy.IPBlock{CIDR: cidr, Except: []netip.Prefix{cidr}}}
 				if wider, _, found := l.widerPeerOfAll(r, excluded, subjects); found {
 					owner, scope := l.locate(wider.policy, "").Object, ""
 					if !coversPorts(wider, r, subjects[0]) {
@@ -157,7 +157,7 @@ func (l *linter) checkVoidPeers(r rule, subjects []pod) {
 
 // isExternal reports whether a Service offers a pod to clients outside the cluster.
 func (l *linter) isExternal(p pod) bool {
-	return slices.ContainsFunc(l.Frontends, func(f frontend.Port) bool { return f.IsExternal && f.NumberOn(p.Pod) != 0 })
+	return slices.ContainsFunc(l.Frontends, func(f frontend.Port) bool { return f.IsExternal && f.TargetPortOn(p.Pod) != 0 })
 }
 
 // isSpecific reports whether a peer names particular pods, namespaces, IPs or hosts.
@@ -165,23 +165,23 @@ func isSpecific(peer policy.Peer) bool {
 	if peer.Block != nil {
 		return peer.Block.CIDR.Bits() > 0
 	}
-	return isNamed(peer) || !peer.OfPods()
+	return requiresLabels(peer) || !peer.SelectsPods()
 }
 
-// isSplit reports whether checkSplitPeers explains why a rule is too wide.
-func (l *linter) isSplit(r rule) bool {
+// hasSplitPeer reports whether checkSplitPeers explains why a rule is too wide.
+func (l *linter) hasSplitPeer(r rule) bool {
 	for i := range r.Peers {
-		if evidence, _ := l.signOfSplit(r, i); evidence != "" {
+		if evidence, _ := l.splitPeerEvidence(r, i); evidence != "" {
 			return true
 		}
 	}
 	return false
 }
 
-// isOtherHalf reports whether a rule with only ports seems to belong to r, which has only peers. Many egress policies
+// isSplitRule reports whether a rule with only ports seems to belong to r, which has only peers. Many egress policies
 // allow DNS to everyone in that way, so each destination must serve one of the ports. Many ingress policies allow
 // metrics in that way, so no Service may depend on r alone.
-func (l *linter) isOtherHalf(r, other rule, subjects []pod) bool {
+func (l *linter) isSplitRule(r, other rule, subjects []pod) bool {
 	if other.direction != r.direction || !r.AllPorts || !other.AllPeers || len(other.Ports) == 0 {
 		return false
 	}
@@ -190,15 +190,15 @@ func (l *linter) isOtherHalf(r, other rule, subjects []pod) bool {
 	}
 	dnsServer, _ := l.dnsServer()
 	return !slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
-		if !isNamed(peer) {
+		if !requiresLabels(peer) {
 			return true
 		}
 		scope := scopeOf(r.policy, peer)
 		serves := func(server pod) bool {
-			return slices.ContainsFunc(other.Ports, func(port policy.Port) bool { return l.serves(server, port) })
+			return slices.ContainsFunc(other.Ports, func(port policy.Port) bool { return l.listensOn(server, port) })
 		}
 		isDNSServer := hasDNS(other.Rule) && dnsServer.isSelectedBy(scope)
-		return !isDNSServer && !slices.ContainsFunc(l.selected(scope), serves)
+		return !isDNSServer && !slices.ContainsFunc(l.selectedPods(scope), serves)
 	})
 }
 
@@ -249,8 +249,8 @@ func (l *linter) containsPeer(wide, narrow policy.Peer, namespace string) bool {
 		return a.CIDR.Bits() <= b.Bits() && a.CIDR.Overlaps(b) && !slices.ContainsFunc(a.Except, b.Overlaps)
 	case wide.Block != nil:
 		isEverything := wide.Block.CIDR.Bits() == 0 && wide.Block.CIDR.Addr().Is4() && len(wide.Block.Except) == 0
-		return isEverything && narrow.OfPods() && !l.Plugins.mayEnforce(Cilium)
-	case !wide.OfPods() || !narrow.OfPods() || !implies(narrow.Pods, wide.Pods):
+		return isEverything && narrow.SelectsPods() && !l.PluginEvidence.mayEnforce(Cilium)
+	case !wide.SelectsPods() || !narrow.SelectsPods() || !implies(narrow.Pods, wide.Pods):
 		return false
 	}
 	if wide.OwnNamespace {
@@ -273,7 +273,7 @@ func implies(s, other labels.Selector) bool {
 // coversPorts reports whether wide allows all ports of narrow.
 func coversPorts(wide, narrow rule, subject pod) bool {
 	numbered := func(port policy.Port) policy.Port {
-		if resolved, exists := subject.resolve(port); exists && !subject.isStandIn() && narrow.direction == policy.Ingress {
+		if resolved, exists := subject.resolve(port); exists && !subject.isSynthetic() && narrow.direction == policy.Ingress {
 			return resolved
 		}
 		return port
@@ -288,7 +288,7 @@ func coversPorts(wide, narrow rule, subject pod) bool {
 	if wide.AllPorts {
 		return true
 	}
-	return !narrow.AllPorts && len(where(narrow.Ports, isCovered)) == len(narrow.Ports)
+	return !narrow.AllPorts && len(filter(narrow.Ports, isCovered)) == len(narrow.Ports)
 }
 
 func sharePort(a, b rule) bool {

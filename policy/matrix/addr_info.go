@@ -30,10 +30,10 @@ func (i *addrInfo) podName() string {
 	return i.pod.Name
 }
 
-// isPodOf reports whether a peer of a policy in the given namespace matches i, which must be a pod's IP.
-func (i *addrInfo) isPodOf(peer policy.Peer, namespace string) bool {
+// matchesPeer reports whether a peer of a policy in the given namespace matches i, which must be a pod's IP.
+func (i *addrInfo) matchesPeer(peer policy.Peer, namespace string) bool {
 	switch {
-	case !peer.OfPods():
+	case !peer.SelectsPods():
 		return peer.Block != nil && peer.Block.Contains(i.addr)
 	case peer.Pods == nil:
 		return false
@@ -105,8 +105,8 @@ func (m *Matrix) blockMembershipKey(a netip.Addr) string {
 }
 
 // distinctBlocks returns the distinct CIDR blocks of all policies.
-func distinctBlocks(policies []policy.Policy) []policy.Block {
-	var out []policy.Block
+func distinctBlocks(policies []policy.Policy) []policy.IPBlock {
+	var out []policy.IPBlock
 	seen := map[string]bool{}
 	for _, r := range allRules(policies) {
 		for _, peer := range r.Peers {
@@ -131,7 +131,7 @@ func allRules(policies []policy.Policy) []policy.Rule {
 	return out
 }
 
-func blockKey(b policy.Block) string {
+func blockKey(b policy.IPBlock) string {
 	name := b.CIDR.String()
 	for _, e := range b.Except {
 		name += " " + e.String()

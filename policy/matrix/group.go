@@ -12,20 +12,20 @@ import (
 
 // Group is a set of endpoints with the same namespace and labels that no policy distinguishes.
 type Group struct {
-	Name string // the name of the only member, or the members' common prefix followed by *
-	Ends []End
+	Name      string // the name of the only member, or the members' common prefix followed by *
+	Endpoints []Endpoint
 }
 
 // Groups partitions the endpoints in ends into groups with identical connectivity. others holds the endpoints on the
 // other axis of the matrix. If any of them is not a pod, then pods on different nodes are put in different groups,
 // because a verdict may depend on the node.
-func (m *Matrix) Groups(ends, others []End) []Group {
-	withNodes := slices.ContainsFunc(others, func(e End) bool {
+func (m *Matrix) Groups(endpoints, others []Endpoint) []Group {
+	withNodes := slices.ContainsFunc(others, func(e Endpoint) bool {
 		return slices.ContainsFunc(e.Addresses, func(a netip.Addr) bool { return m.lookupAddr(a).pod == nil })
 	})
 	index := map[string]int{}
 	var out []Group
-	for _, e := range ends {
+	for _, e := range endpoints {
 		key := e.Namespace + " " + identity.MakeLabels(e.Labels).String()
 		if e.IsAPIServer() || e.IsDomain() {
 			key += " " + e.Name
@@ -43,20 +43,20 @@ func (m *Matrix) Groups(ends, others []End) []Group {
 			index[key] = i
 			out = append(out, Group{})
 		}
-		out[i].Ends = append(out[i].Ends, e)
+		out[i].Endpoints = append(out[i].Endpoints, e)
 	}
 	for i := range out {
-		out[i].Name = groupName(out[i].Ends)
+		out[i].Name = groupName(out[i].Endpoints)
 	}
 	return out
 }
 
-func groupName(ends []End) string {
-	name := ends[0].Name
-	if len(ends) == 1 {
+func groupName(endpoints []Endpoint) string {
+	name := endpoints[0].Name
+	if len(endpoints) == 1 {
 		return name
 	}
-	for _, e := range ends[1:] {
+	for _, e := range endpoints[1:] {
 		for !strings.HasPrefix(e.Name, name) {
 			name = name[:len(name)-1]
 		}

@@ -5,8 +5,8 @@
 // per class of pods that no policy distinguishes, on only the relevant policies, namespaces and nodes. Ten thousand
 // pods therefore cost little more than their few hundred classes.
 //
-// Out of scope: policy semantics (package policy), rendering, and DNS. Cluster.Answers is ignored, so domain name rules
-// match only a DomainEnd.
+// Out of scope: policy semantics (package policy), rendering, and DNS. Cluster.DNSAnswers is ignored, so domain name rules
+// match only a DomainEndpoint.
 package matrix
 
 import (
@@ -20,23 +20,23 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// End is a traffic endpoint: a pod, or an IP that belongs to no pod.
-type End struct {
+// Endpoint is a traffic endpoint: a pod, or an IP that belongs to no pod.
+type Endpoint struct {
 	Name      string            // pod namespace/name, or the IP
 	Namespace string            // empty unless it is a pod
 	Labels    map[string]string // nil unless it is a pod
 	Addresses []netip.Addr
-	// Twin holds the IPs of a second replica, if the endpoint represents several pods. Traffic from the endpoint to
+	// ReplicaAddresses holds the IPs of a second replica, if the endpoint represents several pods. Traffic from the endpoint to
 	// itself is evaluated between the two replicas.
-	Twin []netip.Addr
+	ReplicaAddresses []netip.Addr
 
-	apiServer []netip.AddrPort // set by APIServerEnd
-	domain    policy.Domain    // set by DomainEnd
+	apiServer []netip.AddrPort // set by APIServerEndpoint
+	domain    policy.Domain    // set by DomainEndpoint
 }
 
 // Cell is the verdict for one pair of endpoints and one port.
 type Cell struct {
-	From, To *End
+	From, To *Endpoint
 	Flow     policy.Flow
 	// Family is "IPv4" or "IPv6" if the verdict differs between the IP families, and otherwise empty.
 	Family  string
@@ -47,11 +47,11 @@ type Cell struct {
 }
 
 // Verdict returns the result of policy.Decide for the cell's flow.
-func (c Cell) Verdict() policy.Verdict { return c.VerdictAs(c.srcPodName, c.dstPodName) }
+func (c Cell) Verdict() policy.Verdict { return c.VerdictWithNames(c.srcPodName, c.dstPodName) }
 
-// VerdictAs is like Verdict, but names the two pods from and to in the reason text. Callers use it to show group names
+// VerdictWithNames is like Verdict, but names the two pods from and to in the reason text. Callers use it to show group names
 // instead of pod names.
-func (c Cell) VerdictAs(from, to string) policy.Verdict {
+func (c Cell) VerdictWithNames(from, to string) policy.Verdict {
 	v := *c.verdict
 	names := strings.NewReplacer(sourcePlaceholder, from, destinationPlaceholder, to)
 	v.Egress.Reason, v.Ingress.Reason = names.Replace(v.Egress.Reason), names.Replace(v.Ingress.Reason)
@@ -65,7 +65,7 @@ type Matrix struct {
 	podByAddr          map[netip.Addr]*identity.Pod
 	nodeAddrs          map[netip.Addr]bool // the IPs of all nodes
 	podHasNodeAddr     bool                // whether any pod has the same IP as a node
-	blocks             []policy.Block
+	blocks             []policy.IPBlock
 	classIDs           map[string]int
 	policiesByIdentity map[identity.Key][]int // indexes of the policies that select each identity
 	addrInfos          map[netip.Addr]*addrInfo
@@ -84,14 +84,14 @@ func New(c policy.Cluster) *Matrix {
 		m.namespaces[ns.Name] = ns
 	}
 	for _, n := range c.Nodes {
-		for _, a := range n.All() {
+		for _, a := range n.AllIPs() {
 			m.nodeAddrs[a] = true
 		}
 	}
 	for i, p := range c.Pods {
 		for _, a := range p.Addresses {
 			m.podHasNodeAddr = m.podHasNodeAddr || m.nodeAddrs[a]
-			if m.podByAddr[a] == nil || p.Newer(*m.podByAddr[a]) {
+			if m.podByAddr[a] == nil || p.IsNewerThan(*m.podByAddr[a]) {
 				m.podByAddr[a] = &c.Pods[i]
 			}
 		}
@@ -110,12 +110,12 @@ func (m *Matrix) Owner(a netip.Addr) (identity.PodKey, bool) {
 
 // Cells iterates over the cells for every source, destination and port, in the given order. It skips pairs without a
 // common IP family.
-func (m *Matrix) Cells(from, to []End, ports []Port) iter.Seq[Cell] {
+func (m *Matrix) Cells(from, to []Endpoint, ports []Port) iter.Seq[Cell] {
 	return func(yield func(Cell) bool) {
 		for i := range from {
 			for j := range to {
 				for _, p := range ports {
-					for _, cell := range m.Between(&from[i], &to[j], p) {
+					for _, cell := range m.PairCells(&from[i], &to[j], p) {
 						if !yield(cell) {
 							return
 						}
@@ -126,9 +126,9 @@ func (m *Matrix) Cells(from, to []End, ports []Port) iter.Seq[Cell] {
 	}
 }
 
-// Between returns the cells for one pair and port: one normally, two if the verdict differs between IP families, and
+// PairCells returns the cells for one pair and port: one normally, two if the verdict differs between IP families, and
 // none if the endpoints have no family in common.
-func (m *Matrix) Between(from, to *End, p Port) []Cell {
+func (m *Matrix) PairCells(from, to *Endpoint, p Port) []Cell {
 	var cells []Cell
 	for i, src := range from.Addresses {
 		if slices.ContainsFunc(from.Addresses[:i], func(a netip.Addr) bool { return a.Is4() == src.Is4() }) {
@@ -158,13 +158,13 @@ func (m *Matrix) Between(from, to *End, p Port) []Cell {
 }
 
 // distinctReplicas returns the source and destination IP for traffic from the IP a to itself. If either endpoint has a
-// second replica (End.Twin), the replica's IP replaces a on that side.
-func distinctReplicas(from, to *End, a netip.Addr) (src, dst netip.Addr) {
-	if twin, ok := firstOfFamily(to.Twin, a); ok {
-		return a, twin
+// second replica (Endpoint.ReplicaAddresses), the replica's IP replaces a on that side.
+func distinctReplicas(from, to *Endpoint, a netip.Addr) (src, dst netip.Addr) {
+	if replica, ok := firstOfFamily(to.ReplicaAddresses, a); ok {
+		return a, replica
 	}
-	if twin, ok := firstOfFamily(from.Twin, a); ok {
-		return twin, a
+	if replica, ok := firstOfFamily(from.ReplicaAddresses, a); ok {
+		return replica, a
 	}
 	return a, a
 }
@@ -192,7 +192,7 @@ func firstOfFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
 	return all[i], true
 }
 
-func (m *Matrix) newCell(from, to *End, f policy.Flow) Cell {
+func (m *Matrix) newCell(from, to *Endpoint, f policy.Flow) Cell {
 	src, dst := m.lookupAddr(f.Source), m.lookupAddr(f.Destination)
 	f.Untracked = policy.IsNodeLocal(f.Destination) && f.Port == policy.DNSPort // assume NodeLocal DNSCache
 	v := m.cachedVerdict(src, dst, f, to.domain)

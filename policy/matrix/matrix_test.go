@@ -27,13 +27,13 @@ func addEdgeCases(r *rand.Rand, c *policy.Cluster) {
 	randomPod := func() *identity.Pod { return &c.Pods[r.IntN(len(c.Pods))] }
 	switch r.IntN(8) {
 	case 0:
-		randomPod().Addresses = append(randomPod().Addresses, c.Nodes[0].Mesh...)
+		randomPod().Addresses = append(randomPod().Addresses, c.Nodes[0].MeshIPs...)
 	case 1:
 		randomPod().Addresses = append(randomPod().Addresses, c.Nodes[1].Addresses[0])
 	case 2:
 		randomPod().Namespace = "unknown"
 	case 3:
-		c.Nodes[1].Mesh = c.Nodes[0].Mesh
+		c.Nodes[1].MeshIPs = c.Nodes[0].MeshIPs
 	case 4:
 		c.Nodes[1].PodCIDRs = c.Nodes[0].PodCIDRs
 	}
@@ -61,19 +61,19 @@ func maybeMakeClusterPolicy(r *rand.Rand, p *policy.Policy) {
 }
 
 // allEndpoints returns an endpoint for each pod and node IP of c, and for a few other IPs.
-func allEndpoints(c policy.Cluster) []matrix.End {
-	var out []matrix.End
+func allEndpoints(c policy.Cluster) []matrix.Endpoint {
+	var out []matrix.Endpoint
 	for _, p := range c.Pods {
-		out = append(out, matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses})
+		out = append(out, matrix.Endpoint{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses})
 	}
 	address := func(all ...netip.Addr) {
 		for _, a := range all {
-			out = append(out, matrix.End{Name: a.String(), Addresses: []netip.Addr{a}})
+			out = append(out, matrix.Endpoint{Name: a.String(), Addresses: []netip.Addr{a}})
 		}
 	}
 	for _, n := range c.Nodes {
 		address(n.Addresses...)
-		address(n.Mesh...)
+		address(n.MeshIPs...)
 	}
 	address(netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("203.0.113.130"), netip.MustParseAddr("10.244.1.24"), netip.MustParseAddr(random.NodeLocal), netip.MustParseAddr("2001:db8::7"))
 	return out
@@ -87,7 +87,7 @@ func TestMatrixAgreesWithReferenceEvaluator(t *testing.T) {
 	for seed := range testscale.Seeds(t, 60) {
 		r := random.New(seed)
 		c := random.Cluster(r)
-		c.Answers = nil
+		c.DNSAnswers = nil
 		addEdgeCases(r, &c)
 		all := allEndpoints(c)
 		m := matrix.New(c)
@@ -117,28 +117,28 @@ func TestMatrixAgreesWithReferenceEvaluator(t *testing.T) {
 // used only when the endpoint is both source and destination.
 func TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas(t *testing.T) {
 	addr := netip.MustParseAddr
-	web := matrix.End{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, Twin: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
-	db := matrix.End{Name: "a/db", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.3")}}
+	web := matrix.Endpoint{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, ReplicaAddresses: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
+	db := matrix.Endpoint{Name: "a/db", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.3")}}
 	c := policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "a"}},
 		Pods: []identity.Pod{
-			{Namespace: "a", Name: "web", Addresses: web.Addresses}, {Namespace: "a", Name: "web (another)", Addresses: web.Twin}, {Namespace: "a", Name: "db", Addresses: db.Addresses},
+			{Namespace: "a", Name: "web", Addresses: web.Addresses}, {Namespace: "a", Name: "web (another)", Addresses: web.ReplicaAddresses}, {Namespace: "a", Name: "db", Addresses: db.Addresses},
 		},
 		Policies: []policy.Policy{{Namespace: "a", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}}},
 	}
 	one, other := web, web
-	one.Twin = nil
-	other.Addresses = web.Twin
-	other.Twin = nil
+	one.ReplicaAddresses = nil
+	other.Addresses = web.ReplicaAddresses
+	other.ReplicaAddresses = nil
 	for _, tt := range []struct {
-		from, to matrix.End
+		from, to matrix.Endpoint
 		flow     string
 		allowed  bool
 	}{
 		{web, web, "10.0.0.1 10.0.0.2", false}, {web, db, "10.0.0.1 10.0.0.3", false}, {db, web, "10.0.0.3 10.0.0.1", false}, {db, db, "10.0.0.3 10.0.0.3", true},
 		{one, web, "10.0.0.1 10.0.0.2", false}, {web, one, "10.0.0.2 10.0.0.1", false}, {one, one, "10.0.0.1 10.0.0.1", true}, {other, web, "10.0.0.2 10.0.0.1", false},
 	} {
-		cells := matrix.New(c).Between(&tt.from, &tt.to, matrix.Port{Protocol: identity.TCP, Number: 80})
+		cells := matrix.New(c).PairCells(&tt.from, &tt.to, matrix.Port{Protocol: identity.TCP, Number: 80})
 		if flow := fmt.Sprint(cells[0].Flow.Source, " ", cells[0].Flow.Destination); len(cells) != 1 || flow != tt.flow || cells[0].Allowed != tt.allowed {
 			t.Errorf("%s to %s: %s %v, want %s %v", tt.from.Name, tt.to.Name, flow, cells[0].Allowed, tt.flow, tt.allowed)
 		}
@@ -154,11 +154,11 @@ func TestGroupMembersHaveEqualConnectivity(t *testing.T) {
 		r := random.New(seed)
 		c := random.Replicated(r)
 		m, all := matrix.New(c), allEndpoints(c)
-		for _, others := range [][]matrix.End{all, all[:len(c.Pods)]} {
+		for _, others := range [][]matrix.Endpoint{all, all[:len(c.Pods)]} {
 			for _, g := range m.Groups(all, others) {
-				for i := range g.Ends[1:] {
+				for i := range g.Endpoints[1:] {
 					grouped++
-					checkSameConnectivity(t, m, [2]*matrix.End{&g.Ends[0], &g.Ends[i+1]}, others, port)
+					checkSameConnectivity(t, m, [2]*matrix.Endpoint{&g.Endpoints[0], &g.Endpoints[i+1]}, others, port)
 				}
 			}
 		}
@@ -168,16 +168,16 @@ func TestGroupMembersHaveEqualConnectivity(t *testing.T) {
 	}
 }
 
-func checkSameConnectivity(t *testing.T, m *matrix.Matrix, pair [2]*matrix.End, others []matrix.End, port matrix.Port) {
+func checkSameConnectivity(t *testing.T, m *matrix.Matrix, pair [2]*matrix.Endpoint, others []matrix.Endpoint, port matrix.Port) {
 	t.Helper()
 	for i := range others {
 		other := &others[i]
 		if shareIPOrPod(m, other, pair[0]) || shareIPOrPod(m, other, pair[1]) {
 			continue
 		}
-		for _, direction := range []func(e *matrix.End) []matrix.Cell{
-			func(e *matrix.End) []matrix.Cell { return m.Between(e, other, port) },
-			func(e *matrix.End) []matrix.Cell { return m.Between(other, e, port) },
+		for _, direction := range []func(e *matrix.Endpoint) []matrix.Cell{
+			func(e *matrix.Endpoint) []matrix.Cell { return m.PairCells(e, other, port) },
+			func(e *matrix.Endpoint) []matrix.Cell { return m.PairCells(other, e, port) },
 		} {
 			a, b := direction(pair[0]), direction(pair[1])
 			if !slices.EqualFunc(a, b, func(a, b matrix.Cell) bool { return a.Allowed == b.Allowed && a.Family == b.Family }) {
@@ -188,7 +188,7 @@ func checkSameConnectivity(t *testing.T, m *matrix.Matrix, pair [2]*matrix.End, 
 }
 
 // shareIPOrPod reports whether two endpoints have an IP in common, or IPs of the same pod.
-func shareIPOrPod(m *matrix.Matrix, a, b *matrix.End) bool {
+func shareIPOrPod(m *matrix.Matrix, a, b *matrix.Endpoint) bool {
 	for _, x := range a.Addresses {
 		for _, y := range b.Addresses {
 			p, isPod := m.Owner(x)
@@ -201,10 +201,10 @@ func shareIPOrPod(m *matrix.Matrix, a, b *matrix.End) bool {
 }
 
 func TestGroupIsNamedByCommonPrefix(t *testing.T) {
-	end := func(namespace, name, app string, i int) matrix.End {
-		return matrix.End{Name: namespace + "/" + name, Namespace: namespace, Labels: map[string]string{"app": app}, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})}}
+	end := func(namespace, name, app string, i int) matrix.Endpoint {
+		return matrix.Endpoint{Name: namespace + "/" + name, Namespace: namespace, Labels: map[string]string{"app": app}, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})}}
 	}
-	all := []matrix.End{end("a", "web-1", "web", 1), end("a", "web-2", "web", 2), end("a", "db", "db", 3), end("b", "web-1", "web", 4), end("b", "x", "web", 5)}
+	all := []matrix.Endpoint{end("a", "web-1", "web", 1), end("a", "web-2", "web", 2), end("a", "db", "db", 3), end("b", "web-1", "web", 4), end("b", "x", "web", 5)}
 	var c policy.Cluster
 	for _, e := range all {
 		c.Pods = append(c.Pods, identity.Pod{Namespace: e.Namespace, Name: e.Name[2:], Labels: e.Labels, Addresses: e.Addresses})
@@ -212,7 +212,7 @@ func TestGroupIsNamedByCommonPrefix(t *testing.T) {
 	c.Namespaces = []identity.Namespace{{Name: "a"}, {Name: "b"}}
 	var got []string
 	for _, g := range matrix.New(c).Groups(all, all) {
-		got = append(got, fmt.Sprint(g.Name, len(g.Ends)))
+		got = append(got, fmt.Sprint(g.Name, len(g.Endpoints)))
 	}
 	if diff := cmp.Diff([]string{"a/web-*2", "a/db1", "b/*2"}, got); diff != "" {
 		t.Error(diff)
@@ -246,7 +246,7 @@ func TestParsePortDefaultsToTCPAndRejectsInvalid(t *testing.T) {
 
 // largeCluster returns a cluster with 1,000 policies and 10,000 pods, which have 500 distinct combinations of namespace
 // and labels.
-func largeCluster(t testing.TB) (policy.Cluster, []matrix.End) {
+func largeCluster(t testing.TB) (policy.Cluster, []matrix.Endpoint) {
 	t.Helper()
 	selector := func(app int) labels.Selector {
 		return labels.SelectorFromSet(labels.Set{"app": fmt.Sprint("app", app)})
@@ -273,7 +273,7 @@ func largeCluster(t testing.TB) (policy.Cluster, []matrix.End) {
 // BenchmarkMatrix evaluates 10,000 source pods against the 200 pods of one namespace.
 func BenchmarkMatrix(b *testing.B) {
 	c, all := largeCluster(b)
-	to := slices.DeleteFunc(slices.Clone(all), func(e matrix.End) bool { return e.Namespace != "ns7" })
+	to := slices.DeleteFunc(slices.Clone(all), func(e matrix.Endpoint) bool { return e.Namespace != "ns7" })
 	port := []matrix.Port{{Protocol: identity.TCP, Number: 80}}
 	for b.Loop() {
 		n := 0

@@ -32,8 +32,8 @@ func (m *Matrix) PortTable(ports []Port) *PortTable {
 	return t
 }
 
-// Between sets allowed and denied to the ports for which [Matrix.Between] returns a single cell with that verdict.
-func (t *PortTable) Between(from, to *End, allowed, denied *big.Int) {
+// PairVerdicts sets allowed and denied to the ports for which [Matrix.PairCells] returns a single cell with that verdict.
+func (t *PortTable) PairVerdicts(from, to *Endpoint, allowed, denied *big.Int) {
 	allowed.Set(t.all)
 	denied.Set(t.all)
 	var both big.Int
@@ -63,20 +63,20 @@ func (t *PortTable) Between(from, to *End, allowed, denied *big.Int) {
 }
 
 // evaluateCells is Between for any two endpoints. It shares no results with other pairs.
-func (t *PortTable) evaluateCells(from, to *End, allowed, denied *big.Int) {
-	var ends []*addrInfo
-	for _, a := range slices.Concat(from.Addresses, from.Twin, to.Addresses, to.Twin) {
-		ends = append(ends, t.matrix.lookupAddr(a))
+func (t *PortTable) evaluateCells(from, to *Endpoint, allowed, denied *big.Int) {
+	var endpoints []*addrInfo
+	for _, a := range slices.Concat(from.Addresses, from.ReplicaAddresses, to.Addresses, to.ReplicaAddresses) {
+		endpoints = append(endpoints, t.matrix.lookupAddr(a))
 	}
 	for _, source := range from.Addresses {
 		for _, destination := range to.Addresses {
-			ends = append(ends, t.matrix.lookupAddr(t.matrix.cluster.Shown(source, destination)))
+			endpoints = append(endpoints, t.matrix.lookupAddr(t.matrix.cluster.ObservedSource(source, destination)))
 		}
 	}
 	allowed.SetInt64(0)
 	denied.SetInt64(0)
-	for _, class := range t.portClasses(ends...) {
-		switch cells := t.matrix.Between(from, to, t.ports[class.TrailingZeroBits()]); {
+	for _, class := range t.portClasses(endpoints...) {
+		switch cells := t.matrix.PairCells(from, to, t.ports[class.TrailingZeroBits()]); {
 		case len(cells) != 1:
 		case cells[0].Allowed:
 			allowed.Or(allowed, class)
@@ -124,11 +124,11 @@ func (t *PortTable) appendDecisionKey(key []byte, d policy.Direction, src, dst *
 	key = binary.AppendUvarint(append(key, byte(d)), uint64(subject.classID))
 	for _, i := range subject.policyIndexes {
 		p := &t.matrix.cluster.Policies[i]
-		if p.In(d) == nil {
+		if p.RulesFor(d) == nil {
 			continue
 		}
-		for _, rule := range *p.In(d) {
-			if !rule.AllPeers && !slices.ContainsFunc(rule.Peers, func(q policy.Peer) bool { return peer.isPodOf(q, p.Namespace) }) {
+		for _, rule := range *p.RulesFor(d) {
+			if !rule.AllPeers && !slices.ContainsFunc(rule.Peers, func(q policy.Peer) bool { return peer.matchesPeer(q, p.Namespace) }) {
 				key = append(key, '-')
 				continue
 			}
@@ -147,7 +147,7 @@ func (t *PortTable) appendDecisionKey(key []byte, d policy.Direction, src, dst *
 }
 
 // portClasses partitions the ports into sets that the policies of the given ends do not distinguish.
-func (t *PortTable) portClasses(ends ...*addrInfo) (classes []*big.Int) {
+func (t *PortTable) portClasses(endpoints ...*addrInfo) (classes []*big.Int) {
 	ranges := map[policy.Port]bool{}
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 		ranges[policy.Port{Protocol: p, Last: math.MaxUint16}] = true // a named port of an unknown pod may be any of these
@@ -159,7 +159,7 @@ func (t *PortTable) portClasses(ends ...*addrInfo) (classes []*big.Int) {
 	for _, endpoint := range t.matrix.cluster.APIServer {
 		addSingle(identity.TCP, endpoint.Port())
 	}
-	for _, end := range ends {
+	for _, end := range endpoints {
 		if end.pod == nil {
 			continue
 		}

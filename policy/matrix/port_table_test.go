@@ -14,10 +14,10 @@ func TestPortTableAgreesWithCells(t *testing.T) {
 	for seed := range testscale.Seeds(t, 20) {
 		r := random.New(seed)
 		c := random.Cluster(r)
-		c.Answers = nil
+		c.DNSAnswers = nil
 		addEdgeCases(r, &c)
-		ends := append(allEndpoints(c), matrix.APIServerEnd(c), matrix.DomainEnd("example.com"))
-		ends[0].Twin = ends[1].Addresses
+		endpoints := append(allEndpoints(c), matrix.APIServerEndpoint(c), matrix.DomainEndpoint("example.com"))
+		endpoints[0].ReplicaAddresses = endpoints[1].Addresses
 		ports := matrix.Ports(c)
 		for _, number := range []uint16{1, 443, 6443} {
 			ports = append(ports, matrix.Port{Protocol: identity.TCP, Number: number})
@@ -25,12 +25,12 @@ func TestPortTableAgreesWithCells(t *testing.T) {
 		m := matrix.New(c)
 		table := m.PortTable(ports)
 		var allowed, denied big.Int
-		for _, from := range ends {
-			for _, to := range ends {
-				table.Between(&from, &to, &allowed, &denied)
+		for _, from := range endpoints {
+			for _, to := range endpoints {
+				table.PairVerdicts(&from, &to, &allowed, &denied)
 				for i, port := range ports {
 					var want [2]bool
-					if cells := m.Between(&from, &to, port); len(cells) == 1 {
+					if cells := m.PairCells(&from, &to, port); len(cells) == 1 {
 						want = [2]bool{cells[0].Allowed, !cells[0].Allowed}
 					}
 					if got := [2]bool{allowed.Bit(i) == 1, denied.Bit(i) == 1}; got != want {

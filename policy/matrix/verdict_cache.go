@@ -56,7 +56,7 @@ func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow, resolved polic
 		c.Nodes, c.APIServer = m.relevantNodes(f), m.cluster.APIServer
 	}
 	if resolved != "" && src.pod != nil {
-		c.Answers = []policy.Answer{{Pod: c.Pods[0].Key(), Name: resolved, Address: f.Destination}}
+		c.DNSAnswers = []policy.DNSAnswer{{Pod: c.Pods[0].Key(), Name: resolved, Address: f.Destination}}
 	}
 	v := policy.Decide(c, f)
 	if len(m.verdictCache) >= m.maxCacheEntries {
@@ -84,9 +84,9 @@ func (m *Matrix) minimalCluster(src, dst *addrInfo, f policy.Flow) policy.Cluste
 		add(src, sourcePlaceholder, f.Source)
 		add(dst, destinationPlaceholder, f.Destination)
 	}
-	which := slices.Concat(src.policyIndexes, dst.policyIndexes)
-	slices.Sort(which)
-	for _, i := range slices.Compact(which) {
+	indexes := slices.Concat(src.policyIndexes, dst.policyIndexes)
+	slices.Sort(indexes)
+	for _, i := range slices.Compact(indexes) {
 		c.Policies = append(c.Policies, m.cluster.Policies[i])
 	}
 	return c
@@ -97,11 +97,11 @@ func (m *Matrix) minimalCluster(src, dst *addrInfo, f policy.Flow) policy.Cluste
 func (m *Matrix) relevantNodes(f policy.Flow) []policy.Node {
 	relevantIPs := map[netip.Addr]bool{f.Source: true, f.Destination: true}
 	has := func(n policy.Node) bool {
-		return slices.ContainsFunc(n.All(), func(a netip.Addr) bool { return relevantIPs[a] })
+		return slices.ContainsFunc(n.AllIPs(), func(a netip.Addr) bool { return relevantIPs[a] })
 	}
 	for _, n := range m.cluster.Nodes {
 		if slices.Contains(n.Addresses, f.Source) {
-			for _, a := range n.Mesh {
+			for _, a := range n.MeshIPs {
 				relevantIPs[a] = true
 			}
 		}

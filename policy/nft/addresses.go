@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Addresses returns the IPs in the named sets, whose keys must be single IP addresses. For a dynamic set, each IP maps
+// ReadSetIPs returns the IPs in the named sets, whose keys must be single IP addresses. For a dynamic set, each IP maps
 // to the time since a rule last refreshed its element. A set that does not exist is treated as empty.
-func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration, err error) {
+func ReadSetIPs(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration, err error) {
 	o := newOptions(opts)
 	s, err := dial(o.namespaceFD)
 	if err != nil {
@@ -31,7 +31,7 @@ func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration
 			for element := range m.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
 				fields := nfnetlink.Attributes(element.Value)
 				if addr, ok := netip.AddrFromSlice(fields.DataValue(unix.NFTA_SET_ELEM_KEY)); ok {
-					ages[addr] = ruleset.ActiveFor - time.Duration(fields.Uint64(unix.NFTA_SET_ELEM_EXPIRATION))*time.Millisecond
+					ages[addr] = ruleset.DynamicSetTimeout - time.Duration(fields.Uint64(unix.NFTA_SET_ELEM_EXPIRATION))*time.Millisecond
 				}
 			}
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// CanMark returns an error if the kernel does not support conntrack marks in nftables rules.
-func CanMark() error {
+// CheckConntrackMarks returns an error if the kernel does not support conntrack marks in nftables rules.
+func CheckConntrackMarks() error {
 	if err := probeExpr(&expr.Ct{Key: expr.CtKeyMARK, Register: firstRegister}); err != nil {
 		return fmt.Errorf("conntrack marks are unavailable (kernel option CONFIG_NF_CONNTRACK_MARK): %w", err)
 	}

@@ -1,5 +1,5 @@
 // Package nft reads, writes and watches the nftables table inet kith, with which the kernel enforces policy. With
-// the option Named, it does the same for another table, such as that of the node firewall.
+// the option WithTableName, it does the same for another table, such as that of the node firewall.
 //
 // Read returns the kernel's table as a ruleset.Ruleset, so that ruleset.Diff can compare it with the desired one. Apply
 // writes the resulting ruleset.Transaction. Watch signals when another process has changed the table.

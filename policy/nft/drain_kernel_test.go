@@ -26,7 +26,7 @@ func TestDrainWaitsWhereMembarrierDoesNot(t *testing.T) {
 		drain := func(results testsyscall.Results) (err error) {
 			testsyscall.With(t, results, func() {
 				limitCPUs(t, kernel.maxCPUs)
-				kithtest.Inside(t, ns, func() { err = Drain() })
+				kithtest.InNamespace(t, ns, func() { err = Drain() })
 			})
 			return err
 		}

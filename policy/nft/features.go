@@ -31,7 +31,7 @@ func kernelRequirements() []kernelRequirement {
 		{"CONFIG_NFT_NAT (modules nft_nat, nft_chain_nat)", ruleProbe(nat, loadField(ruleset.IPSource, firstRegister), natExpr(expr.NATTypeSourceNAT, unix.NFPROTO_IPV4))},
 		{"CONFIG_NFT_MASQ (module nft_masq)", ruleProbe(plain, &expr.Masq{})},
 		{"sets of concatenated ranges (Linux 5.6 or newer)", func(conn *nftables.Conn, table *nftables.Table) error {
-			set, err := encodeSet(table, ruleset.SpecOf(ruleset.SetHome4))
+			set, err := encodeSet(table, ruleset.SpecOf(ruleset.SetSameNode4))
 			if err != nil {
 				return err
 			}
@@ -51,13 +51,13 @@ func ruleProbe(chain nftables.Chain, exprs ...expr.Any) featureProbe {
 // runProbes returns an error if the kernel rejects a table with the objects of all probes.
 func (s *socket) runProbes(all ...featureProbe) error {
 	var encoding error
-	refused := s.dryRun(func(conn *nftables.Conn) {
+	rejected := s.dryRun(func(conn *nftables.Conn) {
 		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "kith_probe"})
 		for _, p := range all {
 			encoding = errors.Join(encoding, p(conn, table))
 		}
 	})
-	return errors.Join(encoding, refused)
+	return errors.Join(encoding, rejected)
 }
 
 // checkRequirements returns one error that names every requirement the kernel does not meet, or nil.
@@ -93,18 +93,18 @@ func missingFeatureError(features string, cause error) error {
 	return fmt.Errorf("the kernel lacks %s; load the modules on the host, or use a kernel that has these features: %w", features, cause)
 }
 
-// Unsupported returns the optional expressions that the kernel refuses. Recent kernels do not let rules change packet
+// UnsupportedExprs returns the optional expressions that the kernel refuses. Recent kernels do not let rules change packet
 // headers in a user namespace (rootless kind, LXC).
-func (t *Table) Unsupported() []ruleset.Expr {
-	var refused []ruleset.Expr
-	for _, e := range []ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}, ruleset.SourceToServer{Field: ruleset.IPSource}} {
+func (t *Table) UnsupportedExprs() []ruleset.Expr {
+	var rejected []ruleset.Expr
+	for _, e := range []ruleset.Expr{ruleset.SetDontFragment{}, ruleset.ClampMSS{}, ruleset.SourceToServer{Field: ruleset.IPSource}} {
 		exprs, err := encodeExprs(ruleset.Rule{Exprs: []ruleset.Expr{e}}, nil)
 		if err != nil || t.readSocket.runProbes(ruleProbe(nftables.Chain{Name: "optional"}, withPlaceholders(exprs)...)) != nil {
-			refused = append(refused, e)
+			rejected = append(rejected, e)
 		}
 	}
 	if !rejectsBeforeRouting() || t.readSocket.runProbes(ruleProbe(nftables.Chain{Name: "optional"}, unroutableExprs()...)) != nil {
-		refused = append(refused, ruleset.Unroutable{})
+		rejected = append(rejected, ruleset.Unroutable{})
 	}
-	return refused
+	return rejected
 }

@@ -22,8 +22,8 @@ import (
 // supports all optional expressions.
 func TestLargeTableLoadsInUserNamespace(t *testing.T) {
 	if !nfttest.InUserNamespace(t) {
-		if refused := openTable(t, kithtest.NewNamespace(t)).Unsupported(); len(refused) > 0 {
-			t.Errorf("unsupported outside a user namespace: %v", refused)
+		if rejected := openTable(t, kithtest.NewNamespace(t)).UnsupportedExprs(); len(rejected) > 0 {
+			t.Errorf("unsupported outside a user namespace: %v", rejected)
 		}
 		return
 	}
@@ -54,8 +54,8 @@ func rulesetWithManyRules() ruleset.Ruleset {
 // TestAllMissingKernelFeaturesAreReportedInOneError checks that one error names every rejected feature and no other. A
 // lookup in a nonexistent set stands in for a missing module: the kernel returns ENOENT for both.
 func TestAllMissingKernelFeaturesAreReportedInOneError(t *testing.T) {
-	refused := ruleProbe(nftables.Chain{Name: "plain"}, &expr.Lookup{SourceRegister: firstRegister, SetName: "missing"})
-	err := openTable(t, kithtest.NewNamespace(t)).readSocket.checkRequirements(append(kernelRequirements(), kernelRequirement{"CONFIG_A", refused}, kernelRequirement{"CONFIG_B", refused}))
+	rejected := ruleProbe(nftables.Chain{Name: "plain"}, &expr.Lookup{SourceRegister: firstRegister, SetName: "missing"})
+	err := openTable(t, kithtest.NewNamespace(t)).readSocket.checkRequirements(append(kernelRequirements(), kernelRequirement{"CONFIG_A", rejected}, kernelRequirement{"CONFIG_B", rejected}))
 	if err == nil || !strings.HasPrefix(err.Error(), "the kernel lacks CONFIG_A, CONFIG_B; ") {
 		t.Errorf("got %v", err)
 	}

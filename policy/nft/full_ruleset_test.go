@@ -51,8 +51,8 @@ func addAllSetTypes(r ruleset.Ruleset) {
 	putSet(r, "in_1_any.1", setShape{key: keyTypes{class}}, exactKey("\x89\xab\xcd\xef"), ruleset.Value{})
 	putSet(r, "ways_1", setShape{key: keyTypes{port, proto}, data: ruleset.TypeVerdict, interval: true},
 		ruleset.Key{Low: exactKey("\x00\x50", "\x06").Low, High: exactKey("\x00\x5a", "\x06").Low}, ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "empty"}})
-	pairs4 := ruleset.SetSpec{Name: "dns4_www.example.com", Key: keyTypes{ip4, ip4}, Learned: true}
-	pairs6 := ruleset.SetSpec{Name: "active6_.a_b.example.com", Key: keyTypes{ip6, ip6}, Learned: true}
+	pairs4 := ruleset.SetSpec{Name: "dns4_www.example.com", Key: keyTypes{ip4, ip4}, Dynamic: true}
+	pairs6 := ruleset.SetSpec{Name: "active6_.a_b.example.com", Key: keyTypes{ip6, ip6}, Dynamic: true}
 	for _, s := range []ruleset.SetSpec{pairs4, pairs6} {
 		r.Sets[s.Name] = &ruleset.Set{SetSpec: s, Elements: map[ruleset.Key]ruleset.Value{}}
 	}
@@ -69,7 +69,7 @@ func addAllExprTypes(r ruleset.Ruleset) {
 	goTo := ruleset.Verdict{Kind: ruleset.Goto, Chain: "allowed"}
 	subject := f{ruleset.Priority, ruleset.L4Proto, ruleset.DestinationPort}
 	answer := f{ruleset.Priority, ruleset.L4Proto, ruleset.SourcePort}
-	putChain(r, "allowed", nil, exprList{ruleset.PriorityNone{}})
+	putChain(r, "allowed", nil, exprList{ruleset.ClearPriority{}})
 	putChain(r, "empty", nil)
 	putChain(r, "rewrite", nil, exprList{ruleset.SourceToServer{Field: ruleset.IPSource}}, exprList{ruleset.SourceToServer{Field: ruleset.IP6Source}})
 	putChain(r, "names", nil,
@@ -79,9 +79,9 @@ func addAllExprTypes(r ruleset.Ruleset) {
 			ruleset.Update{Fields: f{ruleset.OriginalSource6, ruleset.ReplySource6}, Set: "active6_.a_b.example.com"}, accept},
 	)
 	putChain(r, "in_1", nil,
-		exprList{ruleset.PriorityNone{}},
-		exprList{ruleset.PriorityMap{Field: ruleset.OriginalSource, Map: "identity4"}},
-		exprList{ruleset.PriorityMap{Field: ruleset.OriginalSource6, Map: "identity6"}},
+		exprList{ruleset.ClearPriority{}},
+		exprList{ruleset.SetPriorityFromMap{Field: ruleset.OriginalSource, Map: "identity4"}},
+		exprList{ruleset.SetPriorityFromMap{Field: ruleset.OriginalSource6, Map: "identity6"}},
 		exprList{ruleset.Lookup{Fields: f{ruleset.Priority}, Set: "in_1_any"}, goTo},
 		exprList{ruleset.Direction{Of: ruleset.Original}, ruleset.Lookup{Fields: subject, Set: "in_1_port"}, goTo},
 		exprList{ruleset.Direction{Of: ruleset.Reply}, ruleset.Lookup{Fields: answer, Set: "in_1_port"}, goTo},
@@ -94,17 +94,17 @@ func addAllExprTypes(r ruleset.Ruleset) {
 		exprList{ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 1}, goTo},
 		exprList{ruleset.State{States: ruleset.StateRelated}, ruleset.ICMPType{Protocol: 1, Type: 3}, goTo},
 		exprList{ruleset.State{States: ruleset.StateRelated}, ruleset.ICMPType{Protocol: 58, Type: 2}, goTo},
-		exprList{ruleset.Translated{}, ruleset.Counter{}, drop},
-		exprList{ruleset.PriorityIsNone{}, ruleset.Lookup{Fields: f{ruleset.Priority}, Set: "in_1_any"}, ruleset.PriorityUnknown{}},
+		exprList{ruleset.HasDNAT{}, ruleset.Counter{}, drop},
+		exprList{ruleset.PriorityIsZero{}, ruleset.Lookup{Fields: f{ruleset.Priority}, Set: "in_1_any"}, ruleset.SetPriorityUnknown{}},
 		exprList{ruleset.ResetFlag{}, accept},
 		exprList{ruleset.Protocol{Number: 6}, ruleset.Lookup{Fields: f{ruleset.IPSource}, Set: "subjects4"}, ruleset.Counter{}, ruleset.Reset{}},
-		exprList{ruleset.Before{Second: 1766246400}, goTo},
+		exprList{ruleset.TimeBefore{Second: 1766246400}, goTo},
 		exprList{ruleset.SetArrived{}},
 		exprList{ruleset.ToLoopback{}, drop},
 		exprList{ruleset.Arrived{}, accept},
-		exprList{ruleset.Unconfirmed{}, ruleset.Beyond{PerSecond: 32, Burst: 64}, ruleset.Counter{}, drop},
-		exprList{ruleset.Report{Note: "egress", PerSecond: 100, Burst: 200}},
-		exprList{ruleset.Report{Note: "ingress", PerSecond: 10, Burst: 5}, ruleset.Counter{}, drop},
+		exprList{ruleset.Unconfirmed{}, ruleset.OverRate{PerSecond: 32, Burst: 64}, ruleset.Counter{}, drop},
+		exprList{ruleset.Log{Prefix: "egress", PerSecond: 100, Burst: 200}},
+		exprList{ruleset.Log{Prefix: "ingress", PerSecond: 10, Burst: 5}, ruleset.Counter{}, drop},
 		exprList{ruleset.ConnMark{Mask: 0x01ffffff}, ruleset.SetConnMark{Value: 0x84000000}},
 		exprList{ruleset.ConnMark{Mask: 0xffffffff, Value: 0x86000000}, accept},
 		exprList{ruleset.Mark{Mask: 0x4b000000, Value: 0x4a000000}, ruleset.SetMark{Mask: 0x4b000000, Value: 0x4b000000}},
@@ -115,7 +115,7 @@ func addAllExprTypes(r ruleset.Ruleset) {
 	r.Chains["in_1"].Rules[0].Comment = strings.Repeat("x", maxCommentLen)
 	putChain(r, "forward", &ruleset.Hook{Type: "filter", Name: "forward", Priority: 0},
 		exprList{ruleset.ClampMSS{}},
-		exprList{ruleset.SYNFlag{}, ruleset.Untranslated{}, ruleset.Mark{Mask: ruleset.ArrivedBit}, accept},
+		exprList{ruleset.SYNFlag{}, ruleset.NoDNAT{}, ruleset.Mark{Mask: ruleset.ArrivedBit}, accept},
 		exprList{ruleset.ECT1{}, ruleset.NotFromLoopback{}, ruleset.ToEthernet{}, accept},
 		exprList{ruleset.Protocol{Number: 17}, ruleset.PortIs{Field: ruleset.SourcePort, Number: 0x0304}, accept},
 		exprList{ruleset.Protocol{Number: 17}, ruleset.PortIs{Field: ruleset.DestinationPort, Number: 1}, accept},
@@ -143,13 +143,13 @@ func addAllExprTypes(r ruleset.Ruleset) {
 		exprList{ruleset.Interface{Field: ruleset.OutInterface, Name: "kith-*"}, ruleset.Lookup{Fields: f{ruleset.OutInterface}, Op: ruleset.NotEqual, Set: "opened"}, drop},
 		exprList{ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "kith-*"}, ruleset.Lookup{Fields: f{ruleset.IP6Destination}, Set: "cluster6"}, drop},
 	)
-	putChain(r, "proved4_1500", nil, exprList{ruleset.Claims{Protocol: 1, Size: 1500}, ruleset.Counter{}, drop})
-	putChain(r, "proved6_1400", nil, exprList{ruleset.Claims{Protocol: 58, Size: 1400}, ruleset.Counter{}, drop})
+	putChain(r, "proved4_1500", nil, exprList{ruleset.MTUBelow{Protocol: 1, Size: 1500}, ruleset.Counter{}, drop})
+	putChain(r, "proved6_1400", nil, exprList{ruleset.MTUBelow{Protocol: 58, Size: 1400}, ruleset.Counter{}, drop})
 	putChain(r, "output", &ruleset.Hook{Type: "filter", Name: "output", Priority: 10},
 		exprList{ruleset.Protocol{Number: 1}, ruleset.Lookup{Fields: f{ruleset.Priority, ruleset.ConnProtocol, ruleset.ServerPort}, Set: "in_1_port"}, goTo},
 		exprList{ruleset.Protocol{Number: 58}, ruleset.Lookup{Fields: f{ruleset.ServerPort, ruleset.ConnProtocol}, Set: "ports_1"}, goTo},
 		exprList{ruleset.Protocol{Number: 1}, ruleset.VerdictMap{Fields: f{ruleset.ServerPort, ruleset.ConnProtocol}, Map: "ways_1"}},
-		exprList{ruleset.Lookup{Fields: f{ruleset.L4Proto, ruleset.SourcePort}, Set: "tunnels"}, ruleset.KeepWhole{}}, exprList{ruleset.NotWhole{}, ruleset.Counter{}}, exprList{ruleset.Counter{}})
+		exprList{ruleset.Lookup{Fields: f{ruleset.L4Proto, ruleset.SourcePort}, Set: "tunnels"}, ruleset.SetDontFragment{}}, exprList{ruleset.FragmentedProbe{}, ruleset.Counter{}}, exprList{ruleset.Counter{}})
 	putChain(r, "input", &ruleset.Hook{Type: "filter", Name: "input", Priority: -5},
 		exprList{ruleset.FragmentationNeeded{}, ruleset.Lookup{Fields: f{ruleset.QuotedDestination}, Set: "proved4_1500"}, ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1500"}},
 		exprList{ruleset.ICMPType{Protocol: 58, Type: 2}, ruleset.Lookup{Fields: f{ruleset.QuotedDestination6}, Set: "proved6_1400"}, ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved6_1400"}},

@@ -11,28 +11,28 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// CanLimit returns an error if the kernel does not support rate limits in nftables rules.
-func CanLimit() error {
+// CheckRateLimits returns an error if the kernel does not support rate limits in nftables rules.
+func CheckRateLimits() error {
 	if err := probeExpr(&expr.Limit{Type: expr.LimitTypePkts, Rate: 1, Unit: expr.LimitTimeSecond, Burst: 1, Over: true}); err != nil {
 		return fmt.Errorf("nftables rate limits are unavailable (kernel option CONFIG_NFT_LIMIT, module nft_limit): %w", err)
 	}
 	return nil
 }
 
-// CanReset returns an error if the kernel does not support rules that reject a packet with a TCP reset.
-func CanReset() error {
+// CheckTCPReset returns an error if the kernel does not support rules that reject a packet with a TCP reset.
+func CheckTCPReset() error {
 	if err := probeExpr(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}); err != nil {
 		return fmt.Errorf("nftables reject rules are unavailable (kernel option CONFIG_NFT_REJECT_INET, module nft_reject_inet): %w", err)
 	}
 	return nil
 }
 
-// CanReport returns an error if the kernel does not support rules that log packets to NFLOG.
-func CanReport() error {
-	if err := CanLimit(); err != nil {
+// CheckLogging returns an error if the kernel does not support rules that log packets to NFLOG.
+func CheckLogging() error {
+	if err := CheckRateLimits(); err != nil {
 		return err // every logging rule is rate-limited
 	}
-	if err := probeExpr(nflogExpr(ruleset.Report{Note: "probe"})); err != nil {
+	if err := probeExpr(nflogExpr(ruleset.Log{Prefix: "probe"})); err != nil {
 		return fmt.Errorf("packet logging is unavailable (kernel options CONFIG_NFT_LOG and CONFIG_NETFILTER_NETLINK_LOG, modules nft_log and nfnetlink_log): %w", err)
 	}
 	return nil

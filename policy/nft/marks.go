@@ -12,8 +12,8 @@ import (
 // connLabelBitmapBits is the size of the kernel's bitmap of conntrack labels (NF_CT_LABELS_MAX_SIZE).
 const connLabelBitmapBits = 128
 
-// CanLabel returns an error if the kernel does not support conntrack labels in nftables rules.
-func CanLabel() error {
+// CheckConntrackLabels returns an error if the kernel does not support conntrack labels in nftables rules.
+func CheckConntrackLabels() error {
 	if err := probeExpr(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}); err != nil {
 		return fmt.Errorf("conntrack labels are unavailable (kernel option CONFIG_NF_CONNTRACK_LABELS): %w", err)
 	}

@@ -75,7 +75,7 @@ func TestFeatureProbesCommitNothing(t *testing.T) {
 	table := openTable(t, ns)
 	before := kernelGeneration(t, table)
 	var limit, reset error
-	kithtest.Inside(t, ns, func() { limit, reset = CanLimit(), CanReset() })
+	kithtest.InNamespace(t, ns, func() { limit, reset = CheckRateLimits(), CheckTCPReset() })
 	if err := errors.Join(limit, reset); err != nil {
 		t.Error(err)
 	}
@@ -84,7 +84,7 @@ func TestFeatureProbesCommitNothing(t *testing.T) {
 		t.Errorf("got generation %d, want %d", after, before)
 	}
 	var unknown error
-	kithtest.Inside(t, ns, func() { unknown = probeExpr(&expr.Lookup{SourceRegister: 1, SetName: "missing"}) })
+	kithtest.InNamespace(t, ns, func() { unknown = probeExpr(&expr.Lookup{SourceRegister: 1, SetName: "missing"}) })
 	if unknown == nil {
 		t.Error("probing an invalid expression returned no error")
 	}

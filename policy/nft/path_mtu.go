@@ -27,19 +27,19 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchProtocol(unix.IPPROTO_ICMP)
 		w.add(&expr.Payload{Base: expr.PayloadBaseTransportHeader, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, icmpFragmentationNeeded))
-	case ruleset.Claims:
+	case ruleset.MTUBelow:
 		load, size := loadReportedMTU(e.Protocol), binary.BigEndian.AppendUint16(nil, e.Size)
 		if load.Len == 4 {
 			size = append([]byte{0, 0}, size...)
 		}
 		w.add(load, &expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: size})
-	case ruleset.NotWhole:
+	case ruleset.FragmentedProbe:
 		// Every received packet passes this test, so the comparison that nearly all of them fail precedes that of the
 		// family.
 		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: ipv4FlagsOffset, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, ipv4FirstFragment))
 		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchECT1()
-	case ruleset.KeepWhole:
+	case ruleset.SetDontFragment:
 		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchECT1()
 		w.add(
@@ -75,7 +75,7 @@ func (r *ruleReader) readPathMTUExpr() (ruleset.Expr, bool) {
 		return nil, false
 	}
 	if cmp, ok := r.peek(1).(*expr.Cmp); ok && cmp.Op == expr.CmpOpLt && len(cmp.Data) >= 2 {
-		e := ruleset.Claims{Protocol: unix.IPPROTO_ICMP, Size: binary.BigEndian.Uint16(cmp.Data[len(cmp.Data)-2:])}
+		e := ruleset.MTUBelow{Protocol: unix.IPPROTO_ICMP, Size: binary.BigEndian.Uint16(cmp.Data[len(cmp.Data)-2:])}
 		if load.Len == 4 {
 			e.Protocol = unix.IPPROTO_ICMPV6
 		}
@@ -88,11 +88,11 @@ func (r *ruleReader) readPathMTUExpr() (ruleset.Expr, bool) {
 			return ruleset.ECT1{}, true
 		}
 		r.skip(2)
-		return ruleset.KeepWhole{}, true
+		return ruleset.SetDontFragment{}, true
 	}
 	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == ipv4FlagsOffset {
 		r.skip(7)
-		return ruleset.NotWhole{}, true
+		return ruleset.FragmentedProbe{}, true
 	}
 	return nil, false
 }

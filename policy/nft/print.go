@@ -36,11 +36,11 @@ func PrintTable(ctx context.Context, w io.Writer, opts ...Option) error {
 	if _, err := io.WriteString(w, have.AsTable(r.table)); err != nil {
 		return err
 	}
-	counted, err := NewTally(opts...).Read()
+	counters, err := NewCounterReader(opts...).Read()
 	if err != nil {
 		return err
 	}
-	for _, c := range counted {
+	for _, c := range counters {
 		if _, err := fmt.Fprintf(w, "# chain %s, rule with sets %q: %d packets\n", c.Chain, c.Sets, c.Packets); err != nil {
 			return err
 		}

@@ -30,9 +30,9 @@ func OpenReader(opts ...Option) (*Reader, error) {
 // Close closes the netlink socket.
 func (r *Reader) Close() error { return r.socket.conn.Close() }
 
-// Look calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the last
+// WithView calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the last
 // call sees one consistent version of the table. A missing or dormant table appears to have no chains.
-func (r *Reader) Look(fn func(*View) error) error {
+func (r *Reader) WithView(fn func(*View) error) error {
 	const maxAttempts = 50
 	for range maxAttempts {
 		before, err := r.generation()
@@ -73,7 +73,7 @@ func (r *Reader) generation() (uint32, error) {
 	return 0, errors.New("read generation of nftables: the response has no generation ID")
 }
 
-// View gives access to the table during Reader.Look. It holds the base chains and the set specs, and fetches rules and
+// View gives access to the table during Reader.WithView. It holds the base chains and the set specs, and fetches rules and
 // elements on demand, so its cost does not grow with the size of the sets.
 type View struct {
 	socket     *socket
@@ -115,8 +115,10 @@ func (r *Reader) newView() (*View, error) {
 	return v, nil
 }
 
-// Bases returns the base chains, which are those attached to a netfilter hook.
-func (v *View) Bases() []ruleset.ChainSpec { return append([]ruleset.ChainSpec(nil), v.baseChains...) }
+// BaseChains returns the base chains, which are those attached to a netfilter hook.
+func (v *View) BaseChains() []ruleset.ChainSpec {
+	return append([]ruleset.ChainSpec(nil), v.baseChains...)
+}
 
 // Rules returns the rules of a chain. A rule that package ruleset cannot express is an error, because its effect is
 // unknown.
@@ -145,8 +147,8 @@ func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 	return s, ok && len(s.Key) > 0
 }
 
-// Find looks a key up in the kernel's set, and returns its value and whether it was found.
-func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+// Lookup looks a key up in the kernel's set, and returns its value and whether it was found.
+func (v *View) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	value, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_DATA_VALUE, Data: []byte(convertKeyByteOrder(set, key))}})
 	for _, typ := range []uint16{unix.NFTA_SET_ELEM_KEY, unix.NFTA_LIST_ELEM} {
 		if err == nil {
@@ -172,6 +174,6 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	return ruleset.Value{}, false, nil
 }
 
-// Full always returns false. Whether a dynamic set is full changes no verdict, and counting its elements would be
+// IsFull always returns false. Whether a dynamic set is full changes no verdict, and counting its elements would be
 // expensive.
-func (v *View) Full(string) bool { return false }
+func (v *View) IsFull(string) bool { return false }

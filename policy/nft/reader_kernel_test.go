@@ -42,12 +42,12 @@ func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
 		network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes, APIServer: c.APIServer}
 		for range 60 {
 			f := random.Flow(r, c)
-			passes, _, err := sim.Local(network, in.Attachments, sim.Whole(want)).Passes(f)
+			passes, _, err := sim.ForNode(network, in.Attachments, sim.MemoryTable(want)).IsDelivered(f)
 			if err != nil {
 				t.Fatal(err)
 			}
-			err = reader.Look(func(v *View) error {
-				got, by, err := sim.Local(network, in.Attachments, v).Passes(f)
+			err = reader.WithView(func(v *View) error {
+				got, by, err := sim.ForNode(network, in.Attachments, v).IsDelivered(f)
 				if err == nil && got != passes {
 					t.Errorf("seed %d: %v passes: %t (%s), as written %t\n%s", seed, f, got, by, passes, random.Describe(c))
 				}
@@ -60,13 +60,13 @@ func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
 	}
 }
 
-// TestReaderRetriesAfterConcurrentCommit checks that Reader.Look calls its callback again if the table changes during
+// TestReaderRetriesAfterConcurrentCommit checks that Reader.WithView calls its callback again if the table changes during
 // the callback, and that a missing table has no chains.
 func TestReaderRetriesAfterConcurrentCommit(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns), openReader(t, int(ns))
-	if err := reader.Look(func(v *View) error {
-		if n := len(v.Bases()); n != 0 {
+	if err := reader.WithView(func(v *View) error {
+		if n := len(v.BaseChains()); n != 0 {
 			t.Errorf("without a table there are %d chains", n)
 		}
 		return nil
@@ -74,7 +74,7 @@ func TestReaderRetriesAfterConcurrentCommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	looks := 0
-	if err := reader.Look(func(v *View) error {
+	if err := reader.WithView(func(v *View) error {
 		if looks++; looks == 1 {
 			nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))
 		}
@@ -91,7 +91,7 @@ func TestReadingUndecodableRuleReturnsError(t *testing.T) {
 	table, reader := openTable(t, ns, withoutOwner()), openReader(t, int(ns))
 	nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))
 	nfttest.RunNft(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
-	err := reader.Look(func(v *View) error { _, err := v.Rules("forward_egress"); return err })
+	err := reader.WithView(func(v *View) error { _, err := v.Rules("forward_egress"); return err })
 	if err == nil || !strings.Contains(err.Error(), "rule 0 of chain forward_egress was not written by this version of Kith") {
 		t.Error(err)
 	}
@@ -112,10 +112,13 @@ func BenchmarkLook(b *testing.B) {
 		b.Fatal(err)
 	}
 	network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes, APIServer: c.APIServer}
-	flow := policy.Flow{Source: in.Attachments[0].Addresses[0], Destination: c.Nodes[1].Mesh[0], Protocol: 6, Port: 80}
+	flow := policy.Flow{Source: in.Attachments[0].Addresses[0], Destination: c.Nodes[1].MeshIPs[0], Protocol: 6, Port: 80}
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := reader.Look(func(v *View) error { _, _, err := sim.Local(network, in.Attachments, v).Passes(flow); return err }); err != nil {
+		if err := reader.WithView(func(v *View) error {
+			_, _, err := sim.ForNode(network, in.Attachments, v).IsDelivered(flow)
+			return err
+		}); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -74,7 +74,7 @@ func TestOldNftToolDoesNotCrashOnTable(t *testing.T) {
 		t.Skip("NOT CHECKED here: set KITH_OLD_NFT to the path of nft 0.9.8")
 	}
 	ns := kithtest.NewNamespace(t)
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		if kithtest.IsLinuxBefore(t, 5, 12) {
 			t.Log("NOT CHECKED here: the DNS table requires Linux 5.12")
 			return
@@ -84,7 +84,7 @@ func TestOldNftToolDoesNotCrashOnTable(t *testing.T) {
 		t.Cleanup(func() { dnsTable.Close() })
 	})
 	proved := compile.NewCompiler()
-	proved.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("192.0.2.2"), Size: 1500}, {Address: netip.MustParseAddr("2001:db8::2"), Size: 1400}})
+	proved.SetConfirmedMTUs([]ruleset.ConfirmedMTU{{Address: netip.MustParseAddr("192.0.2.2"), Size: 1500}, {Address: netip.MustParseAddr("2001:db8::2"), Size: 1400}})
 	all := []ruleset.Ruleset{proved.Ruleset(), fullRuleset()}
 	for _, name := range []string{"domains", "tiers", "ranges", "blocks", "named-port"} {
 		all = append(all, loadGoldenRuleset(t, name))

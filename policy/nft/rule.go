@@ -107,11 +107,11 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.add(loadField(e.Field, firstRegister), compareExpr(e.Op, encodeInterfaceName(e.Name)))
 	case ruleset.State:
 		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, maskExpr(nativeEndian32(uint32(e.States))), compareExpr(ruleset.NotEqual, nativeEndian32(0)))
-	case ruleset.Translated:
+	case ruleset.HasDNAT:
 		w.matchConnStatus(ctStatusDNAT, ruleset.NotEqual)
 	case ruleset.InPrefix, ruleset.PortIs, ruleset.SYNFlag, ruleset.ECT1, ruleset.NotFromLoopback, ruleset.ToEthernet, ruleset.ToLoopback:
 		w.addHeaderMatch(e)
-	case ruleset.Untranslated:
+	case ruleset.NoDNAT:
 		w.matchConnStatus(ctStatusDNAT, ruleset.Equal)
 	case ruleset.Unconfirmed:
 		w.matchConnStatus(ctStatusConfirmed, ruleset.Equal)
@@ -131,7 +131,7 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		return w.matchICMPType(e)
 	case ruleset.Arrived, ruleset.SetArrived, ruleset.Mark, ruleset.SetMark, ruleset.ConnLabel, ruleset.AddConnLabel:
 		w.addMarkExpr(e)
-	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole, ruleset.NotWhole:
+	case ruleset.FragmentationNeeded, ruleset.MTUBelow, ruleset.SetDontFragment, ruleset.FragmentedProbe:
 		w.addPathMTUExpr(e)
 	case ruleset.ConnMark:
 		w.matchConnMark(e)
@@ -139,9 +139,9 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.add(loadSocketTransparent(), compareExpr(ruleset.Equal, "\x00"))
 	case ruleset.Unroutable:
 		w.add(unroutableExprs()...)
-	case ruleset.Before:
+	case ruleset.TimeBefore:
 		w.matchTimeBefore(e)
-	case ruleset.PriorityIsNone:
+	case ruleset.PriorityIsZero:
 		w.add(loadField(ruleset.Priority, firstRegister), compareExpr(ruleset.Equal, nativeEndian32(0)))
 	case ruleset.Lookup:
 		if err := w.loadKey(e.Fields, e.Set); err != nil {
@@ -162,15 +162,15 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 func (w *ruleWriter) addAction(e ruleset.Expr) error {
 	setPriority := &expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: firstRegister}
 	switch e := e.(type) {
-	case ruleset.PriorityMap:
+	case ruleset.SetPriorityFromMap:
 		if err := w.loadKey([]ruleset.Field{e.Field}, e.Map); err != nil {
 			return err
 		}
 		w.add(&expr.Lookup{SourceRegister: firstRegister, SetName: e.Map, IsDestRegSet: true, DestRegister: firstRegister}, setPriority)
-	case ruleset.PriorityNone:
+	case ruleset.ClearPriority:
 		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(nativeEndian32(0))}, setPriority)
-	case ruleset.PriorityUnknown:
-		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(nativeEndian32(ruleset.Unknown))}, setPriority)
+	case ruleset.SetPriorityUnknown:
+		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(nativeEndian32(ruleset.UnknownIdentity))}, setPriority)
 	case ruleset.SetConnMark:
 		w.setConnMark(e)
 	case ruleset.Update:
@@ -182,9 +182,9 @@ func (w *ruleWriter) addAction(e ruleset.Expr) error {
 		w.add(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 	case ruleset.Counter:
 		w.add(&expr.Counter{})
-	case ruleset.Beyond:
+	case ruleset.OverRate:
 		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst, Over: true})
-	case ruleset.Report:
+	case ruleset.Log:
 		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst}, nflogExpr(e))
 	case ruleset.Masquerade:
 		w.add(&expr.Masq{FullyRandom: true})
@@ -205,8 +205,8 @@ func (w *ruleWriter) addAction(e ruleset.Expr) error {
 }
 
 // nflogExpr returns an expression that logs a packet to NFLOG.
-func nflogExpr(r ruleset.Report) *expr.Log {
-	return &expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX, Group: cmp.Or(r.Group, ruleset.LogGroup), Data: []byte(r.Note)}
+func nflogExpr(r ruleset.Log) *expr.Log {
+	return &expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX, Group: cmp.Or(r.Group, ruleset.LogGroup), Data: []byte(r.Prefix)}
 }
 
 // loadSocketTransparent returns an expression that ends the rule if the packet has no local socket.

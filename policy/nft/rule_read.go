@@ -148,10 +148,10 @@ func (r *ruleReader) readLimit(e *expr.Limit) ruleset.Expr {
 	log, reports := r.peek(1).(*expr.Log)
 	if !reports {
 		r.skip(1)
-		return ruleset.Beyond{PerSecond: uint32(e.Rate), Burst: e.Burst}
+		return ruleset.OverRate{PerSecond: uint32(e.Rate), Burst: e.Burst}
 	}
 	r.skip(2)
-	report := ruleset.Report{Note: string(log.Data), PerSecond: uint32(e.Rate), Burst: e.Burst}
+	report := ruleset.Log{Prefix: string(log.Data), PerSecond: uint32(e.Rate), Burst: e.Burst}
 	if log.Group != ruleset.LogGroup {
 		report.Group = log.Group
 	}
@@ -178,10 +178,10 @@ func (r *ruleReader) readImmediate(e *expr.Immediate) ruleset.Expr {
 	if nat && isAddress {
 		return ruleset.SourceNAT{To: to, RandomPort: translation.FullyRandom}
 	}
-	if string(e.Data) == nativeEndian32(ruleset.Unknown) {
-		return ruleset.PriorityUnknown{}
+	if string(e.Data) == nativeEndian32(ruleset.UnknownIdentity) {
+		return ruleset.SetPriorityUnknown{}
 	}
-	return ruleset.PriorityNone{}
+	return ruleset.ClearPriority{}
 }
 
 func (r *ruleReader) readComparison(cmp *expr.Cmp) ruleset.Expr {
@@ -197,7 +197,7 @@ func (r *ruleReader) readComparison(cmp *expr.Cmp) ruleset.Expr {
 		return r.readProtocolMatch(firstComparedByte(cmp))
 	case ruleset.Priority:
 		r.skip(2)
-		return ruleset.PriorityIsNone{}
+		return ruleset.PriorityIsZero{}
 	}
 	return r.fail()
 }
@@ -250,9 +250,9 @@ func (r *ruleReader) readConnStatus() ruleset.Expr {
 		return ruleset.Unconfirmed{}
 	}
 	if compared && cmp.Op == expr.CmpOpEq {
-		return ruleset.Untranslated{}
+		return ruleset.NoDNAT{}
 	}
-	return ruleset.Translated{}
+	return ruleset.HasDNAT{}
 }
 
 func (r *ruleReader) readConnState() ruleset.Expr {
@@ -289,7 +289,7 @@ func (r *ruleReader) readKeyedExpr() ruleset.Expr {
 		return ruleset.VerdictMap{Fields: fields, Map: in.SetName}
 	}
 	r.skip(1)
-	return ruleset.PriorityMap{Field: fields[0], Map: in.SetName}
+	return ruleset.SetPriorityFromMap{Field: fields[0], Map: in.SetName}
 }
 
 func (r *ruleReader) readFields() []ruleset.Field {

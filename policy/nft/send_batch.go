@@ -58,12 +58,12 @@ func (s *socket) sendEncodedBatch(batch []netlink.Message) ([]netlink.Message, e
 	if len(batch) == 0 {
 		return nil, nil
 	}
-	refused, err := s.transactBatch(batch)
-	if err == nil && len(refused) == 0 {
+	rejected, err := s.transactBatch(batch)
+	if err == nil && len(rejected) == 0 {
 		return nil, nil
 	}
 	// Return one message along with the error, because the library then reports the error only once.
-	return batch[:1], &batchError{batch, refused, err}
+	return batch[:1], &batchError{batch, rejected, err}
 }
 
 // transactBatch sends a batch, including its begin and end messages, and returns the messages that the kernel rejected.
@@ -84,36 +84,36 @@ func (s *socket) transactBatch(batch []netlink.Message) ([]messageError, error) 
 	if err := s.send(batch); err != nil {
 		return nil, fmt.Errorf("send %d messages to the kernel: %w", len(batch), err)
 	}
-	refused, err := s.readMessageErrors(batch[0].Header.Sequence, len(batch)-2)
-	if err == nil && len(refused) == 0 {
+	rejected, err := s.readMessageErrors(batch[0].Header.Sequence, len(batch)-2)
+	if err == nil && len(rejected) == 0 {
 		s.ownership.recordCommit(batch)
 	}
-	return refused, err
+	return rejected, err
 }
 
 // readMessageErrors collects the kernel's errors for a batch. firstSeq is the sequence number of the batch's first
 // message. It stops at the response to the message at lastIndex, or when the socket is empty.
 func (s *socket) readMessageErrors(firstSeq uint32, lastIndex int) ([]messageError, error) {
-	var refused []messageError
-	for answered := false; ; {
+	var rejected []messageError
+	for responded := false; ; {
 		b, err := s.receive()
 		if err != nil {
 			return nil, fmt.Errorf("read the kernel's response: %w", err)
 		}
-		if b == nil && !answered {
+		if b == nil && !responded {
 			return nil, errors.New("no response from the kernel")
 		}
 		if b == nil {
-			return refused, nil
+			return rejected, nil
 		}
 		for _, r := range splitMessages(b) {
 			f, ok := parseMessageError(r, firstSeq)
-			answered = answered || ok
+			responded = responded || ok
 			if ok && f.errno != 0 {
-				refused = append(refused, f)
+				rejected = append(rejected, f)
 			}
 			if ok && f.index == lastIndex {
-				return refused, nil
+				return rejected, nil
 			}
 		}
 	}
@@ -184,7 +184,7 @@ func (t *Table) describeSendError(f *batchError) error {
 			policies = " (" + rule.Comment + ")"
 		}
 	}
-	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: select its pods with fewer rules or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(longest), policies, rules[longest], f.cause)
+	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: select its pods with fewer rules or, in a user namespace, raise net.core.wmem_max: %w", transition.OriginalName(longest), policies, rules[longest], f.cause)
 }
 
 // describeMessage returns the operation of a message and its object: the whole rule, or the set and the element at

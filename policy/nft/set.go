@@ -68,12 +68,12 @@ func encodeSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 		Table: table, Name: s.Name, Interval: s.Interval, Concatenation: isConcatOfIntervals(s),
 		IsMap: s.Data != ruleset.TypeNone, KeyType: nftDatatype(s.Key[0]), DataType: nftDatatype(s.Data),
 	}
-	if s.Learned {
+	if s.Dynamic {
 		set.HasTimeout = true
-		set.Timeout = ruleset.ActiveFor
+		set.Timeout = ruleset.DynamicSetTimeout
 		set.Dynamic = true
 		// The set gets no size, because the kernel would allocate a hash table for that size at once: 2 MiB for each of
-		// a domain's four sets. A rule that updates the set limits it to ruleset.LearnedSize (nft_dynset_init).
+		// a domain's four sets. A rule that updates the set limits it to ruleset.DynamicSetSize (nft_dynset_init).
 	}
 	switch {
 	case len(s.Key) > 1:
@@ -122,7 +122,7 @@ func setFlags(s ruleset.SetSpec) (flags uint32) {
 	if s.Data != ruleset.TypeNone {
 		flags |= unix.NFT_SET_MAP
 	}
-	if s.Learned {
+	if s.Dynamic {
 		flags |= unix.NFT_SET_TIMEOUT | unix.NFT_SET_EVAL
 	}
 	return flags
@@ -142,7 +142,7 @@ func parseSet(a nfnetlink.Attributes) rawSet {
 	flags, length := a.Uint32(unix.NFTA_SET_FLAGS), a.Uint32(unix.NFTA_SET_KEY_LEN)
 	key, data := a.Uint32(unix.NFTA_SET_KEY_TYPE), a.Uint32(unix.NFTA_SET_DATA_TYPE)
 	s.anonymous = flags&unix.NFT_SET_ANONYMOUS != 0
-	spec := ruleset.SetSpec{Name: s.spec.Name, Key: decodeKeyTypes(key), Data: decodeType(data), Interval: flags&unix.NFT_SET_INTERVAL != 0, Learned: flags&unix.NFT_SET_EVAL != 0}
+	spec := ruleset.SetSpec{Name: s.spec.Name, Key: decodeKeyTypes(key), Data: decodeType(data), Interval: flags&unix.NFT_SET_INTERVAL != 0, Dynamic: flags&unix.NFT_SET_EVAL != 0}
 	if length == 16 && slices.Equal(spec.Key, []ruleset.Type{ruleset.TypeQuoted4}) {
 		spec.Key[0] = ruleset.TypeQuoted6
 	}

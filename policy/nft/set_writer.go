@@ -29,9 +29,9 @@ type SetWriter struct {
 // maxElementsPerMessage limits the number of set elements in one netlink message.
 const maxElementsPerMessage = 256
 
-// Learn adds elements with the given timeouts, and restarts the timeouts of elements that already exist. A failure
+// AddWithTimeout adds elements with the given timeouts, and restarts the timeouts of elements that already exist. A failure
 // affects only the sets that the error names: they may lack some elements, whereas all other sets are fully written.
-func (w *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (w *SetWriter) AddWithTimeout(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -48,11 +48,11 @@ func (w *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 	return errors.Join(failed...)
 }
 
-// Forget deletes elements. It is not an error if an element has expired or its set no longer exists.
-func (w *SetWriter) Forget(elements []ruleset.ElementChange) error {
+// Delete deletes elements. It is not an error if an element has expired or its set no longer exists.
+func (w *SetWriter) Delete(elements []ruleset.ElementChange) error {
 	bySet := map[string][]nftables.SetElement{}
 	for _, e := range elements {
-		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, ruleset.ActiveFor))
+		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, ruleset.DynamicSetTimeout))
 	}
 	var failed []error
 	for name, chunk := range bySet {
@@ -63,9 +63,9 @@ func (w *SetWriter) Forget(elements []ruleset.ElementChange) error {
 	return errors.Join(failed...)
 }
 
-// Remaining returns the elements of a set with their remaining lifetimes, or none if there is no such set. It does not
+// RemainingTimeouts returns the elements of a set with their remaining lifetimes, or none if there is no such set. It does not
 // delay writes, and may miss elements if the set changes meanwhile. Any goroutine may call it.
-func (w *SetWriter) Remaining(set string) (map[ruleset.ElementChange]time.Duration, error) {
+func (w *SetWriter) RemainingTimeouts(set string) (map[ruleset.ElementChange]time.Duration, error) {
 	lists, err := w.readSocket.request(unix.NFT_MSG_GETSETELEM, netlink.Dump,
 		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, w.table.Name), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
 	if err != nil && !errors.Is(err, errDumpInterrupted) && !errors.Is(err, unix.ENOENT) {

@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestFullDNSSetDoesNotBlockWritesToOtherSets checks that Learn still writes the other domains' sets when one domain's
+// TestFullDNSSetDoesNotBlockWritesToOtherSets checks that AddWithTimeout still writes the other domains' sets when one domain's
 // set is full.
 func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
@@ -30,7 +30,7 @@ func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	}
 	want := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	for _, e := range append(others, full) {
-		spec := ruleset.SetSpec{Name: e.Set, Key: []ruleset.Type{ruleset.TypeIPv4Addr, ruleset.TypeIPv4Addr}, Learned: true}
+		spec := ruleset.SetSpec{Name: e.Set, Key: []ruleset.Type{ruleset.TypeIPv4Addr, ruleset.TypeIPv4Addr}, Dynamic: true}
 		want.Sets[e.Set] = &ruleset.Set{SetSpec: spec}
 	}
 	// The kernel limits only the sets that a rule updates.
@@ -51,15 +51,15 @@ func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 		return len(keys)
 	}
 	fill := map[ruleset.ElementChange]time.Duration{}
-	for i := range ruleset.LearnedSize {
+	for i := range ruleset.DynamicSetSize {
 		fill[compile.AnswerElement("full.example", pod, netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}))] = time.Hour
 	}
-	must(t, "fill", table.SetWriter().Learn(t.Context(), fill))
-	must(t, "learn what is there", table.SetWriter().Learn(t.Context(), fill))
-	if n := countElements(full); n != ruleset.LearnedSize {
+	must(t, "fill", table.SetWriter().AddWithTimeout(t.Context(), fill))
+	must(t, "learn what is there", table.SetWriter().AddWithTimeout(t.Context(), fill))
+	if n := countElements(full); n != ruleset.DynamicSetSize {
 		t.Fatalf("the full set holds %d elements", n)
 	}
-	remaining, err := table.SetWriter().Remaining(full.Set)
+	remaining, err := table.SetWriter().RemainingTimeouts(full.Set)
 	must(t, "list lifetimes", err)
 	for e, lifetime := range remaining {
 		if lifetime > fill[e] || lifetime < time.Hour/2 {
@@ -73,7 +73,7 @@ func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	for _, e := range others {
 		all[e] = time.Hour
 	}
-	err = table.SetWriter().Learn(t.Context(), all)
+	err = table.SetWriter().AddWithTimeout(t.Context(), all)
 	if !errors.Is(err, unix.ENFILE) || !strings.Contains(err.Error(), full.Set) || strings.Contains(err.Error(), others[0].Set) {
 		t.Errorf("got %v, want ENFILE for the full set only", err)
 	}

@@ -66,8 +66,8 @@ func (o options) nftTable() *nftables.Table {
 	return &nftables.Table{Name: o.table, Family: nftables.TableFamilyINet}
 }
 
-// Named selects another table of the inet family, instead of inet kith.
-func Named(table string) Option { return func(o *options) { o.table = table } }
+// WithTableName selects another table of the inet family, instead of inet kith.
+func WithTableName(table string) Option { return func(o *options) { o.table = table } }
 
 // InNamespace selects the network namespace that the file descriptor fd refers to, instead of the process's own.
 func InNamespace(fd int) Option { return func(o *options) { o.namespaceFD = fd } }
@@ -237,7 +237,7 @@ func (t *Table) readSets(ctx context.Context, have ruleset.Ruleset) (map[string]
 }
 
 func (t *Table) readElements(spec ruleset.SetSpec) ([]rawElement, error) {
-	if len(spec.Key) == 0 || spec.Learned {
+	if len(spec.Key) == 0 || spec.Dynamic {
 		return nil, nil
 	}
 	lists, err := t.readSocket.dump(unix.NFT_MSG_GETSETELEM,

@@ -12,7 +12,7 @@ import (
 // metaKeyTime is NFT_META_TIME_NS, the node's clock in nanoseconds since 1970, which google/nftables does not define.
 const metaKeyTime expr.MetaKey = 30
 
-func (w *ruleWriter) matchTimeBefore(e ruleset.Before) {
+func (w *ruleWriter) matchTimeBefore(e ruleset.TimeBefore) {
 	at := binary.BigEndian.AppendUint64(nil, uint64(e.Second)*uint64(time.Second))
 	w.add(
 		&expr.Meta{Key: metaKeyTime, Register: firstRegister},
@@ -28,5 +28,5 @@ func (r *ruleReader) readTimeBefore() ruleset.Expr {
 		return r.fail()
 	}
 	r.skip(3)
-	return ruleset.Before{Second: int64(binary.BigEndian.Uint64(cmp.Data) / uint64(time.Second))}
+	return ruleset.TimeBefore{Second: int64(binary.BigEndian.Uint64(cmp.Data) / uint64(time.Second))}
 }

@@ -20,7 +20,7 @@ func TestRuleWithDeadlineExpiresWithoutTableUpdate(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)
 	var from, to *net.UDPConn
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		lo, err := netlink.LinkByName("lo")
 		must(t, "find lo", err)
 		must(t, "set lo up", netlink.LinkSetUp(lo))
@@ -33,7 +33,7 @@ func TestRuleWithDeadlineExpiresWithoutTableUpdate(t *testing.T) {
 	end := time.Now().Truncate(time.Second).Add(2 * time.Second)
 	r := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	putChain(r, "input", &ruleset.Hook{Type: "filter", Name: "input", Priority: 0},
-		exprList{ruleset.Before{Second: end.Unix()}, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}})
+		exprList{ruleset.TimeBefore{Second: end.Unix()}, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}})
 	nfttest.Reconcile(t, table, r)
 	for {
 		sent := time.Now()

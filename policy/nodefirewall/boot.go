@@ -11,9 +11,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// bootLifetime limits the saved firewall, because the IPs of the other nodes and of the operator may have changed while
+// bootRulesLifetime limits the saved firewall, because the IPs of the other nodes and of the operator may have changed while
 // the node was off.
-const bootLifetime = 10 * time.Minute
+const bootRulesLifetime = 10 * time.Minute
 
 // BootSet exists only in the saved firewall. It holds every protocol number with a timeout, after which the table accepts
 // all packets. A rule can follow a timeout only by looking up a field of the packet.
@@ -29,7 +29,7 @@ func BootScript(in Input, lease time.Duration) string {
 	if len(in.Objects) == 0 {
 		return ""
 	}
-	in.Logging, in.Network.LostNodes = Logging{}, nil
+	in.Logging, in.Network.UnresponsiveNATNodes = Logging{}, nil
 	table := Compile(in)
 	tableBuilder{table}.addDynamicSet(BootSet, ruleset.L4Proto)
 	hasExpired := when(ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto}, Op: ruleset.NotEqual, Set: BootSet})
@@ -44,11 +44,11 @@ func BootScript(in Input, lease time.Duration) string {
 	script := fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\n", Table) + table.AsTable(Table)
 	protocols := make([]string, 256)
 	for number := range protocols {
-		protocols[number] = fmt.Sprintf("%d timeout %.0fs", number, bootLifetime.Seconds())
+		protocols[number] = fmt.Sprintf("%d timeout %.0fs", number, bootRulesLifetime.Seconds())
 	}
 	script += fmt.Sprintf("add element inet %s %s { %s }\n", Table, BootSet, strings.Join(protocols, ", "))
 	if Enforced(in.Objects, in.Network, in.Now).Restricted {
-		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, bootLifetime).Seconds())
+		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, bootRulesLifetime).Seconds())
 	}
 	return script
 }
@@ -57,8 +57,8 @@ func BootScript(in Input, lease time.Duration) string {
 // the suspended version is the permanent one.
 func permanentObjects(all []Object, now time.Time) (permanent []Object) {
 	for _, o := range all {
-		if !o.Audit && o.Window.Until.IsZero() && (o.Suspended || o.Window.Covers(now)) {
-			o.Window = policy.Term{}
+		if !o.Audit && o.Window.Until.IsZero() && (o.Suspended || o.Window.Contains(now)) {
+			o.Window = policy.EnforcementWindow{}
 			permanent = append(permanent, o)
 		}
 	}

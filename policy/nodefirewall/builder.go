@@ -49,8 +49,8 @@ func (m match) then(actions ...ruleset.Expr) (rules []ruleset.Rule) {
 	return rules
 }
 
-func (m match) accept() []ruleset.Rule { return m.then(ruleset.Verdict{Kind: ruleset.Accept}) }
-func (m match) leave() []ruleset.Rule  { return m.then(ruleset.Verdict{Kind: ruleset.Return}) }
+func (m match) accept() []ruleset.Rule          { return m.then(ruleset.Verdict{Kind: ruleset.Accept}) }
+func (m match) returnFromChain() []ruleset.Rule { return m.then(ruleset.Verdict{Kind: ruleset.Return}) }
 
 func (m match) jump(chain string) []ruleset.Rule {
 	return m.then(ruleset.Verdict{Kind: ruleset.Jump, Chain: chain})
@@ -74,7 +74,7 @@ func (b tableBuilder) addHashedChain(prefix string, rules ...[]ruleset.Rule) str
 }
 
 func (b tableBuilder) addDynamicSet(name string, key ...ruleset.Field) {
-	spec := ruleset.SetSpec{Name: name, Learned: true}
+	spec := ruleset.SetSpec{Name: name, Dynamic: true}
 	for _, field := range key {
 		spec.Key = append(spec.Key, field.Type())
 	}

@@ -37,7 +37,7 @@ func compareByDestination(before, after Filter) (changes []Change, complete bool
 // destinationClasses divides all addresses into sets within which no rule makes a distinction. It stops early once
 // there are too many.
 func destinationClasses(objects []Object) [][]netip.Prefix {
-	classes := [][]netip.Prefix{everybody()}
+	classes := [][]netip.Prefix{allAddresses()}
 	for _, o := range objects {
 		for _, r := range o.Rules {
 			if r.To == nil || len(classes) > maxDestinationClasses {

@@ -43,7 +43,7 @@ type Input struct {
 // Compile returns the contents of [Table]. The result is empty if the node needs no table.
 func Compile(in Input) ruleset.Ruleset {
 	c := compiler{in, tableBuilder{ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}}}
-	if slices.ContainsFunc(in.Objects, func(o Object) bool { return !o.Audit && !o.Window.Lapsed(in.Now) }) {
+	if slices.ContainsFunc(in.Objects, func(o Object) bool { return !o.Audit && !o.Window.Expired(in.Now) }) {
 		c.addEnforcement()
 	}
 	if f, audited := Audited(in.Objects, in.Network, in.Now); audited {
@@ -111,14 +111,14 @@ func (c compiler) addEnforcement() {
 			inState(noEntry).goTo(untracked))),
 		decide, c.denyLocal(Denial{}))))
 
-	toClient := c.addChain("to_client", decide, c.remember(cutSet, cutSeconds).then(),
+	toClient := c.addChain("to_client", decide, c.remember(deniedReplySet, deniedReplySeconds).then(),
 		when().goTo(c.addDenial(Denial{Target: flow.TargetConnection, Reply: true})))
 	sent := c.addChain("to_underlay", inDirection(ruleset.Reply).goTo(toClient), when().goTo(c.addFromNode()))
 	c.addBaseChain("output", "output", enforcePriority, c.wireGuardShortcuts(ruleset.SourcePort), viaUnderlay(ruleset.OutInterface).goTo(sent))
 
 	// The forward chain has only two rules, because all traffic between pods passes it.
 	toBackend := c.addChain("to_backend", decide, c.denyServed(Denial{}))
-	request := c.addChain("forwarded_request", when(ruleset.Translated{}).goTo(toBackend), c.toTunneledNode("to_peer", toBackend))
+	request := c.addChain("forwarded_request", when(ruleset.HasDNAT{}).goTo(toBackend), c.toTunneledNode("to_peer", toBackend))
 	c.addBaseChain("forward", "forward", enforcePriority, fromClient().goTo(request),
 		inDirection(ruleset.Reply).and(viaUnderlay(ruleset.OutInterface)).goTo(c.addForwardedReply(toClient)))
 }
@@ -135,8 +135,8 @@ func (c compiler) addForwardedReply(toClient string) string {
 		viaIPVS = append(viaIPVS, when(store, differs)...)
 	}
 	return c.addChain("forwarded_reply",
-		when(ruleset.Translated{}).goTo(toClient),
-		c.addressIn("pods", conntrackView().dialed, c.Network.PodCIDRs).leave(),
+		when(ruleset.HasDNAT{}).goTo(toClient),
+		c.addressIn("pods", conntrackView().dialed, c.Network.PodCIDRs).returnFromChain(),
 		when(ruleset.Interface{Field: ruleset.InInterface, Name: "kith*"}).goTo(toClient),
 		viaIPVS.goTo(toClient))
 }
@@ -146,7 +146,7 @@ func (c compiler) addForwardedReply(toClient string) string {
 func (c compiler) wireGuardShortcuts(localPort ruleset.Field) (rules []ruleset.Rule) {
 	for _, port := range []uint16{c.Network.WireGuardPort, c.Network.WireGuardPort + 1} {
 		rules = append(rules, ruleset.Rule{Comment: ruleset.ShortcutComment, Exprs: []ruleset.Expr{
-			ruleset.Protocol{Number: uint8(identity.UDP)}, ruleset.PortIs{Field: localPort, Number: port}, ruleset.Untranslated{},
+			ruleset.Protocol{Number: uint8(identity.UDP)}, ruleset.PortIs{Field: localPort, Number: port}, ruleset.NoDNAT{},
 			ruleset.Verdict{Kind: ruleset.Accept},
 		}})
 	}
@@ -159,7 +159,7 @@ func fromClient() match { return viaUnderlay(ruleset.InInterface).and(inDirectio
 // gives such a connection this node's IP, so the other node's firewall would admit it.
 func (c compiler) toTunneledNode(name, chain string) []ruleset.Rule {
 	return fromClient().and(when(ruleset.Interface{Field: ruleset.OutInterface, Name: "kith*"})).goTo(c.addChain(name,
-		c.addressIn("pods", serverAddress, c.Network.PodCIDRs).leave(), when().goTo(chain)))
+		c.addressIn("pods", serverAddress, c.Network.PodCIDRs).returnFromChain(), when().goTo(chain)))
 }
 
 // addAudit adds the chains that count and log what f would deny.
@@ -168,7 +168,7 @@ func (c compiler) addAudit(f Filter) {
 	c.addBaseChain("audit_input", "input", auditPriority, fromClient().goTo(c.addChain("audit_to_node", decide, c.denyLocal(Denial{Audit: true}))))
 	toBackend := c.addChain("audit_to_backend", decide, c.denyServed(Denial{Audit: true}))
 	c.addBaseChain("audit_forward", "forward", auditPriority,
-		slices.Concat(when(ruleset.Translated{}).and(fromClient()).goTo(toBackend), c.toTunneledNode("audit_to_peer", toBackend)))
+		slices.Concat(when(ruleset.HasDNAT{}).and(fromClient()).goTo(toBackend), c.toTunneledNode("audit_to_peer", toBackend)))
 }
 
 // addDecision adds a chain that accepts what no object can deny, and what the given rules accept.
@@ -178,7 +178,7 @@ func (c compiler) addDecision(name string, v packetView, filters []ruleset.Rule)
 		c.fromProvedAddress(v).accept(),
 		when().jump(c.addChain(name+"_objects", filters)),
 		inState(ruleset.StateRelated).accept(),
-		when(ruleset.Translated{}).leave(),
+		when(ruleset.HasDNAT{}).returnFromChain(),
 		c.portIn(v.port, singlePorts(identity.UDP, c.Network.OpenUDPPorts())).accept(),
 		when().goTo(c.addChain("control_protocols", controlProtocols().accept())))
 }
@@ -230,7 +230,7 @@ func (c compiler) scheduledFilters(v packetView) (rules []ruleset.Rule) {
 	filterAt := func(t time.Time) string { return c.addFilter(Enforced(c.Objects, c.Network, t), v, leaseExpired) }
 	start, transitions := c.Now, Transitions(c.Objects, c.Now)
 	for _, end := range transitions[:min(len(transitions), maxTransitions)] {
-		rules = append(rules, when(ruleset.Before{Second: end.Unix()}).goTo(filterAt(start))...)
+		rules = append(rules, when(ruleset.TimeBefore{Second: end.Unix()}).goTo(filterAt(start))...)
 		start = end
 	}
 	return append(rules, when().goTo(filterAt(start))...)
@@ -246,7 +246,7 @@ func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
 		rules = append(rules, when().jump(c.addObject(o, v))...)
 	}
 	management := c.addHashedChain("management",
-		c.addressIn("pods", serverAddress, f.PodCIDRs).leave(),
+		c.addressIn("pods", serverAddress, f.PodCIDRs).returnFromChain(),
 		c.managementClients(f, v, reopened).accept())
 	ports := singlePorts(identity.TCP, f.ManagementPorts())
 	filter := c.addHashedChain("filter", rules, c.portIn(v.port, ports).goTo(management))
@@ -256,7 +256,7 @@ func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
 	// The restriction also applies if DNAT leads from another port to a management port. See
 	// Filter.aliasesManagementPort.
 	alias := c.addHashedChain("alias", slices.Concat(c.portIn(v.port, ports), c.managementClients(f, packetView{v.client, v.dialed, v.clientPort, ruleset.ServerPort}, reopened)).goTo(filter))
-	toManagement := when(ruleset.Translated{}).and(c.portIn(ruleset.ServerPort, ports)).and(c.addressIn("nodes", serverAddress, f.Nodes))
+	toManagement := when(ruleset.HasDNAT{}).and(c.portIn(ruleset.ServerPort, ports)).and(c.addressIn("nodes", serverAddress, f.Nodes))
 	return c.addHashedChain("restricted", toManagement.goTo(alias), when().goTo(filter))
 }
 

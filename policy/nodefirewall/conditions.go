@@ -38,7 +38,7 @@ type rollout struct {
 // Conditions returns the conditions of each object, by name.
 func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) map[string][]metav1.Condition {
 	rollouts, publicByVersion := map[string]rollout{}, map[string][]uint16{}
-	n.LostNodes = nil // each node reports the ports that it has reopened for lost nodes
+	n.UnresponsiveNATNodes = nil // each node reports the ports that it has reopened for lost nodes
 	for _, node := range nodes {
 		selected := Select(all, node.Labels)
 		want := Version(selected)
@@ -85,15 +85,15 @@ func (r rollout) enforced(o Object, now time.Time) metav1.Condition {
 		return condition(metav1.ConditionFalse, "NoNodeSelected", "spec.nodeSelector matches no node.")
 	case o.Audit:
 		return condition(metav1.ConditionFalse, "AuditMode", "The object is in audit mode.")
-	case !o.Window.Covers(now):
-		return condition(metav1.ConditionFalse, "OutsideWindow", "Not enforced now: %s.", o.Window.Says(now))
+	case !o.Window.Contains(now):
+		return condition(metav1.ConditionFalse, "OutsideWindow", "Not enforced now: %s.", o.Window.Describe(now))
 	}
-	c := r.Enforced(conditions.Wording{
+	c := r.Enforced(conditions.Reasons{
 		BehindReason: "Pending", BehindEffect: "this version may not apply",
 		UnresponsiveReason: "AgentUnresponsive", UnresponsiveEffect: "a reboot may have removed the rules",
 	})
 	if c.Status == metav1.ConditionTrue {
-		c.Message = fmt.Sprintf("The object is %s on all selected nodes (%d).", cmp.Or(o.Window.Says(now), "enforced"), r.Total)
+		c.Message = fmt.Sprintf("The object is %s on all selected nodes (%d).", cmp.Or(o.Window.Describe(now), "enforced"), r.Total)
 	}
 	return c
 }
@@ -113,7 +113,7 @@ func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav
 		return enforced
 	case len(r.publicPorts) > 0:
 		return condition(metav1.ConditionFalse, "OpenedByRule", "The restriction is in force, but the objects allow every address on TCP %s.", abbreviate(r.publicPorts, ", "))
-	case m.Kept != nil:
+	case m.LastConfirmed != nil:
 		return condition(metav1.ConditionTrue, "Confirmed", "The list extends a confirmed one. To keep it in force if the object is ever recreated, save status.confirmed in its annotation %s, or set its annotation %s to %s.",
 			ConfirmedListAnnotation, ConfirmedAnnotation, m.Digest)
 	case !m.Confirmed():

@@ -63,8 +63,8 @@ func (o Object) StatusFields() map[string]any {
 		return map[string]any{confirmedField: nil}
 	case m.Confirmed():
 		return map[string]any{confirmedField: o.Restriction().fields()}
-	case m.Kept != nil: // the object may have been recreated, and older agents read only the status
-		return map[string]any{confirmedField: m.Kept.fields()}
+	case m.LastConfirmed != nil: // the object may have been recreated, and older agents read only the status
+		return map[string]any{confirmedField: m.LastConfirmed.fields()}
 	}
 	return nil
 }

@@ -30,11 +30,11 @@ type Decision struct {
 	Allowed bool
 	Reason  string
 	Object  string // the object whose ingress rule allows the connection, if any
-	// Unlisted is true if the restriction of the management ports denies the connection.
-	Unlisted bool
+	// ManagementDenied is true if the restriction of the management ports denies the connection.
+	ManagementDenied bool
 }
 
-// ManagementTier is the tier in the flow record of an Unlisted connection. Other records have the tier [Kind].
+// ManagementTier is the tier in the flow record of an ManagementDenied connection. Other records have the tier [Kind].
 const ManagementTier = "NodeManagement"
 
 // Filter is the combined effect of the objects that apply to one node.
@@ -61,7 +61,7 @@ func AsWritten(selected []Object, n Network) Filter {
 // Audited returns the filter whose denials audit mode reports, and whether any object is audited. An expired object is
 // left out. Otherwise, an object left over from a trial would hide what a draft denies.
 func Audited(selected []Object, n Network, now time.Time) (Filter, bool) {
-	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return o.Window.Lapsed(now) }), n)
+	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return o.Window.Expired(now) }), n)
 	return f, slices.ContainsFunc(f.Objects, func(o Object) bool { return !o.EnforcedAt(now) })
 }
 
@@ -69,7 +69,7 @@ func Audited(selected []Object, n Network, now time.Time) (Filter, bool) {
 func (f Filter) ManagementPorts() []uint16 {
 	ports := append(f.ControlPlanePorts(), SSHPort)
 	for _, o := range f.Objects {
-		_, more := o.Management.withKept()
+		_, more := o.Management.withLastConfirmed()
 		ports = append(ports, more...)
 	}
 	return sortedSet(ports)
@@ -91,8 +91,8 @@ func (f Filter) PublicManagementPorts() []uint16 {
 // AwaitedNodes returns the lost nodes for which the control plane ports are open to everybody. A node is not awaited if
 // management.from lists one of its public addresses.
 func (f Filter) AwaitedNodes() (names []string) {
-	for _, n := range f.LostNodes {
-		if !slices.ContainsFunc(f.Objects, func(o Object) bool { return slices.ContainsFunc(n.Addresses, o.Management.Lists) }) {
+	for _, n := range f.UnresponsiveNATNodes {
+		if !slices.ContainsFunc(f.Objects, func(o Object) bool { return slices.ContainsFunc(n.Addresses, o.Management.Admits) }) {
 			names = append(names, n.Name)
 		}
 	}
@@ -147,7 +147,7 @@ func (f Filter) aliasesManagementPort(c Connection) bool {
 
 func (f Filter) decideManagement(client netip.Addr, port uint16) Decision {
 	toControlPlane := slices.Contains(f.ControlPlanePorts(), port)
-	switch i := slices.IndexFunc(f.Objects, func(o Object) bool { return o.Management.Lists(client) }); {
+	switch i := slices.IndexFunc(f.Objects, func(o Object) bool { return o.Management.Admits(client) }); {
 	case !f.Restricted:
 		return Decision{Allowed: true, Reason: "the management ports are open to all"}
 	case i >= 0:
@@ -157,7 +157,7 @@ func (f Filter) decideManagement(client netip.Addr, port uint16) Decision {
 	case toControlPlane && len(f.AwaitedNodes()) > 0:
 		return Decision{Allowed: true, Reason: "the API server's ports are open to all while a node behind NAT is missing"}
 	}
-	return Decision{Unlisted: true, Reason: fmt.Sprintf("it is a management port, and management.from of NodeFirewall %s does not list the client", abbreviate(Names(f.Objects), ", "))}
+	return Decision{ManagementDenied: true, Reason: fmt.Sprintf("it is a management port, and management.from of NodeFirewall %s does not list the client", abbreviate(Names(f.Objects), ", "))}
 }
 
 func (r Rule) matchesDestination(addr netip.Addr) bool { return r.To == nil || anyContains(r.To, addr) }

@@ -43,7 +43,7 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 			}
 			f := nodefirewall.Enforced(in.Objects, in.Network, now)
 			f.Restricted = f.Restricted && hasLease
-			if got, err := nodefirewall.Simulate(sim.Whole(table), c, now); got != f.Decide(c).Allowed || err != nil {
+			if got, err := nodefirewall.Simulate(sim.MemoryTable(table), c, now); got != f.Decide(c).Allowed || err != nil {
 				t.Fatalf("seed %d, %+v at %s: got %t (%v), want %+v\n%s", seed, c, now, got, err, f.Decide(c), table)
 			}
 		}
@@ -54,7 +54,7 @@ func TestNetworkTrustsOnlyVerifiedAddresses(t *testing.T) {
 	nodes := []overlay.Node{
 		{Name: "hub", Addresses: kithtest.Addrs("10.0.0.1"), Hub: "192.0.2.1:51820", NATEndpoints: "home 192.0.2.3:1 192.0.2.3:2\ndeleted 192.0.2.4:1 192.0.2.4:2\n"},
 		{Name: "home", Addresses: kithtest.Addrs("192.168.0.2"), Labels: map[string]string{overlay.SiteLabel: "home"}, NATEndpoints: "hub 192.0.2.5:1 192.0.2.5:2\n"},
-		{Name: "cloud", Stated: kithtest.Addrs("192.0.2.6")},
+		{Name: "cloud", UnverifiedIPs: kithtest.Addrs("192.0.2.6")},
 	}
 	for _, tt := range []struct{ client, listed, unresponsive, want string }{
 		{"192.168.0.2", "10.9.0.0/16", "", "[22 8443 10250]"},

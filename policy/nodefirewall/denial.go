@@ -127,7 +127,7 @@ func (c compiler) denyServed(d Denial) []ruleset.Rule {
 func (c compiler) denyLocal(d Denial) []ruleset.Rule {
 	listens := ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto, ruleset.DestinationPort}, Set: ListeningSet}
 	c.addDynamicSet(listens.Set, listens.Fields...)
-	served := slices.Concat(inState(ruleset.StateEstablished), when(ruleset.Translated{}), when(listens))
+	served := slices.Concat(inState(ruleset.StateEstablished), when(ruleset.HasDNAT{}), when(listens))
 	d.Target = flow.TargetUnserved
 	return slices.Concat(served.goTo(c.addChain(d.mode()+"_local", c.denyServed(d))), when().goTo(c.addDenial(d)))
 }
@@ -146,7 +146,7 @@ func (c compiler) addDenial(d Denial) string {
 
 func (c compiler) addLogging(d Denial) string {
 	log := func(prefix string, rate uint32) []ruleset.Rule {
-		return when().then(ruleset.Report{Note: prefix, PerSecond: rate, Burst: burstSeconds * rate, Group: LogGroup})
+		return when().then(ruleset.Log{Prefix: prefix, PerSecond: rate, Burst: burstSeconds * rate, Group: LogGroup})
 	}
 	if d.Target == flow.TargetUnserved {
 		return c.addChain("log_"+d.Chain(), log(d.Chain(), unservedLogRate))
@@ -156,7 +156,7 @@ func (c compiler) addLogging(d Denial) string {
 		c.addDynamicSet(d.loggedSet(f), loggedKey(f)...)
 		for _, p := range portProtocols() {
 			protocol := ruleset.Protocol{Number: uint8(p)} // the nft tool needs it to parse a conntrack port
-			skipRepeats = append(skipRepeats, when(protocol, ruleset.Lookup{Fields: loggedKey(f), Set: d.loggedSet(f)}).leave()...)
+			skipRepeats = append(skipRepeats, when(protocol, ruleset.Lookup{Fields: loggedKey(f), Set: d.loggedSet(f)}).returnFromChain()...)
 			remember = append(remember, when(protocol).then(ruleset.Update{Fields: loggedKey(f), Set: d.loggedSet(f), Seconds: repeatSeconds})...)
 		}
 	}
@@ -164,5 +164,5 @@ func (c compiler) addLogging(d Denial) string {
 	// The set is updated before the packet is logged, so that the agent finds the element. The log rule's own rate
 	// limit is twice as high as the overflow rule's, so it is never reached.
 	return c.addChain("log_"+d.Chain(), skipRepeats,
-		when(ruleset.Beyond{PerSecond: servedLogRate, Burst: burstSeconds * servedLogRate}).goTo(overflow), remember, log(d.Chain(), 2*servedLogRate))
+		when(ruleset.OverRate{PerSecond: servedLogRate, Burst: burstSeconds * servedLogRate}).goTo(overflow), remember, log(d.Chain(), 2*servedLogRate))
 }

@@ -18,9 +18,9 @@ type Management struct {
 	Digest string
 	// Confirmation is the value of ConfirmedAnnotation.
 	Confirmation string
-	// Kept is the restriction that was confirmed before the object was edited, if it is known. Its sources and ports
+	// LastConfirmed is the restriction that was confirmed before the object was edited, if it is known. Its sources and ports
 	// apply in addition to those above, so that an edit neither removes a client's access nor opens the ports to all.
-	Kept *Restriction
+	LastConfirmed *Restriction
 }
 
 // Restriction is a confirmed version of an object's management list.
@@ -33,25 +33,25 @@ type Restriction struct {
 // Confirmed reports whether the confirmation is for the object's current restriction.
 func (m Management) Confirmed() bool { return m.Digest != "" && m.Confirmation == m.Digest }
 
-// Lists reports whether the restriction admits a client.
-func (m Management) Lists(client netip.Addr) bool {
-	wasListed := m.Kept != nil && anyContains(m.Kept.From, client)
+// Admits reports whether the restriction admits a client.
+func (m Management) Admits(client netip.Addr) bool {
+	wasListed := m.LastConfirmed != nil && anyContains(m.LastConfirmed.From, client)
 	return wasListed || anyContains(m.From, client)
 }
 
-// withKept returns the sources and ports of m together with those of m.Kept.
-func (m Management) withKept() ([]netip.Prefix, []uint16) {
-	if m.Kept == nil {
+// withLastConfirmed returns the sources and ports of m together with those of m.Kept.
+func (m Management) withLastConfirmed() ([]netip.Prefix, []uint16) {
+	if m.LastConfirmed == nil {
 		return m.From, m.Ports
 	}
-	return slices.Concat(m.From, m.Kept.From), slices.Concat(m.Ports, m.Kept.Ports)
+	return slices.Concat(m.From, m.LastConfirmed.From), slices.Concat(m.Ports, m.LastConfirmed.Ports)
 }
 
 // onNode returns m as it applies to a node with the given labels. Nothing was ever confirmed for a node that only the
 // edited selector matches.
 func (m Management) onNode(nodeLabels labels.Set) Management {
-	if m.Kept != nil && !m.Kept.Selector.Matches(nodeLabels) {
-		m.Kept, m.Confirmation = nil, ""
+	if m.LastConfirmed != nil && !m.LastConfirmed.Selector.Matches(nodeLabels) {
+		m.LastConfirmed, m.Confirmation = nil, ""
 	}
 	return m
 }
@@ -60,7 +60,7 @@ func (m Management) onNode(nodeLabels labels.Set) Management {
 func (o Object) restricts() bool {
 	m := o.Management
 	listInTrial := m.Digest != "" && o.InTrial
-	return m.Confirmed() || listInTrial || m.Kept != nil
+	return m.Confirmed() || listInTrial || m.LastConfirmed != nil
 }
 
 // HasLostList reports whether the object was edited after its confirmation, and the confirmed list is unknown. It then
@@ -73,18 +73,18 @@ func (o Object) HasLostList() bool {
 // sources or ports needs no confirmation.
 func (o Object) AwaitsConfirmation() bool {
 	m := o.Management
-	if m.Kept == nil {
+	if m.LastConfirmed == nil {
 		return m.Requested && !o.restricts()
 	}
-	return m.Digest == "" || !slices.Equal(selectorTerms(o.Selector), selectorTerms(m.Kept.Selector)) ||
-		len(subtract(ipSet(m.Kept.From), ipSet(m.From))) > 0 ||
-		slices.ContainsFunc(m.Kept.Ports, func(port uint16) bool { return !slices.Contains(m.Ports, port) })
+	return m.Digest == "" || !slices.Equal(selectorTerms(o.Selector), selectorTerms(m.LastConfirmed.Selector)) ||
+		len(subtract(ipSet(m.LastConfirmed.From), ipSet(m.From))) > 0 ||
+		slices.ContainsFunc(m.LastConfirmed.Ports, func(port uint16) bool { return !slices.Contains(m.Ports, port) })
 }
 
 // UnconfirmedEffect returns a clause that says what applies while the object awaits its confirmation.
 func (o Object) UnconfirmedEffect() string {
 	switch {
-	case o.Management.Kept != nil:
+	case o.Management.LastConfirmed != nil:
 		return "the last confirmed list stays in force on its nodes, with the new entries added"
 	case o.HasLostList():
 		return "the management ports are open to all"

@@ -49,7 +49,7 @@ func TestEditAdmitsOnlyTheConfirmedAndTheNewList(t *testing.T) {
 		confirmed := firewalltest.Object(t, "a", edge+"management: {from: [198.51.100.1/32]}")
 		recreated := firewalltest.Object(t, "a", tt.spec, "management-confirmed="+confirmed.Management.Digest, "management-confirmed-list="+confirmed.ListAnnotation())
 		if !reflect.DeepEqual(recreated.Management, o.Management) {
-			t.Errorf("%s: got the confirmed list %v without the status, want %v", name, recreated.Management.Kept, o.Management.Kept)
+			t.Errorf("%s: got the confirmed list %v without the status, want %v", name, recreated.Management.LastConfirmed, o.Management.LastConfirmed)
 		}
 		f := nodefirewall.Enforced(nodefirewall.Select([]nodefirewall.Object{o}, labels.Set{"role": tt.role}), firewalltest.Network(), testTime)
 		for client, address := range clients {

@@ -21,16 +21,16 @@ type Network struct {
 	// Nodes has the verified addresses of all nodes, and those of the API server.
 	Nodes    []netip.Prefix
 	PodCIDRs []netip.Prefix
-	// Proved are the sorted addresses among [Claims] at which a node has shown that it receives packets.
+	// Proved are the sorted addresses among [AddressClaims] at which a node has shown that it receives packets.
 	Proved []netip.Addr
 	// NATAddresses are the addresses from which nodes may appear, but which other hosts may share. They reach only the
 	// control plane ports.
 	NATAddresses []netip.Prefix
-	// LostNodes are the nodes behind NAT that do not respond. Such a node may return from any address, and must reach
+	// UnresponsiveNATNodes are the nodes behind NAT that do not respond. Such a node may return from any address, and must reach
 	// the API server to announce that address.
-	LostNodes      []NATNode
-	APIServerPorts []uint16
-	WireGuardPort  uint16 // of the first lane
+	UnresponsiveNATNodes []NATNode
+	APIServerPorts       []uint16
+	WireGuardPort        uint16 // of the first lane
 }
 
 // NATNode is a node in another site, with the public addresses at which hubs last saw it.
@@ -65,7 +65,7 @@ func NewNetwork(self overlay.Node, nodes []overlay.Node, apiServer []netip.AddrP
 		}
 		inOtherSite := node.Labels[overlay.SiteLabel] != self.Labels[overlay.SiteLabel]
 		if servesAPI && inOtherSite && node.Hub == "" && slices.Contains(unresponsive, node.Name) {
-			n.LostNodes = append(n.LostNodes, NATNode{node.Name, seenByHubs[node.Name]})
+			n.UnresponsiveNATNodes = append(n.UnresponsiveNATNodes, NATNode{node.Name, seenByHubs[node.Name]})
 		}
 	}
 	return n
@@ -75,7 +75,7 @@ func NewNetwork(self overlay.Node, nodes []overlay.Node, apiServer []netip.AddrP
 // prove none of them before its agent runs. An IPv6 address is widened to its /64, because a temporary address
 // (RFC 8981) changes with each boot.
 func returnAddresses(node overlay.Node, apiServer []netip.AddrPort) (all []netip.Prefix) {
-	for _, addr := range node.Secondary {
+	for _, addr := range node.SecondaryIPs {
 		if slices.ContainsFunc(apiServer, func(endpoint netip.AddrPort) bool { return endpoint.Addr().Is4() == addr.Is4() }) {
 			all = append(all, netip.PrefixFrom(addr, min(addr.BitLen(), 64)).Masked())
 		}
@@ -83,23 +83,23 @@ func returnAddresses(node overlay.Node, apiServer []netip.AddrPort) (all []netip
 	return all
 }
 
-// Claim is an address that other nodes report as theirs, without proof.
-type Claim struct {
+// AddressClaim is an address that other nodes report as theirs, without proof.
+type AddressClaim struct {
 	Nodes []string
 	// OnInterface is false for an address that only a Node's status lists, which other hosts behind a NAT may share.
 	OnInterface bool
 }
 
-// Claims returns the addresses that the node self admits once they are proved. It omits those that self has too, such
+// AddressClaims returns the addresses that the node self admits once they are proved. It omits those that self has too, such
 // as the address of docker0.
-func Claims(self overlay.Node, nodes []overlay.Node) map[netip.Addr]Claim {
-	all := map[netip.Addr]Claim{}
+func AddressClaims(self overlay.Node, nodes []overlay.Node) map[netip.Addr]AddressClaim {
+	all := map[netip.Addr]AddressClaim{}
 	for _, node := range nodes {
-		for _, addr := range slices.Concat(node.Secondary, node.Stated) {
-			all[addr] = Claim{append(all[addr].Nodes, node.Name), all[addr].OnInterface || slices.Contains(node.Secondary, addr)}
+		for _, addr := range slices.Concat(node.SecondaryIPs, node.UnverifiedIPs) {
+			all[addr] = AddressClaim{append(all[addr].Nodes, node.Name), all[addr].OnInterface || slices.Contains(node.SecondaryIPs, addr)}
 		}
 	}
-	for _, addr := range slices.Concat(self.Addresses, self.Secondary, self.Stated) {
+	for _, addr := range slices.Concat(self.Addresses, self.SecondaryIPs, self.UnverifiedIPs) {
 		delete(all, addr)
 	}
 	return all
@@ -107,9 +107,9 @@ func Claims(self overlay.Node, nodes []overlay.Node) map[netip.Addr]Claim {
 
 func unverifiedAddresses(node overlay.Node) []netip.Addr {
 	if hub, err := netip.ParseAddrPort(node.Hub); err == nil {
-		return append(slices.Clone(node.Stated), hub.Addr())
+		return append(slices.Clone(node.UnverifiedIPs), hub.Addr())
 	}
-	return node.Stated
+	return node.UnverifiedIPs
 }
 
 func natAddressesByNode(nodes []overlay.Node) map[string][]netip.Addr {

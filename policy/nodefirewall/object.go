@@ -45,7 +45,7 @@ type Object struct {
 	Rules      []Rule // only the valid ones
 	Management Management
 	Audit      bool
-	Window     policy.Term
+	Window     policy.EnforcementWindow
 	InTrial    bool // kith policy apply has set the end of Window
 	Suspended  bool // kith policy apply has set the start of Window
 	Errors     []FieldError
@@ -78,7 +78,7 @@ type FieldError struct{ Field, Message string }
 func (e FieldError) String() string { return e.Field + ": " + e.Message }
 
 // EnforcedAt reports whether the object is neither in audit mode nor outside its enforcement window.
-func (o Object) EnforcedAt(now time.Time) bool { return !o.Audit && o.Window.Covers(now) }
+func (o Object) EnforcedAt(now time.Time) bool { return !o.Audit && o.Window.Contains(now) }
 
 // ErrorSummary returns the first few errors.
 func (o Object) ErrorSummary() string { return abbreviate(o.Errors, "; ") }
@@ -116,8 +116,8 @@ func Version(selected []Object) string {
 	var parts []any
 	for _, o := range selected {
 		parts = append(parts, o.UID, o.Generation, o.Audit, o.InTrial, o.Window.From.Unix(), o.Window.Until.Unix(), o.Management.Confirmed(), len(o.Rules))
-		if kept := o.Management.Kept; kept != nil { // otherwise, the result must equal that of older agents
-			parts = append(parts, kept.From, kept.Ports)
+		if confirmed := o.Management.LastConfirmed; confirmed != nil { // otherwise, the result must equal that of older agents
+			parts = append(parts, confirmed.From, confirmed.Ports)
 		}
 	}
 	return shortHash(parts...)
@@ -127,8 +127,8 @@ func Version(selected []Object) string {
 func LabelKeys(all []Object) (keys []string) {
 	for _, o := range all {
 		requirements, _ := o.Selector.Requirements()
-		if kept := o.Management.Kept; kept != nil {
-			more, _ := kept.Selector.Requirements()
+		if confirmed := o.Management.LastConfirmed; confirmed != nil {
+			more, _ := confirmed.Selector.Requirements()
 			requirements = slices.Concat(requirements, more)
 		}
 		for _, r := range requirements {
@@ -141,7 +141,7 @@ func LabelKeys(all []Object) (keys []string) {
 // Transitions returns the times after now at which an enforcement window starts or ends, in order.
 func Transitions(all []Object, now time.Time) (times []time.Time) {
 	for _, o := range all {
-		times = append(times, slices.DeleteFunc(o.Window.Ends(), func(t time.Time) bool { return !t.After(now) })...)
+		times = append(times, slices.DeleteFunc(o.Window.Boundaries(), func(t time.Time) bool { return !t.After(now) })...)
 	}
 	slices.SortFunc(times, time.Time.Compare)
 	return slices.CompactFunc(times, time.Time.Equal)

@@ -51,7 +51,7 @@ func Parse(u *unstructured.Unstructured) Object {
 	}
 	p.parseAnnotations(u.GetAnnotations())
 	if p.HasLostList() {
-		p.Management.Kept = findConfirmed(p.Object, u)
+		p.Management.LastConfirmed = findConfirmed(p.Object, u)
 	}
 	return p.Object
 }
@@ -256,9 +256,9 @@ func (p *parser) parseAnnotations(all map[string]string) {
 		}
 		return at
 	}
-	window := policy.Term{From: parseTime(policy.FromKey), Until: parseTime(policy.UntilKey)}
+	window := policy.EnforcementWindow{From: parseTime(policy.EnforceFromKey), Until: parseTime(policy.EnforceUntilKey)}
 	if !window.Until.IsZero() && !window.From.Before(window.Until) {
-		p.fail(prefix+policy.UntilKey, "is not after the start time, so the object is always enforced; use a later time")
+		p.fail(prefix+policy.EnforceUntilKey, "is not after the start time, so the object is always enforced; use a later time")
 	}
 	if len(p.Errors) == errorsBefore {
 		p.Window = window

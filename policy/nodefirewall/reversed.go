@@ -9,12 +9,12 @@ import (
 // If conntrack loses an inbound connection and the node sends next, the new entry has the node as its client. These sets
 // identify such a reversed connection, so that it does not pass as one of the node's own.
 const (
-	// cutSet has the connections whose replies were denied. Its timeout exceeds TCP's longest retransmission timeout.
-	cutSet, cutSeconds = "cut", 180
-	// pickedUpSet has the TCP connections that conntrack first saw after their handshake, in a packet from the node.
-	pickedUpSet, pickedUpSeconds = "picked_up", 365 * 24 * 60 * 60
+	// deniedReplySet has the connections whose replies were denied. Its timeout exceeds TCP's longest retransmission timeout.
+	deniedReplySet, deniedReplySeconds = "cut", 180
+	// midStreamSet has the TCP connections that conntrack first saw after their handshake, in a packet from the node.
+	midStreamSet, midStreamSeconds = "picked_up", 365 * 24 * 60 * 60
 	// outboundSet has the TCP connections that the node has opened from a port on which it may also listen, as
-	// peer-to-peer programs do. They stay out of pickedUpSet. The timeout exceeds TCP's default keepalive time.
+	// peer-to-peer programs do. They stay out of midStreamSet. The timeout exceeds TCP's default keepalive time.
 	outboundSet, outboundSeconds = "outbound", 3 * 60 * 60
 )
 
@@ -59,7 +59,7 @@ func hasListener(v packetView) match {
 
 // isReversed matches a TCP connection that conntrack has picked up, and whose local port has a listener.
 func (c compiler) isReversed(v packetView) match {
-	return hasListener(v).and(c.byConnection(pickedUpSet, v, lookUp))
+	return hasListener(v).and(c.byConnection(midStreamSet, v, lookUp))
 }
 
 func (c compiler) denyReversed() []ruleset.Rule {
@@ -71,19 +71,19 @@ func (c compiler) addFromNode() string {
 	v := replyHeaderView()
 	reversed := c.addChain("reversed_to_client",
 		when().jump(c.addDecision("decide_reversed", v, c.scheduledFilters(v))),
-		c.remember(cutSet, cutSeconds).then(), c.denyReversed())
+		c.remember(deniedReplySet, deniedReplySeconds).then(), c.denyReversed())
 	outbound := c.remember(outboundSet, outboundSeconds)
 	// ListeningSet may lack a new listener, so a SYN is recorded for every port that a program must have chosen.
 	fromFixedPort := c.inList("ports", v.port, []ruleset.Key{ruleset.IntervalKey(ruleset.PortPart(1, firstEphemeralPort-1))})
 	first := c.addChain("new_from_node",
-		c.forgetOnSYN(pickedUpSet, v),
+		c.forgetOnSYN(midStreamSet, v),
 		when(ruleset.SYNFlag{}).and(fromFixedPort).and(outbound).then(),
 		when(ruleset.SYNFlag{}).accept(),
-		c.byConnection(outboundSet, v, lookUp).leave(),
-		when(ruleset.NotSYN{}).and(c.remember(pickedUpSet, pickedUpSeconds)).then(),
-		c.byConnection(cutSet, v, lookUp).goTo(reversed))
+		c.byConnection(outboundSet, v, lookUp).returnFromChain(),
+		when(ruleset.NotSYN{}).and(c.remember(midStreamSet, midStreamSeconds)).then(),
+		c.byConnection(deniedReplySet, v, lookUp).goTo(reversed))
 	fromListener := c.addChain("from_listening_port",
-		c.byConnection(pickedUpSet, v, lookUp).goTo(reversed),
+		c.byConnection(midStreamSet, v, lookUp).goTo(reversed),
 		inState(ruleset.StateEstablished).and(outbound).then()) // a packet without an entry may be an inbound connection's
 	return c.addChain("from_node", inState(ruleset.StateNew).jump(first), hasListener(v).goTo(fromListener))
 }

@@ -14,17 +14,17 @@ func Simulate(table sim.Table, c Connection, now time.Time) (bool, error) {
 		In: "underlay", Source: c.Client, Destination: c.Server.Addr(), Protocol: uint8(c.Protocol), Now: now,
 		Ports: &sim.Ports{Destination: c.Server.Port()}, TCPFlags: flagSYN, ICMPType: echoRequest,
 		Conn: sim.Conn{
-			State: ruleset.StateNew, Original: c.Client, Reply: c.Server.Addr(),
-			Dialed: c.Dialed.Addr(), DialedPort: c.Dialed.Port(), Translated: c.Dialed != c.Server,
+			State: ruleset.StateNew, ClientIP: c.Client, ServerIP: c.Server.Addr(),
+			Dialed: c.Dialed.Addr(), DialedPort: c.Dialed.Port(), HasDNAT: c.Dialed != c.Server,
 		},
 	}
 	if c.Client.Is6() {
 		p.ICMPType = echoRequest6
 	}
 	hook := "input"
-	if p.Conn.Translated {
+	if p.Conn.HasDNAT {
 		hook = "forward"
 	}
-	result, err := sim.HookIn(table, hook, p)
+	result, err := sim.EvaluateHook(table, hook, p)
 	return !result.Dropped, err
 }

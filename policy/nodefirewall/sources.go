@@ -20,7 +20,7 @@ func (f Filter) isManagement(s service) bool {
 
 func (f Filter) managementSources() (all []netip.Prefix) {
 	for _, o := range f.Objects {
-		from, _ := o.Management.withKept()
+		from, _ := o.Management.withLastConfirmed()
 		all = append(all, from...)
 	}
 	return all
@@ -38,7 +38,7 @@ func (f Filter) withRules(keep func(Rule) bool) Filter {
 // allowedSources returns the clients that the objects let reach s. It ignores the rules' destinations.
 func (f Filter) allowedSources(s service) (all []netip.Prefix) {
 	if len(f.Objects) == 0 || f.isManagement(s) && !f.Restricted {
-		return everybody()
+		return allAddresses()
 	}
 	if f.isManagement(s) {
 		all = f.managementSources()
@@ -49,7 +49,7 @@ func (f Filter) allowedSources(s service) (all []netip.Prefix) {
 				continue
 			}
 			if r.From == nil {
-				return everybody()
+				return allAddresses()
 			}
 			all = append(all, r.From...)
 		}
@@ -57,6 +57,6 @@ func (f Filter) allowedSources(s service) (all []netip.Prefix) {
 	return all
 }
 
-func everybody() []netip.Prefix {
+func allAddresses() []netip.Prefix {
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 }

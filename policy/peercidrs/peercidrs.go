@@ -10,8 +10,8 @@ import (
 	"slices"
 )
 
-// Max is the most CIDRs that Merge returns. Every release rejects a traffic history with a longer list.
-const Max = 8
+// MaxCIDRs is the most CIDRs that Merge returns. Every release rejects a traffic history with a longer list.
+const MaxCIDRs = 8
 
 // PrivateRanges returns the ranges of RFC 1918 and RFC 6598, from which clusters take their pod and node IPs.
 func PrivateRanges() []netip.Prefix {
@@ -28,7 +28,7 @@ func Covers(summary []netip.Prefix, p netip.Prefix) bool {
 	return slices.ContainsFunc(summary, func(c netip.Prefix) bool { return contains(c, p) && scopeOf(c) == scopeOf(p) })
 }
 
-// Merge returns at most Max sorted CIDRs that cover all the given ones. It widens by whole bytes, so that a stream of new
+// Merge returns at most MaxCIDRs sorted CIDRs that cover all the given ones. It widens by whole bytes, so that a stream of new
 // IPs changes the result only a few times. It modifies all.
 func Merge(all []netip.Prefix) []netip.Prefix {
 	for {
@@ -39,11 +39,11 @@ func Merge(all []netip.Prefix) []netip.Prefix {
 				distinct = append(distinct, p)
 			}
 		}
-		if len(distinct) <= Max {
+		if len(distinct) <= MaxCIDRs {
 			slices.SortFunc(distinct, compare)
 			return distinct
 		}
-		// There are fewer than Max scopes, so two neighbors share one.
+		// There are fewer than MaxCIDRs scopes, so two neighbors share one.
 		var narrowest netip.Prefix
 		for i, p := range distinct[1:] {
 			if common := commonCIDR(distinct[i], p); common.Bits() > narrowest.Bits() {

@@ -30,8 +30,8 @@ func TestMergeIsBoundedAndKeepsPrivatePeersWithinTheirRange(t *testing.T) {
 					minBits = private.Bits()
 				}
 			}
-			if len(summary) > Max || !slices.ContainsFunc(summary, func(p netip.Prefix) bool { return p.Contains(ip) && p.Bits() >= minBits }) {
-				t.Fatalf("seed %d: got %v, want at most %d CIDRs, with %s in a /%d or a narrower one", seed, summary, Max, ip, minBits)
+			if len(summary) > MaxCIDRs || !slices.ContainsFunc(summary, func(p netip.Prefix) bool { return p.Contains(ip) && p.Bits() >= minBits }) {
+				t.Fatalf("seed %d: got %v, want at most %d CIDRs, with %s in a /%d or a narrower one", seed, summary, MaxCIDRs, ip, minBits)
 			}
 			if again := Merge(append(slices.Clone(summary), netip.PrefixFrom(ip, ip.BitLen()))); !slices.Equal(again, summary) {
 				t.Fatalf("seed %d: got %v after adding %s again, want %v", seed, again, ip, summary)
@@ -44,7 +44,7 @@ func TestMergeIsBoundedAndKeepsPrivatePeersWithinTheirRange(t *testing.T) {
 func TestPrivateClientsDoNotWidenTwoPartners(t *testing.T) {
 	partner := netip.MustParsePrefix("52.1.0.1/32")
 	all := []netip.Prefix{partner, netip.MustParsePrefix("52.2.0.1/32")}
-	for i := range byte(Max - 1) {
+	for i := range byte(MaxCIDRs - 1) {
 		all = append(all, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, i, 0, 1}), 32))
 	}
 	if got := Merge(all); !slices.Contains(got, partner) {

@@ -14,18 +14,18 @@ import (
 func Describe(c policy.Cluster) string {
 	var b strings.Builder
 	for _, n := range c.Nodes {
-		fmt.Fprintf(&b, "node %s %v %v stated %v mesh %v\n", n.Name, n.Labels, n.Addresses, n.Stated, n.Mesh)
+		fmt.Fprintf(&b, "node %s %v %v stated %v mesh %v\n", n.Name, n.Labels, n.Addresses, n.UnverifiedIPs, n.MeshIPs)
 	}
 	fmt.Fprintf(&b, "API server %v\n", c.APIServer)
 	for _, n := range c.Namespaces {
 		fmt.Fprintf(&b, "namespace %s %v\n", n.Name, n.Labels)
-		describePending(&b, n.Pending)
+		describePending(&b, n.PendingLabels)
 	}
 	for _, p := range c.Pods {
 		fmt.Fprintf(&b, "pod %s %v %v %v created %d\n", p.Key(), p.Addresses, p.Labels, p.Ports, p.Created.Unix())
-		describePending(&b, p.Pending)
+		describePending(&b, p.PendingLabels)
 	}
-	for _, a := range c.Answers {
+	for _, a := range c.DNSAnswers {
 		fmt.Fprintf(&b, "a name server answered %s that %s is %s\n", a.Pod, a.Name, a.Address)
 	}
 	for _, p := range c.Policies {
@@ -34,7 +34,7 @@ func Describe(c policy.Cluster) string {
 			fmt.Fprintf(&b, "  %s %d, of namespaces %s\n", p.Tier, p.Priority, describeSelector(p.Namespaces))
 		}
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if rules := p.In(d); rules != nil {
+			if rules := p.RulesFor(d); rules != nil {
 				fmt.Fprintf(&b, "  %s\n", d)
 				describeRules(&b, *rules)
 			}

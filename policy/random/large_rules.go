@@ -19,11 +19,11 @@ func (g generator) maybeEnlargeRule(r *policy.Rule) {
 	}
 	if g.IntN(largeRuleOdds) == 0 {
 		for _, p := range g.randomSmallCIDRs() {
-			r.Peers = append(r.Peers, policy.Peer{Block: &policy.Block{CIDR: p}})
+			r.Peers = append(r.Peers, policy.Peer{Block: &policy.IPBlock{CIDR: p}})
 		}
 	}
 	if g.IntN(largeRuleOdds) == 0 {
-		b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(g, []string{"0.0.0.0/0", "::/0"}))}
+		b := policy.IPBlock{CIDR: netip.MustParsePrefix(pickRandom(g, []string{"0.0.0.0/0", "::/0"}))}
 		for _, p := range g.randomSmallCIDRs() {
 			if p.Addr().Is4() == b.CIDR.Addr().Is4() {
 				b.Except = append(b.Except, p)

@@ -16,7 +16,7 @@ import (
 func (g generator) randomAPIServer(c policy.Cluster) (all []netip.AddrPort) {
 	for range g.IntN(4) {
 		n := pickRandom(g, c.Nodes)
-		address := pickRandom(g, slices.Concat(n.Addresses, n.Addresses, n.Stated, []netip.Addr{pickRandom(g, externalAddrs())}))
+		address := pickRandom(g, slices.Concat(n.Addresses, n.Addresses, n.UnverifiedIPs, []netip.Addr{pickRandom(g, externalAddrs())}))
 		all = append(all, netip.AddrPortFrom(address, pickRandom(g, []uint16{80, 8080, 8080, policy.APIServicePort})))
 	}
 	return all
@@ -43,12 +43,12 @@ type namedPeerRule struct {
 func namedPeerRules(c policy.Cluster) (all []namedPeerRule) {
 	for _, p := range c.Policies {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if p.Tier != policy.NetworkPolicy || p.In(d) == nil {
+			if p.Tier != policy.NetworkPolicy || p.RulesFor(d) == nil {
 				continue
 			}
-			for _, r := range *p.In(d) {
+			for _, r := range *p.RulesFor(d) {
 				for _, pod := range c.Pods {
-					if (r.NamesAPIServer() || r.NamesDomains()) && len(pod.Addresses) > 0 && p.Selects(pod.Namespace, nil, labels.Set(pod.Labels)) {
+					if (r.HasAPIServerPeer() || r.HasDomainPeer()) && len(pod.Addresses) > 0 && p.Selects(pod.Namespace, nil, labels.Set(pod.Labels)) {
 						all = append(all, namedPeerRule{r, d, pod})
 					}
 				}
@@ -60,20 +60,20 @@ func namedPeerRules(c policy.Cluster) (all []namedPeerRule) {
 
 // answersForNetworkPolicies returns DNS answers to the pods whose NetworkPolicies name domains. Some of the IPs are in
 // the cluster.
-func (g generator) answersForNetworkPolicies(c policy.Cluster) (all []policy.Answer) {
+func (g generator) answersForNetworkPolicies(c policy.Cluster) (all []policy.DNSAnswer) {
 	for _, r := range namedPeerRules(c) {
-		if r.NamesDomains() && len(all) < 12 {
+		if r.HasDomainPeer() && len(all) < 12 {
 			all = append(all,
-				policy.Answer{Pod: r.pod.Key(), Name: pickRandom(g, queriedNames()), Address: pickRandom(g, externalAddrs())},
-				policy.Answer{Pod: r.pod.Key(), Name: pickRandom(g, queriedNames()), Address: g.randomAddr(c)})
+				policy.DNSAnswer{Pod: r.pod.Key(), Name: pickRandom(g, queriedNames()), Address: pickRandom(g, externalAddrs())},
+				policy.DNSAnswer{Pod: r.pod.Key(), Name: pickRandom(g, queriedNames()), Address: g.randomAddr(c)})
 		}
 	}
 	return all
 }
 
-// aimAtNamedPeer sometimes replaces f with a flow that a rule for the API server or a domain may match. Independent
+// maybeTargetNamedPeer sometimes replaces f with a flow that a rule for the API server or a domain may match. Independent
 // choices of IPs and ports would almost never produce such a flow.
-func (g generator) aimAtNamedPeer(c policy.Cluster, f policy.Flow) policy.Flow {
+func (g generator) maybeTargetNamedPeer(c policy.Cluster, f policy.Flow) policy.Flow {
 	if g.IntN(3) > 0 || f.Port == 0 {
 		return f
 	}
@@ -87,9 +87,9 @@ func (g generator) aimAtNamedPeer(c policy.Cluster, f policy.Flow) policy.Flow {
 		port := pickRandom(g, r.Ports)
 		aimed.Protocol, aimed.Port = port.Protocol, cmp.Or(port.First, f.Port)
 	}
-	answers := slices.DeleteFunc(slices.Clone(c.Answers), func(a policy.Answer) bool { return a.Pod != r.pod.Key() })
+	answers := slices.DeleteFunc(slices.Clone(c.DNSAnswers), func(a policy.DNSAnswer) bool { return a.Pod != r.pod.Key() })
 	switch {
-	case r.NamesDomains() && len(answers) > 0 && (!r.NamesAPIServer() || g.IntN(2) == 0):
+	case r.HasDomainPeer() && len(answers) > 0 && (!r.HasAPIServerPeer() || g.IntN(2) == 0):
 		aimed.Destination = pickRandom(g, answers).Address
 	case len(c.APIServer) == 0:
 		return f

@@ -15,7 +15,7 @@ func TestFlowsDependOnAPIServerAndNetworkPolicyDomains(t *testing.T) {
 		r := New(seed + 1)
 		c := Cluster(r)
 		noAPIServer, noAnswers := c, c
-		noAPIServer.APIServer, noAnswers.Answers = nil, nil
+		noAPIServer.APIServer, noAnswers.DNSAnswers = nil, nil
 		for range 60 {
 			f := Flow(r, c)
 			v := policy.Decide(c, f)

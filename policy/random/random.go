@@ -38,9 +38,9 @@ func Cluster(r *rand.Rand) policy.Cluster {
 		c.Policies = append(c.Policies, s.randomPolicy(c, i))
 	}
 	for range s.IntN(12) {
-		c.Answers = append(c.Answers, policy.Answer{Pod: pickRandom(s, c.Pods).Key(), Name: pickRandom(s, queriedNames()), Address: s.randomAddr(c)})
+		c.DNSAnswers = append(c.DNSAnswers, policy.DNSAnswer{Pod: pickRandom(s, c.Pods).Key(), Name: pickRandom(s, queriedNames()), Address: s.randomAddr(c)})
 	}
-	c.Answers = append(c.Answers, s.answersForNetworkPolicies(c)...)
+	c.DNSAnswers = append(c.DNSAnswers, s.answersForNetworkPolicies(c)...)
 	c.APIServer = s.randomAPIServer(c)
 	return c
 }
@@ -76,7 +76,7 @@ func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 			f.Protocol = 1
 		}
 	}
-	return s.aimAtNamedPeer(c, f)
+	return s.maybeTargetNamedPeer(c, f)
 }
 
 // isRealisticFlow reports whether f could occur in a real cluster. At least one endpoint must be a known pod. If the
@@ -103,22 +103,22 @@ func inPodCIDR(n policy.Node, a netip.Addr) bool {
 
 // isUnassignedPodIP reports whether a is in the pod CIDRs of n but belongs to neither a known pod nor the node.
 func isUnassignedPodIP(c policy.Cluster, n policy.Node, a netip.Addr) bool {
-	return inPodCIDR(n, a) && !slices.Contains(n.Mesh, a) && !isPodIP(c, a)
+	return inPodCIDR(n, a) && !slices.Contains(n.MeshIPs, a) && !isPodIP(c, a)
 }
 
 func (g generator) randomNode(i int) policy.Node {
 	addr := func(format string) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, i)) }
 	prefix := func(format string) netip.Prefix { return netip.MustParsePrefix(fmt.Sprintf(format, i)) }
 	n := policy.Node{
-		Name:      fmt.Sprintf("node%d", i),
-		Labels:    g.randomLabels("zone", "disk"),
-		PodCIDRs:  []netip.Prefix{prefix("10.244.%d.0/24"), prefix("fd00:%d::/64")},
-		Addresses: []netip.Addr{addr("172.18.0.%d"), addr("fc00::%d")},
-		Stated:    []netip.Addr{addr("198.18.0.%d")},
-		Mesh:      []netip.Addr{addr("10.244.%d.1"), addr("fd00:%d::1")},
+		Name:          fmt.Sprintf("node%d", i),
+		Labels:        g.randomLabels("zone", "disk"),
+		PodCIDRs:      []netip.Prefix{prefix("10.244.%d.0/24"), prefix("fd00:%d::/64")},
+		Addresses:     []netip.Addr{addr("172.18.0.%d"), addr("fc00::%d")},
+		UnverifiedIPs: []netip.Addr{addr("198.18.0.%d")},
+		MeshIPs:       []netip.Addr{addr("10.244.%d.1"), addr("fd00:%d::1")},
 	}
 	if g.IntN(3) == 0 {
-		n.Addresses, n.Stated = n.Addresses[:1], append(n.Stated, n.Addresses[1])
+		n.Addresses, n.UnverifiedIPs = n.Addresses[:1], append(n.UnverifiedIPs, n.Addresses[1])
 	}
 	return n
 }
@@ -147,10 +147,10 @@ func (g generator) randomAddr(c policy.Cluster) netip.Addr {
 	case 0:
 		return pickRandom(g, externalAddrs())
 	case 1:
-		return pickRandom(g, pickRandom(g, c.Nodes).Mesh)
+		return pickRandom(g, pickRandom(g, c.Nodes).MeshIPs)
 	case 2:
 		n := pickRandom(g, c.Nodes)
-		return pickRandom(g, slices.Concat(n.Addresses, n.Stated))
+		return pickRandom(g, slices.Concat(n.Addresses, n.UnverifiedIPs))
 	case 3:
 		if g.IntN(2) == 0 { // an IP of an unknown pod
 			return netip.MustParseAddr(fmt.Sprintf(pickRandom(g, []string{"10.244.%d.%d", "fd00:%d::%x"}), 1+g.IntN(len(c.Nodes)), 56+g.IntN(8)))
@@ -245,7 +245,7 @@ func (g generator) randomPeer(t policy.Tier) policy.Peer {
 	case 2:
 		return policy.Peer{Namespaces: g.randomSelector("team", "env", identity.NameLabel), Pods: g.randomSelector("app", "role")}
 	}
-	b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(g, ruleCIDRs()))}
+	b := policy.IPBlock{CIDR: netip.MustParsePrefix(pickRandom(g, ruleCIDRs()))}
 	for range g.IntN(3) {
 		if e := netip.MustParsePrefix(pickRandom(g, ruleCIDRs())); b.CIDR.Bits() < e.Bits() && b.CIDR.Contains(e.Addr()) {
 			b.Except = append(b.Except, e)

@@ -33,7 +33,7 @@ func shrinkOnce(c policy.Cluster, fails func(policy.Cluster) bool) (policy.Clust
 		},
 		func(c policy.Cluster, i int) (policy.Cluster, bool) {
 			var ok bool
-			c.Answers, ok = withoutIndex(c.Answers, i)
+			c.DNSAnswers, ok = withoutIndex(c.DNSAnswers, i)
 			return c, ok
 		},
 		withoutPolicyPart,

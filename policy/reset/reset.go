@@ -42,32 +42,32 @@ type End struct {
 	IsClient bool
 }
 
-// Answer is an end's response to a probe.
-type Answer struct {
+// ProbeResponse is an end's response to a probe.
+type ProbeResponse struct {
 	Socket
 	// IsOpen means that the end has the connection. IsNew means that a listener has taken the probe for a new connection.
 	IsOpen, IsNew bool
-	Next          uint32 // the sequence number with which the end accepts a RST
+	NextSeq       uint32 // the sequence number with which the end accepts a RST
 }
 
-// Outcome is the immediate result of a probe.
-type Outcome int
+// ProbeOutcome is the immediate result of a probe.
+type ProbeOutcome int
 
 // The outcomes.
 const (
-	Probed      Outcome = iota // an Answer may follow
-	Aborted                    // the end was a socket of this node, which needs no probe
-	Unreachable                // the end no longer exists, or no segment may be sent to it
+	ProbeSent   ProbeOutcome = iota // an ProbeResponse may follow
+	Aborted                         // the end was a socket of this node, which needs no probe
+	Unreachable                     // the end no longer exists, or no segment may be sent to it
 )
 
 // Values of enum tcp_conntrack. The states between the first two are ESTABLISHED, FIN_WAIT, CLOSE_WAIT and LAST_ACK.
 const stateSynReceived, stateTimeWait, stateClose = 2, 7, 8
 
-// Client returns the client's end of a conntrack entry.
-func Client(c conntrack.Connection) End { return End{Socket{c.Client, c.Dialed}, true} }
+// ClientEnd returns the client's end of a conntrack entry.
+func ClientEnd(c conntrack.Connection) End { return End{Socket{c.Client, c.Dialed}, true} }
 
-// Server returns the server's end of a conntrack entry.
-func Server(c conntrack.Connection) End { return End{Socket: Socket{c.Server, c.SeenClient}} }
+// ServerEnd returns the server's end of a conntrack entry.
+func ServerEnd(c conntrack.Connection) End { return End{Socket: Socket{c.Server, c.TranslatedClient}} }
 
 // WaitingEnds returns the ends of a conntrack entry that may not know that the connection is over.
 //
@@ -83,23 +83,23 @@ func WaitingEnds(c conntrack.Connection) []End {
 	case state == stateTimeWait:
 		return nil
 	case c.ClientClosedFirst:
-		return []End{Client(c)}
+		return []End{ClientEnd(c)}
 	case c.ServerClosedFirst:
-		return []End{Server(c)}
+		return []End{ServerEnd(c)}
 	}
-	return []End{Client(c), Server(c)}
+	return []End{ClientEnd(c), ServerEnd(c)}
 }
 
 // IsReusedBy reports whether another connection has the end's addresses. c is their conntrack entry, after that of the
 // ended connection was deleted. Probes and their answers create no entry with packets in both directions. The ended
 // connection's last packets may create one with swapped roles.
 func (e End) IsReusedBy(c conntrack.Connection) bool {
-	isWorking := c.Offloaded || c.Answered && stateSynReceived <= c.Class.State && c.Class.State <= stateTimeWait
-	return isWorking && (e == Client(c) || e == Server(c))
+	isWorking := c.Offloaded || c.SeenReply && stateSynReceived <= c.Class.State && c.Class.State <= stateTimeWait
+	return isWorking && (e == ClientEnd(c) || e == ServerEnd(c))
 }
 
 // FlowOf returns the flow by which policies decide a TCP entry.
 func FlowOf(c conntrack.Connection) policy.Flow {
-	to := policy.JudgedDestination(identity.TCP, c.Dialed, netip.AddrPortFrom(c.Answerer, c.Server.Port()))
-	return policy.Flow{Source: c.Opener, Destination: to.Addr(), Protocol: identity.TCP, Port: to.Port(), Hairpin: c.Opener == c.Answerer}
+	to := policy.EffectiveDestination(identity.TCP, c.Dialed, netip.AddrPortFrom(c.ServerIP, c.Server.Port()))
+	return policy.Flow{Source: c.ClientIP, Destination: to.Addr(), Protocol: identity.TCP, Port: to.Port(), Hairpin: c.ClientIP == c.ServerIP}
 }

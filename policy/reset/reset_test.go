@@ -10,13 +10,13 @@ import (
 
 func TestOnlyEndsWithoutAnAcknowledgedFINWait(t *testing.T) {
 	const synSent, established, closeWait = 1, 3, 5
-	tcp := func(state uint8) conntrack.Class { return conntrack.Class{Protocol: 6, State: state} }
+	tcp := func(state uint8) conntrack.TimeoutClass { return conntrack.TimeoutClass{Protocol: 6, State: state} }
 	client, server := End{IsClient: true}, End{}
 	for name, c := range map[string]struct {
 		entry conntrack.Connection
 		want  []End
 	}{
-		"UDP":               {conntrack.Connection{Class: conntrack.Class{Protocol: 17}, Offloaded: true}, nil},
+		"UDP":               {conntrack.Connection{Class: conntrack.TimeoutClass{Protocol: 17}, Offloaded: true}, nil},
 		"never accepted":    {conntrack.Connection{Class: tcp(synSent)}, nil},
 		"open":              {conntrack.Connection{Class: tcp(established)}, []End{client, server}},
 		"offloaded":         {conntrack.Connection{Class: tcp(0), Offloaded: true}, []End{client, server}},

@@ -24,16 +24,16 @@ const (
 
 // View is what a node knows about the two ends of a flow.
 type View struct {
-	policy.Cluster                     // the result of compile.Compiler.Part, with the client's DNS answers
-	AttachedIPs    map[netip.Addr]bool // the result of compile.Compiler.AttachedIPs
-	OwnIPs         map[netip.Addr]bool // of all of the node's interfaces
-	IsReleased     bool                // an end's IP was released on another node
-	LabelsWait     bool                // a label change of either pod, or of its namespace, is not applied yet
-	Now            time.Time
+	policy.Cluster                       // the result of compile.Compiler.ClusterSubset, with the client's DNS answers
+	AttachedIPs      map[netip.Addr]bool // the result of compile.Compiler.AttachedIPs
+	OwnIPs           map[netip.Addr]bool // of all of the node's interfaces
+	IsReleased       bool                // an end's IP was released on another node
+	HasPendingLabels bool                // a label change of either pod, or of its namespace, is not applied yet
+	Now              time.Time
 }
 
-// Judge returns the verdict for a flow. It considers only the policies of local pods.
-func (v View) Judge(f policy.Flow) Verdict {
+// Evaluate returns the verdict for a flow. It considers only the policies of local pods.
+func (v View) Evaluate(f policy.Flow) Verdict {
 	decided := policy.DecideWithPending(v.asEnforced(f), f)
 	deniesEgress := v.AttachedIPs[f.Source] && !decided.Egress.Allowed
 	deniesIngress := v.AttachedIPs[f.Destination] && !decided.Ingress.Allowed
@@ -44,7 +44,7 @@ func (v View) Judge(f policy.Flow) Verdict {
 		return Allowed
 	case v.IsReleased:
 		return PeerReleased
-	case v.LabelsWait || v.hasTrial():
+	case v.HasPendingLabels || v.hasTrial():
 		return Undecided
 	case v.isUnknownPodIP(f.Source) || v.isUnknownPodIP(f.Destination):
 		return PeerUnknown
@@ -58,14 +58,14 @@ func (v View) Judge(f policy.Flow) Verdict {
 func (v View) asEnforced(f policy.Flow) policy.Cluster {
 	c := v.Cluster
 	own := slices.DeleteFunc([]netip.Addr{f.Source, f.Destination}, func(a netip.Addr) bool { return !v.OwnIPs[a] })
-	if len(own) == 0 && c.Shown(f.Source, f.Destination) == f.Source {
+	if len(own) == 0 && c.ObservedSource(f.Source, f.Destination) == f.Source {
 		return c
 	}
 	c.Nodes = slices.Clone(c.Nodes)
 	for i, n := range c.Nodes {
-		c.Nodes[i].Secondary = slices.Concat(n.Secondary, own) // read only for the node of the policy's subject
+		c.Nodes[i].SecondaryIPs = slices.Concat(n.SecondaryIPs, own) // read only for the node of the policy's subject
 		if slices.Contains(n.Addresses, f.Source) {
-			c.Nodes[i].Mesh = nil
+			c.Nodes[i].MeshIPs = nil
 		}
 	}
 	return c
@@ -84,12 +84,12 @@ func (v View) hasPod(a netip.Addr) bool {
 }
 
 func (v View) isUnknownPodIP(a netip.Addr) bool {
-	return !v.hasPod(a) && slices.ContainsFunc(v.Nodes, func(n policy.Node) bool { return supernet.AnyContains(n.PodCIDRs, a) && !slices.Contains(n.Mesh, a) })
+	return !v.hasPod(a) && slices.ContainsFunc(v.Nodes, func(n policy.Node) bool { return supernet.AnyContains(n.PodCIDRs, a) && !slices.Contains(n.MeshIPs, a) })
 }
 
 // hasTrial reports whether a policy of either pod will expire or return unless kith policy apply is confirmed.
 func (v View) hasTrial() bool {
 	return slices.ContainsFunc(slices.Concat(v.Policies, v.Audited), func(p policy.Policy) bool {
-		return p.OnTrial && slices.ContainsFunc(p.Term.Ends(), v.Now.Before)
+		return p.OnTrial && slices.ContainsFunc(p.Window.Boundaries(), v.Now.Before)
 	})
 }

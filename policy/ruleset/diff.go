@@ -120,8 +120,8 @@ func (t *Transaction) sort() {
 // compareElements orders changes by set and key, except that the elements which unblock a pod's interface come last, so
 // that the pod's policies are written first.
 func compareElements(a, b ElementChange) int {
-	if a.Opens() != b.Opens() {
-		if a.Opens() {
+	if a.UnblocksPod() != b.UnblocksPod() {
+		if a.UnblocksPod() {
 			return 1
 		}
 		return -1

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestDriftReportDescribesOnlyExternalChanges checks that Transaction.Undone reports each change by another process by
+// TestDriftReportDescribesOnlyExternalChanges checks that Transaction.DescribeDrift reports each change by another process by
 // object name, and leaves out Kith's own pending changes.
 func TestDriftReportDescribesOnlyExternalChanges(t *testing.T) {
 	key := func(last byte) Key { return Key{Low: string([]byte{10, 244, 1, last})} }
@@ -45,7 +45,7 @@ func TestDriftReportDescribesOnlyExternalChanges(t *testing.T) {
 		}, []string{"element 10.244.1.1 of set subjects4 was deleted"}},
 	} {
 		have, last, want := table(tt.have), table(tt.last), table(tt.want)
-		if got := Diff(have, want).Undone(have, Diff(last, want)); !slices.Equal(got, tt.wantLines) {
+		if got := Diff(have, want).DescribeDrift(have, Diff(last, want)); !slices.Equal(got, tt.wantLines) {
 			t.Errorf("%s: got %q, want %q", tt.name, got, tt.wantLines)
 		}
 	}

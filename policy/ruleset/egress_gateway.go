@@ -15,8 +15,8 @@ const (
 // GatewayChainPrefix starts the names of the chains of egress gateways.
 const GatewayChainPrefix = "gateway_"
 
-// NoGatewayNote is the NFLOG prefix of a connection that no egress gateway delivers.
-const NoGatewayNote = "no gateway"
+// NoGatewayLogPrefix is the NFLOG prefix of a connection that no egress gateway delivers.
+const NoGatewayLogPrefix = "no gateway"
 
 // IsGatewayPodSet reports whether a set holds pod IPs that EgressGateways select.
 func IsGatewayPodSet(name string) bool {

@@ -23,16 +23,16 @@ func (st State) String() string {
 	return "ct state " + strings.Join(s, ",")
 }
 
-func (Translated) String() string { return "ct status dnat" }
+func (HasDNAT) String() string { return "ct status dnat" }
 
 func (Unconfirmed) String() string { return "ct status ! confirmed" }
 
-func (b Beyond) String() string {
+func (b OverRate) String() string {
 	return fmt.Sprintf("limit rate over %d/second burst %d packets", b.PerSecond, b.Burst)
 }
 
-func (r Report) String() string {
-	return fmt.Sprintf("limit rate %d/second burst %d packets log prefix %q group %d", r.PerSecond, r.Burst, r.Note, cmp.Or(r.Group, LogGroup))
+func (r Log) String() string {
+	return fmt.Sprintf("limit rate %d/second burst %d packets log prefix %q group %d", r.PerSecond, r.Burst, r.Prefix, cmp.Or(r.Group, LogGroup))
 }
 
 func (HasSocket) String() string { return "socket transparent 0" }
@@ -61,15 +61,15 @@ func (i ICMPType) String() string {
 
 func (FragmentationNeeded) String() string { return "icmp type 3 icmp code 4" }
 
-func (c Claims) String() string {
+func (c MTUBelow) String() string {
 	if c.Protocol == 58 {
 		return fmt.Sprintf("@th,32,32 < %d", c.Size)
 	}
 	return fmt.Sprintf("@th,48,16 < %d", c.Size)
 }
 
-func (KeepWhole) String() string { return "ip ecn ect1 ip frag-off set 16384" }
-func (NotWhole) String() string  { return "@nh,48,16 8192 ip ecn ect1" }
+func (SetDontFragment) String() string { return "ip ecn ect1 ip frag-off set 16384" }
+func (FragmentedProbe) String() string { return "@nh,48,16 8192 ip ecn ect1" }
 
 func (l Lookup) String() string { return joinFields(l.Fields) + " " + l.Op.String() + "@" + l.Set }
 
@@ -82,15 +82,17 @@ func (u Update) String() string {
 
 func (m VerdictMap) String() string { return joinFields(m.Fields) + " vmap @" + m.Map }
 
-func (m PriorityMap) String() string {
+func (m SetPriorityFromMap) String() string {
 	return "meta priority set " + m.Field.String() + " map @" + m.Map
 }
 
-func (PriorityNone) String() string { return "meta priority set 0" }
+func (ClearPriority) String() string { return "meta priority set 0" }
 
-func (PriorityIsNone) String() string { return "meta priority 0" }
+func (PriorityIsZero) String() string { return "meta priority 0" }
 
-func (PriorityUnknown) String() string { return "meta priority set " + formatClassID(Unknown) }
+func (SetPriorityUnknown) String() string {
+	return "meta priority set " + formatClassID(UnknownIdentity)
+}
 
 func (SetArrived) String() string { return fmt.Sprintf("meta mark set meta mark | 0x%08x", ArrivedBit) }
 
@@ -113,7 +115,7 @@ func (ResetFlag) String() string { return "tcp flags rst" }
 
 func (Reset) String() string { return "reject with tcp reset" }
 
-func (b Before) String() string { return fmt.Sprintf("meta time < %d", b.Second) }
+func (b TimeBefore) String() string { return fmt.Sprintf("meta time < %d", b.Second) }
 
 func (Counter) String() string { return "counter" }
 

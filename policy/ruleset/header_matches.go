@@ -23,8 +23,8 @@ type (
 	SYNFlag struct{}
 	// ECT1 matches IPv4 packets whose ECN field is ECT(1), which marks path MTU probes.
 	ECT1 struct{}
-	// Untranslated matches packets of connections without DNAT.
-	Untranslated struct{}
+	// NoDNAT matches packets of connections without DNAT.
+	NoDNAT struct{}
 	// NotFromLoopback matches packets whose input interface is not the loopback interface.
 	NotFromLoopback struct{}
 	// ToEthernet matches packets whose output interface is an Ethernet device, such as a veth.
@@ -40,7 +40,7 @@ func (SYNFlag) String() string         { return "tcp flags syn" }
 func (NotFromLoopback) String() string { return `iif != "lo"` }
 func (ToEthernet) String() string      { return "meta oiftype ether" }
 func (ECT1) String() string            { return "ip ecn ect1" }
-func (Untranslated) String() string    { return "ct status ! dnat" }
+func (NoDNAT) String() string          { return "ct status ! dnat" }
 
 func (NotFromLoopback) isExpr() {}
 func (ToEthernet) isExpr()      {}
@@ -48,7 +48,7 @@ func (InPrefix) isExpr()        {}
 func (PortIs) isExpr()          {}
 func (SYNFlag) isExpr()         {}
 func (ECT1) isExpr()            {}
-func (Untranslated) isExpr()    {}
+func (NoDNAT) isExpr()          {}
 
 // ShortcutComment is the comment of a rule that gives common packets their verdict early. Removing all such rules
 // changes no packet's verdict, source IP, mark or conntrack labels.

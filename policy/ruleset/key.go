@@ -5,50 +5,50 @@ import (
 	"net/netip"
 )
 
-// Part is one field of a set key: a single value or an inclusive range.
-type Part struct{ low, high []byte }
+// KeyPart is one field of a set key: a single value or an inclusive range.
+type KeyPart struct{ low, high []byte }
 
 // AddrPart returns the key field for one IP address.
-func AddrPart(a netip.Addr) Part { return Part{a.AsSlice(), a.AsSlice()} }
+func AddrPart(a netip.Addr) KeyPart { return KeyPart{a.AsSlice(), a.AsSlice()} }
 
 // RangePart returns the key field for an inclusive range of IP addresses of one family.
-func RangePart(from, to netip.Addr) Part { return Part{from.AsSlice(), to.AsSlice()} }
+func RangePart(from, to netip.Addr) KeyPart { return KeyPart{from.AsSlice(), to.AsSlice()} }
 
 // NumberPart returns the key field for an identity number.
-func NumberPart(n uint32) Part {
+func NumberPart(n uint32) KeyPart {
 	b := binary.BigEndian.AppendUint32(nil, n)
-	return Part{b, b}
+	return KeyPart{b, b}
 }
 
 // ProtocolPart returns the key field for an IP protocol number.
-func ProtocolPart(p uint8) Part { return Part{[]byte{p}, []byte{p}} }
+func ProtocolPart(p uint8) KeyPart { return KeyPart{[]byte{p}, []byte{p}} }
 
 // PortPart returns the key field for an inclusive range of ports.
-func PortPart(first, last uint16) Part {
-	return Part{binary.BigEndian.AppendUint16(nil, first), binary.BigEndian.AppendUint16(nil, last)}
+func PortPart(first, last uint16) KeyPart {
+	return KeyPart{binary.BigEndian.AppendUint16(nil, first), binary.BigEndian.AppendUint16(nil, last)}
 }
 
 // MAC is an Ethernet address.
 type MAC [6]byte
 
 // MACPart returns the key field for an Ethernet address.
-func MACPart(m MAC) Part { return Part{m[:], m[:]} }
+func MACPart(m MAC) KeyPart { return KeyPart{m[:], m[:]} }
 
 // InterfacePart returns the key field for an interface name, padded with zeros to IFNAMSIZ.
-func InterfacePart(name string) Part {
+func InterfacePart(name string) KeyPart {
 	b := make([]byte, TypeIfName.Size())
 	copy(b, name)
-	return Part{b, b}
+	return KeyPart{b, b}
 }
 
 // ExactKey concatenates parts into a key for a set without the interval flag.
-func ExactKey(parts ...Part) Key {
+func ExactKey(parts ...KeyPart) Key {
 	k := IntervalKey(parts...)
 	return Key{Low: k.Low}
 }
 
 // IntervalKey concatenates parts into a key for a set with the interval flag.
-func IntervalKey(parts ...Part) Key {
+func IntervalKey(parts ...KeyPart) Key {
 	if len(parts) == 1 {
 		return Key{string(parts[0].low), string(parts[0].high)}
 	}

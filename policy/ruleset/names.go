@@ -10,38 +10,38 @@ import (
 
 // The sets whose elements unblock a pod's interface. A transaction adds these elements last, after the pod's policies.
 const (
-	SetPods4  = "pods4"  // allowed (host veth, source MAC, source IP) tuples of local pods
-	SetPods6  = "pods6"  // like SetPods4, for IPv6
-	SetOpened = "opened" // host veths on which packets may be delivered
+	SetPods4     = "pods4"  // allowed (host veth, source MAC, source IP) tuples of local pods
+	SetPods6     = "pods6"  // like SetPods4, for IPv6
+	SetUnblocked = "opened" // host veths on which packets may be delivered
 )
 
 // The other sets and maps that every ruleset has. The suffix 4 or 6 is the IP family.
 const (
-	MapIdentity4 = "identity4" // pod IP : identity number, for the identities that rules select
-	MapIdentity6 = "identity6"
-	SetSelf4     = "self4" // pairs of IPs that belong to the same local pod
-	SetSelf6     = "self6"
-	SetSubjects4 = "subjects4" // local pods that a policy selects, in either direction
-	SetSubjects6 = "subjects6"
-	SetCluster4  = "cluster4" // pod CIDRs of all nodes, including recently deleted ones
-	SetCluster6  = "cluster6"
-	SetHome4     = "home4" // pairs of IPs in the pod CIDR of the same node
-	SetHome6     = "home6"
-	SetMeshPorts = "meshports" // protocol . port of Kith's node-to-node traffic
-	SetDNSPorts  = "dnsports"  // protocol . port of DNS
-	SetNodes4    = "nodes4"    // all IPs of all nodes, including mesh IPs
-	SetNodes6    = "nodes6"
-	SetMeshes4   = "meshes4" // mesh IPs of all nodes
-	SetMeshes6   = "meshes6"
-	SetOwn4      = "own4" // pod CIDRs of this node
-	SetOwn6      = "own6"
-	SetMesh4     = "mesh4" // mesh IPs of this node
-	SetMesh6     = "mesh6"
-	SetTunnels   = "tunnels"       // protocol . port of the WireGuard devices
-	SetNoMasq4   = "nomasquerade4" // external destinations that pods reach without SNAT
-	SetNoMasq6   = "nomasquerade6"
-	SetLoopback  = "loopback4"  // 127.0.0.0/8, which route_localnet makes reachable from other interfaces
-	SetLinkLocal = "linklocal6" // IPv6 link-local addresses and the unspecified address
+	MapIdentity4      = "identity4" // pod IP : identity number, for the identities that rules select
+	MapIdentity6      = "identity6"
+	SetSamePod4       = "self4" // pairs of IPs that belong to the same local pod
+	SetSamePod6       = "self6"
+	SetSubjects4      = "subjects4" // local pods that a policy selects, in either direction
+	SetSubjects6      = "subjects6"
+	SetCluster4       = "cluster4" // pod CIDRs of all nodes, including recently deleted ones
+	SetCluster6       = "cluster6"
+	SetSameNode4      = "home4" // pairs of IPs in the pod CIDR of the same node
+	SetSameNode6      = "home6"
+	SetMeshPorts      = "meshports" // protocol . port of Kith's node-to-node traffic
+	SetDNSPorts       = "dnsports"  // protocol . port of DNS
+	SetNodes4         = "nodes4"    // all IPs of all nodes, including mesh IPs
+	SetNodes6         = "nodes6"
+	SetAllMeshIPs4    = "meshes4" // mesh IPs of all nodes
+	SetAllMeshIPs6    = "meshes6"
+	SetLocalPodCIDRs4 = "own4" // pod CIDRs of this node
+	SetLocalPodCIDRs6 = "own6"
+	SetLocalMeshIPs4  = "mesh4" // mesh IPs of this node
+	SetLocalMeshIPs6  = "mesh6"
+	SetWireGuardPorts = "tunnels"       // protocol . port of the WireGuard devices
+	SetNoMasq4        = "nomasquerade4" // external destinations that pods reach without SNAT
+	SetNoMasq6        = "nomasquerade6"
+	SetLoopback       = "loopback4"  // 127.0.0.0/8, which route_localnet makes reachable from other interfaces
+	SetLinkLocal      = "linklocal6" // IPv6 link-local addresses and the unspecified address
 )
 
 // The chains and sets of the fast path for established connections. The compiler leaves the chains empty, and the
@@ -50,11 +50,11 @@ const (
 	// accepts connections whose conntrack mark shows that policies already allowed them
 	ChainFastPath = "fast_path"
 	// records in the conntrack mark that the client's egress policies accept a connection
-	ChainStampEgress = "stamp_egress"
+	ChainMarkEgress = "stamp_egress"
 	// records in the conntrack mark that the server's ingress policies accept it too
-	ChainStampIngress = "stamp_ingress"
-	SetPerPacket4     = "perpacket4" // IPs of pods that cannot use the fast path, because of scheduled or FQDN rules
-	SetPerPacket6     = "perpacket6"
+	ChainMarkIngress = "stamp_ingress"
+	SetPerPacket4    = "perpacket4" // IPs of pods that cannot use the fast path, because of scheduled or FQDN rules
+	SetPerPacket6    = "perpacket6"
 )
 
 // The verdict maps from the IP of a local pod to the entry chain of its policies.
@@ -86,32 +86,32 @@ const (
 )
 
 // The verdict maps that limit the rate of new connections. Each maps an IP to a rate-limiting chain, to which the first
-// packet of a connection jumps. The Opens maps limit clients, and the Answers maps limit servers.
+// packet of a connection jumps. The UnblocksPod maps limit clients, and the Answers maps limit servers.
 const (
-	MapOpens4   = "opens4" // keyed by client IP
-	MapOpens6   = "opens6"
-	MapAnswers4 = "answers4" // keyed by server IP; limits connections to that server from non-pod clients
-	MapAnswers6 = "answers6"
+	MapClientLimits4 = "opens4" // keyed by client IP
+	MapClientLimits6 = "opens6"
+	MapServerLimits4 = "answers4" // keyed by server IP; limits connections to that server from non-pod clients
+	MapServerLimits6 = "answers6"
 )
 
 // The chains that check ICMP "too big" errors against the confirmed path MTU of the quoted packet's destination. Each
-// MTU has a set of IPs and a chain, both named by Proof.Chain.
+// MTU has a set of IPs and a chain, both named by ConfirmedMTU.Chain.
 //
 // Despite the constants' names, these are chains and not verdict maps, because such a map needs a "typeof" key, on
 // which nft 0.9.8 crashes. Tables of earlier releases may still contain verdict maps with these names.
 const (
-	MapProved4 = "proved4"
-	MapProved6 = "proved6"
+	ChainConfirmedMTU4 = "proved4"
+	ChainConfirmedMTU6 = "proved6"
 )
 
 // Name suffixes of a policy chain's sets of selected pods. Their elements change as pods come and go, so they are not
 // interval sets.
 const (
 	// keyed by identity, for rules without ports; the sets of port classes append a hash of the ports
-	SetAny   = "_any"
-	SetPort  = "_port"  // identity . protocol . port
-	SetName4 = "_name4" // IP . protocol . port, for named ports of pods in an ipBlock
-	SetName6 = "_name6"
+	SuffixAnyPort    = "_any"
+	SuffixPort       = "_port"  // identity . protocol . port
+	SuffixNamedPort4 = "_name4" // IP . protocol . port, for named ports of pods in an ipBlock
+	SuffixNamedPort6 = "_name6"
 )
 
 // Name prefixes of lists. A list is an immutable interval set whose name ends in a hash of its elements. Lists hold the
@@ -125,9 +125,9 @@ const (
 	// prefixes than the first, many kernels match keys that are not in the set, and refuse new elements as duplicates
 	// (CVE-2024-57947 in nft_set_pipapo.c; fixed by Linux commit 791a615b7ad2, and for AVX2 by ea77c397bff8). In every
 	// concatenated interval set, all fields but the first must therefore be a single value or prefix.
-	ListBlock4 = "block4_"
-	ListBlock6 = "block6_"
-	ListWays   = "ways_" // port range . protocol : jump to a port dispatch chain
+	ListBlock4       = "block4_"
+	ListBlock6       = "block6_"
+	ListPortDispatch = "ways_" // port range . protocol : jump to a port dispatch chain
 	// port range . protocol; the port is first because the kernel is slow if many keys share a prefix
 	ListPorts = "ports_"
 )
@@ -138,23 +138,23 @@ const (
 const (
 	SetDNS4    = "dns4_" // IPs learned from DNS responses; an element expires with the DNS record's TTL
 	SetDNS6    = "dns6_"
-	SetActive4 = "active4_" // IPs with open connections, until ActiveFor after the last packet or renewal
+	SetActive4 = "active4_" // IPs with open connections, until DynamicSetTimeout after the last packet or renewal
 	SetActive6 = "active6_"
 )
 
 // The maximum number of elements in a dynamic set, and their default timeout.
 const (
-	LearnedSize = 65535
-	ActiveFor   = time.Hour
+	DynamicSetSize    = 65535
+	DynamicSetTimeout = time.Hour
 )
 
 // FixedSets returns the sets and maps that every ruleset has.
 func FixedSets() []SetSpec {
 	sets := []SetSpec{
-		{Name: SetOpened, Key: []Type{TypeIfName}},
+		{Name: SetUnblocked, Key: []Type{TypeIfName}},
 		{Name: SetMeshPorts, Key: []Type{TypeInetProto, TypeInetService}},
 		{Name: SetDNSPorts, Key: []Type{TypeInetProto, TypeInetService}},
-		{Name: SetTunnels, Key: []Type{TypeInetProto, TypeInetService}},
+		{Name: SetWireGuardPorts, Key: []Type{TypeInetProto, TypeInetService}},
 		{Name: SetLoopback, Key: []Type{TypeIPv4Addr}, Interval: true},
 		{Name: SetLinkLocal, Key: []Type{TypeIPv6Addr}, Interval: true},
 	}
@@ -217,11 +217,11 @@ func SpecOf(name string) SetSpec {
 func policySetSpec(name, suffix string) SetSpec {
 	s := SetSpec{Name: name, Key: []Type{TypeClassID}}
 	switch suffix {
-	case SetPort:
+	case SuffixPort:
 		s.Key = []Type{TypeClassID, TypeInetProto, TypeInetService}
-	case SetName4:
+	case SuffixNamedPort4:
 		s.Key = []Type{TypeIPv4Addr, TypeInetProto, TypeInetService}
-	case SetName6:
+	case SuffixNamedPort6:
 		s.Key = []Type{TypeIPv6Addr, TypeInetProto, TypeInetService}
 	}
 	return s
@@ -242,7 +242,7 @@ func listSpec(name string) (SetSpec, bool) {
 		s.Key = []Type{TypeIPv6Addr, TypeInetProto, TypeInetService}
 	case ListPorts:
 		s.Key = []Type{TypeInetService, TypeInetProto}
-	case ListWays:
+	case ListPortDispatch:
 		s.Key, s.Data = []Type{TypeInetService, TypeInetProto}, TypeVerdict
 	default:
 		return SetSpec{}, false
@@ -255,7 +255,7 @@ func dynamicDomainSetSpec(name string) (SetSpec, bool) {
 	for i, kind := range domainSetPrefixes {
 		if strings.HasPrefix(name, kind) {
 			t := [...]Type{TypeIPv4Addr, TypeIPv6Addr}[i%2]
-			return SetSpec{Name: name, Key: []Type{t, t}, Learned: true}, true
+			return SetSpec{Name: name, Key: []Type{t, t}, Dynamic: true}, true
 		}
 	}
 	return SetSpec{}, false
@@ -285,9 +285,9 @@ func ChainName(t policy.Tier, d policy.Direction, hash string) string {
 	return chainPrefixes[t][d] + hash
 }
 
-// DeciderOf returns the tier and direction that the name of a policy chain, or of one of its sets or subchains,
+// ParseChainName returns the tier and direction that the name of a policy chain, or of one of its sets or subchains,
 // encodes. It returns false for other names.
-func DeciderOf(chain string) (t policy.Tier, d policy.Direction, ok bool) {
+func ParseChainName(chain string) (t policy.Tier, d policy.Direction, ok bool) {
 	for tier, prefixes := range chainPrefixes {
 		for direction, prefix := range prefixes {
 			if strings.HasPrefix(chain, prefix) {
@@ -298,33 +298,33 @@ func DeciderOf(chain string) (t policy.Tier, d policy.Direction, ok bool) {
 	return 0, 0, false
 }
 
-// PrefixOfSets returns the name prefix of the sets that a policy chain uses for a group of rules with one action. hash
+// GroupSetPrefix returns the name prefix of the sets that a policy chain uses for a group of rules with one action. hash
 // identifies the rules.
-func PrefixOfSets(chain string, a policy.Action, hash string) string {
+func GroupSetPrefix(chain string, a policy.Action, hash string) string {
 	return chain + actionInfixes[a] + hash
 }
 
-// Opens reports whether the element belongs to one of the sets that list the pods whose traffic may pass. A new pod's
+// UnblocksPod reports whether the element belongs to one of the sets that list the pods whose traffic may pass. A new pod's
 // traffic is dropped until its elements are in these sets, so the pod's policies must be in the kernel before the
 // elements are added.
-func (c ElementChange) Opens() bool {
-	return c.Set == SetPods4 || c.Set == SetPods6 || c.Set == SetOpened
+func (c ElementChange) UnblocksPod() bool {
+	return c.Set == SetPods4 || c.Set == SetPods6 || c.Set == SetUnblocked
 }
 
-// Listed reports whether the element belongs to an immutable list, which must be complete before any rule uses it.
-func (c ElementChange) Listed() bool {
-	kinds := []string{ListNet4, ListNet6, ListBlock4, ListBlock6, ListPorts, ListWays}
+// InImmutableList reports whether the element belongs to an immutable list, which must be complete before any rule uses it.
+func (c ElementChange) InImmutableList() bool {
+	kinds := []string{ListNet4, ListNet6, ListBlock4, ListBlock6, ListPorts, ListPortDispatch}
 	return slices.ContainsFunc(kinds, func(kind string) bool { return strings.HasPrefix(c.Set, kind) })
 }
 
-// Restrains reports whether the element belongs to a set of Deny or Pass rules. Such an element must be added before
+// InDenyOrPassSet reports whether the element belongs to a set of Deny or Pass rules. Such an element must be added before
 // the traffic that it restricts becomes possible, and deleted afterward.
-func (c ElementChange) Restrains() bool {
+func (c ElementChange) InDenyOrPassSet() bool {
 	return strings.Contains(c.Set, actionInfixes[policy.Deny]) || strings.Contains(c.Set, actionInfixes[policy.Pass])
 }
 
-// Counted is the packet counter of one rule. Most rules with a counter are drop rules.
-type Counted struct {
+// RuleCounter is the packet counter of one rule. Most rules with a counter are drop rules.
+type RuleCounter struct {
 	Chain string
 	// Sets are the sets that the rule looks up, in order.
 	Sets    []string

@@ -6,12 +6,12 @@ import "slices"
 // They are updated element by element, not replaced as a whole, so an update never hides an unchanged element from a
 // packet in flight.
 const (
-	SetTunneled4 = "tunneled4" // addresses of other nodes that are routed into the mesh
-	SetTunneled6 = "tunneled6"
-	SetSameSite4 = "samesite4" // the tunneled addresses in this node's site
-	SetSameSite6 = "samesite6"
-	SetLocal4    = "local4" // this node's addresses that peers route into the mesh
-	SetLocal6    = "local6"
+	SetTunneled4     = "tunneled4" // addresses of other nodes that are routed into the mesh
+	SetTunneled6     = "tunneled6"
+	SetSameSite4     = "samesite4" // the tunneled addresses in this node's site
+	SetSameSite6     = "samesite6"
+	SetLocalNodeIPs4 = "local4" // this node's addresses that peers route into the mesh
+	SetLocalNodeIPs6 = "local6"
 	// SetSameSitePods4 and SetSameSitePods6 hold the pod CIDRs of the nodes in SetSameSite4 and SetSameSite6.
 	SetSameSitePods4 = "samesitepods4"
 	SetSameSitePods6 = "samesitepods6"
@@ -42,13 +42,13 @@ func NodeTrafficSets() []SetSpec {
 		{Name: SetTunneled4, Key: four}, {Name: SetTunneled6, Key: six},
 		{Name: SetSameSite4, Key: four}, {Name: SetSameSite6, Key: six},
 		{Name: SetSameSitePods4, Key: four, Interval: true}, {Name: SetSameSitePods6, Key: six, Interval: true},
-		{Name: SetLocal4, Key: four}, {Name: SetLocal6, Key: six},
-		{Name: SetCleartext4, Key: four, Learned: true}, {Name: SetCleartext6, Key: six, Learned: true},
+		{Name: SetLocalNodeIPs4, Key: four}, {Name: SetLocalNodeIPs6, Key: six},
+		{Name: SetCleartext4, Key: four, Dynamic: true}, {Name: SetCleartext6, Key: six, Dynamic: true},
 		{Name: SetPodTargets4, Key: four}, {Name: SetPodTargets6, Key: six},
-		{Name: SetDialedPorts4, Key: slices.Concat(four, port), Learned: true},
-		{Name: SetDialedPorts6, Key: slices.Concat(six, port), Learned: true},
-		{Name: SetRequests4, Key: slices.Concat(four, port, []Type{TypeInetService}), Learned: true},
-		{Name: SetRequests6, Key: slices.Concat(six, port, []Type{TypeInetService}), Learned: true},
+		{Name: SetDialedPorts4, Key: slices.Concat(four, port), Dynamic: true},
+		{Name: SetDialedPorts6, Key: slices.Concat(six, port), Dynamic: true},
+		{Name: SetRequests4, Key: slices.Concat(four, port, []Type{TypeInetService}), Dynamic: true},
+		{Name: SetRequests6, Key: slices.Concat(six, port, []Type{TypeInetService}), Dynamic: true},
 		{Name: SetTunneledProtocols, Key: []Type{TypeInetProto}},
 		{Name: SetExemptPorts, Key: port}, {Name: SetSiteExemptPorts, Key: port},
 	}

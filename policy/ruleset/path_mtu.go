@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// Proof is a confirmed path MTU: the size of the largest probe that recently reached another node's underlay IP
+// ConfirmedMTU is a confirmed path MTU: the size of the largest probe that recently reached another node's underlay IP
 // unfragmented.
-type Proof struct {
+type ConfirmedMTU struct {
 	Address netip.Addr
 	Size    uint16
 }
 
-// Proofs returns the confirmed path MTUs that a ruleset contains, sorted by address. It also reads the verdict maps of
+// ConfirmedMTUs returns the confirmed path MTUs that a ruleset contains, sorted by address. It also reads the verdict maps of
 // earlier releases.
-func (r Ruleset) Proofs() []Proof {
-	var out []Proof
+func (r Ruleset) ConfirmedMTUs() []ConfirmedMTU {
+	var out []ConfirmedMTU
 	for name, set := range r.Sets {
 		if _, ok := pathMTUSetSpec(name); !ok {
 			continue
@@ -29,21 +29,21 @@ func (r Ruleset) Proofs() []Proof {
 			_, digits, _ := strings.Cut(cmp.Or(value.Verdict.Chain, name), "_")
 			size, err := strconv.ParseUint(digits, 10, 16)
 			if ok && err == nil {
-				out = append(out, Proof{addr, uint16(size)})
+				out = append(out, ConfirmedMTU{addr, uint16(size)})
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b Proof) int { return a.Address.Compare(b.Address) })
+	slices.SortFunc(out, func(a, b ConfirmedMTU) int { return a.Address.Compare(b.Address) })
 	return out
 }
 
 // Chain returns the name of the chain that drops ICMP errors reporting an MTU below p.Size. Proofs with the same size
 // and IP family share the chain, and a set of the same name.
-func (p Proof) Chain() string {
+func (p ConfirmedMTU) Chain() string {
 	if p.Address.Is4() {
-		return fmt.Sprintf("%s_%d", MapProved4, p.Size)
+		return fmt.Sprintf("%s_%d", ChainConfirmedMTU4, p.Size)
 	}
-	return fmt.Sprintf("%s_%d", MapProved6, p.Size)
+	return fmt.Sprintf("%s_%d", ChainConfirmedMTU6, p.Size)
 }
 
 // pathMTUSetSpec returns the type of the set of IPs with one confirmed path MTU, or of the verdict map that earlier
@@ -52,9 +52,9 @@ func pathMTUSetSpec(name string) (SetSpec, bool) {
 	s := SetSpec{Name: name}
 	kind, _, sized := strings.Cut(name, "_")
 	switch kind {
-	case MapProved4:
+	case ChainConfirmedMTU4:
 		s.Key = []Type{TypeQuoted4}
-	case MapProved6:
+	case ChainConfirmedMTU6:
 		s.Key = []Type{TypeQuoted6}
 	default:
 		return SetSpec{}, false

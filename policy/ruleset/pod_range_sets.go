@@ -15,8 +15,8 @@ func NodeLease() ElementChange { return ElementChange{Set: SetNodeLease, Key: Ex
 // PodRangeSets returns the sets of the pod range's guard.
 func PodRangeSets() []SetSpec {
 	return []SetSpec{
-		{Name: SetNodeLease, Key: []Type{TypeClassID}, Learned: true},
-		{Name: SetUnknown4, Key: []Type{TypeIPv4Addr}, Learned: true},
-		{Name: SetUnknown6, Key: []Type{TypeIPv6Addr}, Learned: true},
+		{Name: SetNodeLease, Key: []Type{TypeClassID}, Dynamic: true},
+		{Name: SetUnknown4, Key: []Type{TypeIPv4Addr}, Dynamic: true},
+		{Name: SetUnknown6, Key: []Type{TypeIPv6Addr}, Dynamic: true},
 	}
 }

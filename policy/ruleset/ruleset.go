@@ -15,7 +15,7 @@ type SetSpec struct {
 	Key      []Type
 	Data     Type // TypeNone, TypeVerdict or TypeClassID
 	Interval bool
-	Learned  bool // a dynamic set with timeouts; its elements are added at run time and are not part of a Ruleset
+	Dynamic  bool // a dynamic set with timeouts; its elements are added at run time and are not part of a Ruleset
 }
 
 // Set is a set or map with its elements.

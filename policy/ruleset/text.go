@@ -121,8 +121,8 @@ func (s SetSpec) declarationLines() []string {
 	if s.Data != TypeNone {
 		typ += " : " + s.Data.String()
 	}
-	if s.Learned {
-		return []string{typ, "flags dynamic,timeout", "timeout " + strings.TrimSuffix(ActiveFor.String(), "0m0s")}
+	if s.Dynamic {
+		return []string{typ, "flags dynamic,timeout", "timeout " + strings.TrimSuffix(DynamicSetTimeout.String(), "0m0s")}
 	}
 	if s.Interval {
 		return []string{typ, "flags interval"}

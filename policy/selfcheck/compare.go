@@ -22,15 +22,15 @@ const (
 
 // compareWithPolicies compares trace, the result of simulating f against the node's nftables rules, with the policies
 // of f's local endpoints. It also returns the ingress or egress decision that was compared.
-func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace agentapi.Passage) (policy.Decision, checkResult) {
-	v := policy.DecideWithPending(part, f)
+func compareWithPolicies(node string, f policy.Flow, subset policy.Cluster, trace agentapi.NodeTrace) (policy.Decision, checkResult) {
+	v := policy.DecideWithPending(subset, f)
 	isLocal := func(a netip.Addr) bool {
-		return slices.ContainsFunc(part.Nodes, func(n policy.Node) bool {
+		return slices.ContainsFunc(subset.Nodes, func(n policy.Node) bool {
 			return n.Name == node && slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 		})
 	}
 	isKnownPod := func(a netip.Addr) bool {
-		return slices.ContainsFunc(part.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, a) })
+		return slices.ContainsFunc(subset.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, a) })
 	}
 	var decisions []policy.Decision
 	for _, e := range []struct {
@@ -49,8 +49,8 @@ func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace 
 	if len(decisions) == 0 {
 		return policy.Decision{}, resultUnknown
 	}
-	if !trace.Passes {
-		_, direction, ok := ruleset.DeciderOf(droppingChain(trace.DroppedBy))
+	if !trace.Accepted {
+		_, direction, ok := ruleset.ParseChainName(droppingChain(trace.DroppedBy))
 		i := slices.IndexFunc(decisions, func(d policy.Decision) bool { return d.Direction == direction })
 		switch {
 		case !ok || i < 0:
@@ -63,7 +63,7 @@ func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace 
 	for _, d := range decisions {
 		switch {
 		case d.Allowed:
-		case hasDomainRules(part, d.Direction):
+		case hasDomainRules(subset, d.Direction):
 			// a domain name rule may allow the flow, but only the kernel knows which IPs the names resolved to
 			return d, resultUnknown
 		default:
@@ -83,8 +83,8 @@ func droppingChain(droppedBy string) string {
 	return strings.TrimSuffix(words[2], ":")
 }
 
-func hasDomainRules(part policy.Cluster, d policy.Direction) bool {
-	return slices.ContainsFunc(part.Policies, func(p policy.Policy) bool {
-		return p.In(d) != nil && slices.ContainsFunc(*p.In(d), policy.Rule.NamesDomains)
+func hasDomainRules(subset policy.Cluster, d policy.Direction) bool {
+	return slices.ContainsFunc(subset.Policies, func(p policy.Policy) bool {
+		return p.RulesFor(d) != nil && slices.ContainsFunc(*p.RulesFor(d), policy.Rule.HasDomainPeer)
 	})
 }

@@ -16,7 +16,7 @@ const (
 )
 
 // describeInputs returns a line of text for each pod, namespace and policy that a decision depended on.
-func describeInputs(part policy.Cluster) []string {
+func describeInputs(subset policy.Cluster) []string {
 	var out []string
 	addLine := func(format string, args ...any) {
 		if len(out) == maxInputs {
@@ -28,13 +28,13 @@ func describeInputs(part policy.Cluster) []string {
 		}
 		out = append(out, s)
 	}
-	for _, p := range part.Pods {
+	for _, p := range subset.Pods {
 		addLine("pod %s/%s %v, labels %v, ports %v", p.Namespace, p.Name, p.Addresses, p.Labels, p.Ports)
 	}
-	for _, n := range part.Namespaces {
+	for _, n := range subset.Namespaces {
 		addLine("namespace %s, labels %v", n.Name, n.Labels)
 	}
-	all := slices.SortedFunc(slices.Values(part.Policies), policy.Policy.Compare)
+	all := slices.SortedFunc(slices.Values(subset.Policies), policy.Policy.Compare)
 	for _, p := range all[:min(len(all), maxInputs)] {
 		scope := p.Namespace
 		if p.Namespaces != nil {
@@ -47,12 +47,12 @@ func describeInputs(part policy.Cluster) []string {
 
 // describeRules formats the rules of p for direction d.
 func describeRules(p policy.Policy, d policy.Direction) string {
-	if p.In(d) == nil {
+	if p.RulesFor(d) == nil {
 		return ""
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, ", %s", d)
-	for i, r := range *p.In(d) {
+	for i, r := range *p.RulesFor(d) {
 		if b.Len() > maxInputBytes {
 			break
 		}

@@ -49,7 +49,7 @@ func (c *Checker) recheckWrongRules(ctx context.Context) {
 	}
 	var wrong []policy.Flow
 	for i, f := range flows {
-		if _, result := compareWithPolicies(c.Node, f, s.parts[i], s.traces[i]); result == resultMismatch {
+		if _, result := compareWithPolicies(c.Node, f, s.subsets[i], s.traces[i]); result == resultMismatch {
 			wrong = append(wrong, f)
 		}
 	}

@@ -55,7 +55,7 @@ func TestWrongVerdictFromCorrectRulesIsAnErrorWhileItRecurs(t *testing.T) {
 		n.setPolicies(isolatingPolicy("a", "db", policy.Ingress))
 		for range 2 {
 			time.Sleep(time.Minute)
-			n.submitSuspect(flow.Record{End: flow.Ingress, Verdict: flow.Allowed, Specified: flow.Denied})
+			n.submitSuspect(flow.Record{Direction: flow.Ingress, Verdict: flow.Allowed, PolicyVerdict: flow.Denied})
 			n.checkPending(t.Context())
 		}
 		n.expectSeverityAfter(time.Minute, agentapi.SeverityError)

@@ -18,20 +18,20 @@ const minLogInterval = 10 * time.Second
 
 // reportMismatch stores a mismatch between the kernel and the policies, with the pods, namespaces and policies
 // involved. It logs only the first mismatch of each flow.
-func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agentapi.Disagreement) {
+func (c *Checker) reportMismatch(d suspectFlow, subset policy.Cluster, found agentapi.Disagreement) {
 	found.Source = formatAsWhyArg(d.Source)
 	found.Destination = formatAsWhyArg(d.Destination)
 	found.Protocol = d.Protocol
 	if d.Destination.Port > 0 {
 		found.Destination = fmt.Sprintf("%s:%d", found.Destination, d.Destination.Port)
 	}
-	found.Last, found.Inputs = time.Now(), describeInputs(part)
+	found.Last, found.Inputs = time.Now(), describeInputs(subset)
 	found.First = found.Last
 	if !c.storeMismatch(d.key.Flow, &found) {
 		return
 	}
 	c.Log.Error("the kernel's verdict differs from the policies", "source", found.Source, "destination", found.Destination,
-		"protocol", found.Protocol, "end", found.End, "kernel", found.Kernel, "specified", found.Specified, "rule", found.Rule,
+		"protocol", found.Protocol, "end", found.Direction, "kernel", found.KernelVerdict, "specified", found.PolicyVerdict, "rule", found.Rule,
 		"reason", found.Reason, "inputs", found.Inputs)
 }
 
@@ -42,7 +42,7 @@ func (c *Checker) storeMismatch(f policy.Flow, found *agentapi.Disagreement) boo
 	defer c.mu.Unlock()
 	c.mismatchCount++
 	same := func(k mismatch) bool {
-		return k.Source == found.Source && k.Destination == found.Destination && k.Protocol == found.Protocol && k.End == found.End && k.Kernel == found.Kernel
+		return k.Source == found.Source && k.Destination == found.Destination && k.Protocol == found.Protocol && k.Direction == found.Direction && k.KernelVerdict == found.KernelVerdict
 	}
 	if i := slices.IndexFunc(c.mismatches, same); i >= 0 {
 		found.First, found.Count = c.mismatches[i].First, c.mismatches[i].Count
@@ -58,11 +58,11 @@ func (c *Checker) storeMismatch(f policy.Flow, found *agentapi.Disagreement) boo
 }
 
 // formatAsWhyArg formats an endpoint as a command-line argument for "kith why".
-func formatAsWhyArg(p flow.Party) string {
+func formatAsWhyArg(p flow.Endpoint) string {
 	switch {
-	case p.Who == nil && p.Address.Is6():
+	case p.Owner == nil && p.Address.Is6():
 		return "[" + p.Address.String() + "]"
-	case p.Who == nil:
+	case p.Owner == nil:
 		return p.Address.String()
 	case p.Pod == "":
 		return "node/" + p.Node
@@ -76,7 +76,7 @@ func (c *Checker) State() agentapi.SelfCheck {
 	defer c.mu.Unlock()
 	state := agentapi.SelfCheck{Disagreements: c.mismatchCount}
 	for _, m := range c.mismatches {
-		state.Kept = append(state.Kept, m.Disagreement)
+		state.Recent = append(state.Recent, m.Disagreement)
 	}
 	return state
 }
@@ -96,10 +96,10 @@ func (c *Checker) Diagnostics() []agentapi.Problem {
 
 func mismatchProblem(k mismatch) agentapi.Problem {
 	specified := "deny"
-	if k.Kernel == string(flow.Denied) {
+	if k.KernelVerdict == string(flow.Denied) {
 		specified = "allow"
 	}
-	detail := fmt.Sprintf("the kernel %s %s → %s %s at %s, but the policies %s it: %s", k.Kernel, k.Source, k.Destination, k.Protocol, k.End, specified, k.Reason)
+	detail := fmt.Sprintf("the kernel %s %s → %s %s at %s, but the policies %s it: %s", k.KernelVerdict, k.Source, k.Destination, k.Protocol, k.Direction, specified, k.Reason)
 	if k.Rule != "" {
 		detail += "; the kernel's rule is " + k.Rule
 	}
@@ -115,7 +115,7 @@ func mismatchProblem(k mismatch) agentapi.Problem {
 		Remedy: "Report it as a bug, with the output of `kith status -o json`.",
 	})
 	p.Subject = "pod " + k.Source
-	if k.End == policy.Ingress.String() {
+	if k.Direction == policy.Ingress.String() {
 		p.Subject, _, _ = strings.Cut("pod "+k.Destination, ":") // without the port
 	}
 	if !k.isOngoing() {

@@ -43,14 +43,14 @@ const (
 type Options struct {
 	Log  *slog.Logger
 	Node string
-	// Ask runs a function on the goroutine that owns the compiler, between two commits.
-	Ask func(ctx context.Context, question func(*compile.Compiler)) error
-	// Written returns the sequence number of the last commit, and whether the kernel is up to date with all input.
-	Written func() (uint64, bool)
-	// Pass simulates flows against one snapshot of the kernel's rules.
-	Pass func([]policy.Flow) ([]agentapi.Passage, error)
-	// Compare checks the whole table for drift and repairs it. It reports whether it found any.
-	Compare func(context.Context) bool
+	// QueryCompiler runs a function on the goroutine that owns the compiler, between two commits.
+	QueryCompiler func(ctx context.Context, query func(*compile.Compiler)) error
+	// TransactionCount returns the sequence number of the last commit, and whether the kernel is up to date with all input.
+	TransactionCount func() (uint64, bool)
+	// Simulate simulates flows against one snapshot of the kernel's rules.
+	Simulate func([]policy.Flow) ([]agentapi.NodeTrace, error)
+	// Resync checks the whole table for drift and repairs it. It reports whether it found any.
+	Resync func(context.Context) bool
 }
 
 // Checker re-examines flows whose kernel verdict differed from the policies.
@@ -80,7 +80,7 @@ type suspectFlow struct {
 
 // flowKey identifies a flow and the direction in which it was evaluated.
 type flowKey struct {
-	flow.End
+	flow.Direction
 	policy.Flow
 }
 
@@ -96,10 +96,10 @@ type passedCheck struct {
 // New returns a Checker. Run starts it.
 func New(o Options) *Checker { return &Checker{Options: o} }
 
-// Take queues a flow whose kernel verdict (r.Verdict) differs from the policies' verdict (r.Specified). It does not
+// Enqueue queues a flow whose kernel verdict (r.Verdict) differs from the policies' verdict (r.Specified). It does not
 // block. If the queue is full, it drops the flow, because a persistent fault will be reported again.
-func (c *Checker) Take(s flow.Sight, r flow.Record) {
-	d := suspectFlow{Record: r, key: flowKey{s.End, s.Flow()}}
+func (c *Checker) Enqueue(s flow.KernelEvent, r flow.Record) {
+	d := suspectFlow{Record: r, key: flowKey{s.Direction, s.Flow()}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.pending) < maxBatchSize && !slices.ContainsFunc(c.pending, func(w suspectFlow) bool { return w.key == d.key }) {
@@ -150,7 +150,7 @@ func (c *Checker) checkPending(ctx context.Context) {
 	}
 	differs := false
 	for i, d := range suspects {
-		differs = c.checkFlow(d, s.parts[i], s.traces[i], s.commitSeq) || differs
+		differs = c.checkFlow(d, s.subsets[i], s.traces[i], s.commitSeq) || differs
 	}
 	if differs {
 		c.resyncTable(ctx)
@@ -159,8 +159,8 @@ func (c *Checker) checkPending(ctx context.Context) {
 
 // simulation holds, for each of a list of flows, the relevant policies and the path through the kernel's rules.
 type simulation struct {
-	parts     []policy.Cluster
-	traces    []agentapi.Passage
+	subsets   []policy.Cluster
+	traces    []agentapi.NodeTrace
 	commitSeq uint64
 }
 
@@ -169,20 +169,20 @@ func (c *Checker) simulate(ctx context.Context, flows []policy.Flow) (simulation
 	var s simulation
 	var after uint64
 	var syncedBefore, syncedAfter bool
-	err := c.Ask(ctx, func(compiler *compile.Compiler) {
-		s.commitSeq, syncedBefore = c.Written()
+	err := c.QueryCompiler(ctx, func(compiler *compile.Compiler) {
+		s.commitSeq, syncedBefore = c.TransactionCount()
 		for _, f := range flows {
-			s.parts = append(s.parts, compiler.Part(f.Source, f.Destination))
+			s.subsets = append(s.subsets, compiler.ClusterSubset(f.Source, f.Destination))
 		}
 	})
 	if err != nil {
 		return simulation{}, false // the agent is shutting down
 	}
-	if s.traces, err = c.Pass(flows); err != nil {
+	if s.traces, err = c.Simulate(flows); err != nil {
 		c.Log.Warn("self-check failed to read the kernel's rules", "error", err)
 		return simulation{}, false
 	}
-	err = c.Ask(ctx, func(*compile.Compiler) { after, syncedAfter = c.Written() })
+	err = c.QueryCompiler(ctx, func(*compile.Compiler) { after, syncedAfter = c.TransactionCount() })
 	return s, err == nil && syncedBefore && syncedAfter && s.commitSeq == after
 }
 
@@ -200,19 +200,19 @@ func (c *Checker) requeue(suspects []suspectFlow) {
 
 // checkFlow evaluates one suspect flow and records any mismatch. It reports whether the kernel's rules differ from the
 // policies.
-func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.Passage, commitSeq uint64) bool {
+func (c *Checker) checkFlow(d suspectFlow, subset policy.Cluster, trace agentapi.NodeTrace, commitSeq uint64) bool {
 	now := time.Now()
-	decided, found := compareWithPolicies(c.Node, d.key.Flow, part, trace)
+	decided, found := compareWithPolicies(c.Node, d.key.Flow, subset, trace)
 	switch found {
 	case resultUnknown:
 		return false
 	case resultMismatch:
 		kernelVerdict, policyVerdict := flow.Denied, flow.Allowed
-		if trace.Passes {
+		if trace.Accepted {
 			kernelVerdict, policyVerdict = policyVerdict, kernelVerdict
 		}
-		c.reportMismatch(d, part, agentapi.Disagreement{
-			Kernel: string(kernelVerdict), Specified: string(policyVerdict), End: decided.Direction.String(), Rule: trace.DroppedBy, Reason: decided.Reason,
+		c.reportMismatch(d, subset, agentapi.Disagreement{
+			KernelVerdict: string(kernelVerdict), PolicyVerdict: string(policyVerdict), Direction: decided.Direction.String(), Rule: trace.DroppedBy, Reason: decided.Reason,
 		})
 		return true
 	}
@@ -225,13 +225,13 @@ func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.P
 	c.passedChecks = append(c.passedChecks[max(0, len(c.passedChecks)-maxHistory+1):], passedCheck{d.key, now.Add(settleDelay), commitSeq})
 	c.mu.Unlock()
 	if recurred {
-		v := policy.DecideWithPending(part, d.key.Flow)
+		v := policy.DecideWithPending(subset, d.key.Flow)
 		decided = v.Ingress
-		if d.End == flow.Egress {
+		if d.Direction == flow.Egress {
 			decided = v.Egress
 		}
-		c.reportMismatch(d, part, agentapi.Disagreement{
-			Kernel: string(d.Verdict), Specified: string(d.Specified), End: string(d.End), Reason: decided.Reason, RulesAgree: true,
+		c.reportMismatch(d, subset, agentapi.Disagreement{
+			KernelVerdict: string(d.Verdict), PolicyVerdict: string(d.PolicyVerdict), Direction: string(d.Direction), Reason: decided.Reason, RulesAgree: true,
 		})
 	}
 	return false
@@ -244,7 +244,7 @@ func (c *Checker) resyncTable(ctx context.Context) {
 	if since < c.resyncInterval {
 		return
 	}
-	if c.Compare(ctx) || since > problems.Of(agentapi.CodeKernelDisagrees).Retention {
+	if c.Resync(ctx) || since > problems.Of(agentapi.CodeKernelDisagrees).Retention {
 		c.resyncInterval = 0
 	}
 	c.lastResync, c.resyncInterval = time.Now(), min(max(2*c.resyncInterval, minResyncInterval), maxResyncInterval)

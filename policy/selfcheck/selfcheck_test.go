@@ -37,8 +37,8 @@ type fakeNode struct {
 	commitCount      uint64
 	commitUnacked    bool // a commit has reached the kernel, but commitCount does not include it yet
 	resyncCount      int
-	driftFound       bool   // the value that Options.Compare returns
-	onDependencyCall func() // runs when the Checker calls Ask or Pass, so that tests can inject concurrent changes
+	driftFound       bool   // the value that Options.Resync returns
+	onDependencyCall func() // runs when the Checker calls QueryCompiler or Pass, so that tests can inject concurrent changes
 }
 
 var (
@@ -53,35 +53,35 @@ func newFakeNode(t *testing.T) *fakeNode {
 			{Namespace: "shop", Name: "web", Addresses: []netip.Addr{webIP}, Labels: map[string]string{"app": "web"}},
 			{Namespace: "shop", Name: "db", Addresses: []netip.Addr{dbIP}, Labels: map[string]string{"app": "db"}},
 		},
-		Nodes: []policy.Node{{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), Addresses: kithtest.Addrs("192.0.2.1"), Mesh: kithtest.Addrs("10.244.1.1")}},
+		Nodes: []policy.Node{{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), Addresses: kithtest.Addrs("192.0.2.1"), MeshIPs: kithtest.Addrs("10.244.1.1")}},
 	}
 	in := sim.Input(c, "n-1")
-	in.Network.Reports = true
+	in.Network.LogDenials = true
 	w := &fakeNode{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, onDependencyCall: func() {}}
 	w.commit()
 	node := ruletrace.Node{
 		Network: func() compile.Network { return w.network },
 		Pods: func() (all []ruletrace.Pod) {
 			for _, a := range w.attached {
-				all = append(all, ruletrace.Pod{Attachment: cni.Attachment{Addresses: a.Addresses}, Seen: a})
+				all = append(all, ruletrace.Pod{Attachment: cni.Attachment{Addresses: a.Addresses}, CompilerInput: a})
 			}
 			return all
 		},
-		Look: func(look func(sim.Table) error) error { return look(sim.Whole(w.table)) },
+		WithTable: func(look func(sim.Table) error) error { return look(sim.MemoryTable(w.table)) },
 	}
 	w.Checker = New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "n-1", Compare: func(context.Context) bool { w.resyncCount++; return w.driftFound },
-		Ask: func(_ context.Context, question func(*compile.Compiler)) error {
+		Log: slog.New(slog.DiscardHandler), Node: "n-1", Resync: func(context.Context) bool { w.resyncCount++; return w.driftFound },
+		QueryCompiler: func(_ context.Context, query func(*compile.Compiler)) error {
 			w.onDependencyCall()
 			w.ackCommit()
-			question(w.compiler)
+			query(w.compiler)
 			return nil
 		},
-		Written: func() (uint64, bool) { return w.commitCount, true },
-		Pass: func(flows []policy.Flow) ([]agentapi.Passage, error) {
+		TransactionCount: func() (uint64, bool) { return w.commitCount, true },
+		Simulate: func(flows []policy.Flow) ([]agentapi.NodeTrace, error) {
 			w.onDependencyCall()
 			defer w.onDependencyCall()
-			return node.Pass(flows)
+			return node.Simulate(flows)
 		},
 	})
 	return w
@@ -114,25 +114,25 @@ func (n *fakeNode) setPolicies(policies ...policy.Policy) {
 // sendPacket simulates a packet from web to db, and returns the records that the kernel would report.
 func (n *fakeNode) sendPacket() []flow.Record {
 	f := policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80}
-	passes, by, err := sim.Local(n.network, n.attached, sim.Whole(n.table)).Passes(f)
+	passes, by, err := sim.ForNode(n.network, n.attached, sim.MemoryTable(n.table)).IsDelivered(f)
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	if passes {
-		return []flow.Record{{End: flow.Egress, Verdict: flow.Allowed}, {End: flow.Ingress, Verdict: flow.Allowed}}
+		return []flow.Record{{Direction: flow.Egress, Verdict: flow.Allowed}, {Direction: flow.Ingress, Verdict: flow.Allowed}}
 	}
-	_, direction, _ := ruleset.DeciderOf(droppingChain(by))
-	return []flow.Record{{End: flow.End(direction.String()), Verdict: flow.Denied}}
+	_, direction, _ := ruleset.ParseChainName(droppingChain(by))
+	return []flow.Record{{Direction: flow.Direction(direction.String()), Verdict: flow.Denied}}
 }
 
 // submitDifferingRecords compares records with the current policies, as policy/flow/observe does, and passes the records
 // whose verdict differs to the Checker.
 func (n *fakeNode) submitDifferingRecords(all []flow.Record) {
-	part := n.compiler.Part(webIP, dbIP)
-	v := policy.Decide(part, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})
+	subset := n.compiler.ClusterSubset(webIP, dbIP)
+	v := policy.Decide(subset, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})
 	for _, r := range all {
 		decided := v.Ingress
-		if r.End == flow.Egress {
+		if r.Direction == flow.Egress {
 			decided = v.Egress
 		}
 		policyVerdict := flow.Denied
@@ -140,7 +140,7 @@ func (n *fakeNode) submitDifferingRecords(all []flow.Record) {
 			policyVerdict = flow.Allowed
 		}
 		if policyVerdict != r.Verdict {
-			r.Specified = policyVerdict
+			r.PolicyVerdict = policyVerdict
 			n.submitSuspect(r)
 		}
 	}
@@ -148,9 +148,9 @@ func (n *fakeNode) submitDifferingRecords(all []flow.Record) {
 
 func (n *fakeNode) submitSuspect(r flow.Record) {
 	r.Time, r.Protocol = time.Now(), "TCP"
-	r.Source = flow.Party{Address: webIP, Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
-	r.Destination = flow.Party{Address: dbIP, Port: 80, Who: &flow.Who{Namespace: "shop", Pod: "db"}}
-	n.Take(flow.Sight{At: r.Time, End: r.End, Connection: flow.Connection{
+	r.Source = flow.Endpoint{Address: webIP, Port: 4000, Owner: &flow.Owner{Namespace: "shop", Pod: "web"}}
+	r.Destination = flow.Endpoint{Address: dbIP, Port: 80, Owner: &flow.Owner{Namespace: "shop", Pod: "db"}}
+	n.Enqueue(flow.KernelEvent{At: r.Time, Direction: r.Direction, Connection: flow.Connection{
 		Protocol: 6, Source: netip.AddrPortFrom(webIP, 4000), Destination: netip.AddrPortFrom(dbIP, 80),
 	}}, r)
 }
@@ -170,7 +170,7 @@ var allowAllRule = policy.Rule{AllPeers: true, AllPorts: true}
 func TestDenialByPendingLabelsIsNotAMismatch(t *testing.T) {
 	w := newFakeNode(t)
 	quarantine := new(identity.MakeLabels(labels.Set{"app": "quarantine"}))
-	w.compiler.PutPod(identity.Pod{Namespace: "shop", Name: "db", Addresses: []netip.Addr{dbIP}, Pending: quarantine})
+	w.compiler.PutPod(identity.Pod{Namespace: "shop", Name: "db", Addresses: []netip.Addr{dbIP}, PendingLabels: quarantine})
 	w.setPolicies(isolatingPolicy("a", "quarantine", policy.Ingress))
 	record := w.sendPacket()[0]
 	w.submitSuspect(record)
@@ -246,7 +246,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 		corruptSet(isolatingPolicy("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
 		corruptSet(isolatingPolicy("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
 		checkProblemsContain(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
-		kept := w.State().Kept[0]
+		kept := w.State().Recent[0]
 		if inputs := strings.Join(kept.Inputs, "\n"); strings.Contains(inputs, "%!") || !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {
 			t.Errorf("want the policy and the pod among the inputs, got\n%s", inputs)
 		}
@@ -287,9 +287,9 @@ func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	if len(want) == 0 && got != "" {
 		t.Errorf("got problems %q, want none", got)
 	}
-	for _, part := range want {
-		if !strings.Contains(got, part) {
-			t.Errorf("problems\n%s\nwant\n%s", got, part)
+	for _, subset := range want {
+		if !strings.Contains(got, subset) {
+			t.Errorf("problems\n%s\nwant\n%s", got, subset)
 		}
 	}
 }
@@ -300,7 +300,7 @@ func TestRecurringWrongVerdictIsReportedDespiteCorrectRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNode(t)
 		go func() { _ = w.Run(t.Context()) }()
-		wrong := flow.Record{End: flow.Ingress, Verdict: flow.Denied, Specified: flow.Allowed}
+		wrong := flow.Record{Direction: flow.Ingress, Verdict: flow.Denied, PolicyVerdict: flow.Allowed}
 		for range 3 {
 			w.submitSuspect(wrong)
 			time.Sleep(3 * settleDelay)
@@ -327,23 +327,23 @@ func TestBatchSizeAndAttemptsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNode(t)
 		checks, largestBatch := 0, 0
-		w.Pass = func(flows []policy.Flow) ([]agentapi.Passage, error) {
+		w.Simulate = func(flows []policy.Flow) ([]agentapi.NodeTrace, error) {
 			checks, largestBatch = checks+1, max(largestBatch, len(flows))
 			return nil, errors.New("no socket")
 		}
 		go func() { _ = w.Run(t.Context()) }()
 		for i := range 10 * maxBatchSize {
-			w.Take(flow.Sight{End: flow.Ingress, Connection: flow.Connection{
+			w.Enqueue(flow.KernelEvent{Direction: flow.Ingress, Connection: flow.Connection{
 				Protocol: 6, Source: netip.AddrPortFrom(webIP, 4000), Destination: netip.AddrPortFrom(dbIP, uint16(i)),
-			}}, flow.Record{Verdict: flow.Denied, Specified: flow.Allowed})
+			}}, flow.Record{Verdict: flow.Denied, PolicyVerdict: flow.Allowed})
 		}
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if checks != maxAttempts || largestBatch != maxBatchSize {
 			t.Errorf("got %d checks of up to %d flows, want %d of %d", checks, largestBatch, maxAttempts, maxBatchSize)
 		}
-		w.Options = Options{Log: w.Log, Ask: func(context.Context, func(*compile.Compiler)) error { return errors.New("over") }}
-		w.submitSuspect(flow.Record{End: flow.Ingress, Verdict: flow.Denied, Specified: flow.Allowed})
+		w.Options = Options{Log: w.Log, QueryCompiler: func(context.Context, func(*compile.Compiler)) error { return errors.New("over") }}
+		w.submitSuspect(flow.Record{Direction: flow.Ingress, Verdict: flow.Denied, PolicyVerdict: flow.Allowed})
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if len(w.pending) > 0 {

@@ -18,7 +18,7 @@ func TestPodStartsClosingInPlace(t *testing.T) {
 		"denied":  {podRule(policy.Deny, "", "app=a")},
 		"passed": {
 			podRule(policy.Pass, "", "app=a"),
-			{Action: policy.Accept, AllPorts: true, Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}}},
+			{Action: policy.Accept, AllPorts: true, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}}},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

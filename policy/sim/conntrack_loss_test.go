@@ -28,12 +28,12 @@ func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 		{"initial SYN", ruleset.StateNew, 2, false, "drop"},
 	} {
 		in := isolatedPodInput()
-		in.Network.Resets = !tt.noReject
+		in.Network.CanReset = !tt.noReject
 		p := Packet{In: "kith0", Out: isolatedPodVeth, Source: addr("10.244.2.5"), Destination: addr("10.244.1.5"), Protocol: 6, TCPFlags: tt.flags, Ports: &Ports{40000, 80}}
-		p.Conn = Conn{State: tt.state, Original: p.Source, Reply: p.Destination}
-		got, err := Hook(compile.Compile(in), "forward", p)
-		if err != nil || !got.Dropped || strings.Contains(got.By, "reject") != (tt.want == "reject") {
-			t.Errorf("%s: dropped %t by %q, %v, want %s", tt.name, got.Dropped, got.By, err, tt.want)
+		p.Conn = Conn{State: tt.state, ClientIP: p.Source, ServerIP: p.Destination}
+		got, err := EvaluateRuleset(compile.Compile(in), "forward", p)
+		if err != nil || !got.Dropped || strings.Contains(got.DroppedBy, "reject") != (tt.want == "reject") {
+			t.Errorf("%s: dropped %t by %q, %v, want %s", tt.name, got.Dropped, got.DroppedBy, err, tt.want)
 		}
 	}
 }

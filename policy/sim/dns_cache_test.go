@@ -27,7 +27,7 @@ func withClusterDNS(c policy.Cluster) policy.Cluster {
 			c.Policies[i].Namespace = policy.DNSNamespace
 		}
 	}
-	c.Answers = nil
+	c.DNSAnswers = nil
 	return c
 }
 
@@ -43,7 +43,7 @@ func TestQueriesToDNSCacheAgreeWithReferenceEvaluator(t *testing.T) {
 			}
 			for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 				f := policy.Flow{Source: source, Destination: cache, Protocol: protocol, Port: policy.DNSPort, Untracked: true}
-				got, _, err := paths.Flow(f)
+				got, _, err := paths.SimulateFlow(f)
 				if err != nil || got != policy.Decide(c, f).Allowed {
 					t.Fatalf("seed %d: %s", s, describeMismatch(c, f))
 				}

@@ -19,12 +19,12 @@ func (t withoutRouteGuards) Rules(chain string) ([]ruleset.Rule, error) {
 	return slices.DeleteFunc(slices.Clone(rules), guardsPodRange), err
 }
 
-func (t withoutRouteGuards) Bases() []ruleset.ChainSpec {
-	return slices.DeleteFunc(t.Table.Bases(), func(c ruleset.ChainSpec) bool { return strings.HasPrefix(c.Name, ruleset.GatewayChainPrefix) })
+func (t withoutRouteGuards) BaseChains() []ruleset.ChainSpec {
+	return slices.DeleteFunc(t.Table.BaseChains(), func(c ruleset.ChainSpec) bool { return strings.HasPrefix(c.Name, ruleset.GatewayChainPrefix) })
 }
 
-// Forwarded is the outcome for a packet that a node routes.
-type Forwarded struct {
+// ForwardResult is the outcome for a packet that a node routes.
+type ForwardResult struct {
 	DroppedBy string     // the hook, chain and rule; empty if the packet leaves
 	Mark      uint32     // the bits of the mark that the route lookup sees
 	Source    netip.Addr // the source IP with which the packet leaves
@@ -32,16 +32,16 @@ type Forwarded struct {
 
 // Forward simulates the prerouting and postrouting hooks for a packet that the node routes from p.In to p.Out. It skips
 // the forward hook, and with it the policies.
-func Forward(t Table, p Packet) (Forwarded, error) {
+func Forward(t Table, p Packet) (ForwardResult, error) {
 	arriving := p
 	arriving.Out = ""
-	before, err := HookIn(t, "prerouting", arriving)
+	before, err := EvaluateHook(t, "prerouting", arriving)
 	if err != nil || before.Dropped {
-		return Forwarded{DroppedBy: "prerouting " + before.By}, err
+		return ForwardResult{DroppedBy: "prerouting " + before.DroppedBy}, err
 	}
 	after, leaving, err := evalHook(t, "postrouting", p)
 	if err != nil || after.Dropped {
-		return Forwarded{DroppedBy: "postrouting " + after.By, Mark: before.Mark}, err
+		return ForwardResult{DroppedBy: "postrouting " + after.DroppedBy, Mark: before.Mark}, err
 	}
-	return Forwarded{Mark: before.Mark, Source: leaving.Source}, nil
+	return ForwardResult{Mark: before.Mark, Source: leaving.Source}, nil
 }

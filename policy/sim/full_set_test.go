@@ -27,25 +27,25 @@ func TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull(t *testing.T) {
 				}},
 				Policies: []policy.Policy{{Tier: policy.Admin, Name: "named", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
 					{Peers: []policy.Peer{{Domains: []policy.Domain{"a.example"}}}, AllPorts: ports == nil, Ports: ports},
-					{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix(tt.net)}}}, AllPorts: true},
+					{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(tt.net)}}}, AllPorts: true},
 				}}},
-				Answers: []policy.Answer{{Pod: pod.Key(), Name: "a.example", Address: address}},
+				DNSAnswers: []policy.DNSAnswer{{Pod: pod.Key(), Name: "a.example", Address: address}},
 			})
 			learned := compile.AnswerElement("a.example", pod.Addresses[0], address)
 			sets := paths.Ruleset("one").Sets
 			active := sets["active"+learned.Set[len("dns"):]].Elements
-			for a := address; len(active) < ruleset.LearnedSize; {
+			for a := address; len(active) < ruleset.DynamicSetSize; {
 				a = a.Next()
 				active[compile.AnswerElement("a.example", pod.Addresses[0], a).Key] = ruleset.Value{}
 			}
 			f := policy.Flow{Source: pod.Addresses[0], Destination: address, Protocol: identity.TCP, Port: 443}
-			if got, trace, err := paths.Flow(f); !got || err != nil {
+			if got, trace, err := paths.SimulateFlow(f); !got || err != nil {
 				t.Errorf("%v: dropped by %s, %v", f, trace, err)
 			}
 			delete(sets[learned.Set].Elements, learned.Key)
 			f.Destination = address.Next()
 			for _, direction := range []ruleset.CTDirection{ruleset.Original, ruleset.Reply} {
-				conn := Conn{State: ruleset.StateEstablished, Direction: direction, Original: f.Source, Reply: f.Destination}
+				conn := Conn{State: ruleset.StateEstablished, Direction: direction, ClientIP: f.Source, ServerIP: f.Destination}
 				if by, err := paths.sendPacket(f, conn); by != "" || err != nil {
 					t.Errorf("%v, open, direction %v: dropped by %s, %v", f, direction, by, err)
 				}

@@ -33,7 +33,7 @@ func isolatedPodInput() compile.Input {
 		Network: compile.Network{
 			Node: "one", NoMasquerade: []netip.Prefix{prefix("10.9.0.0/16")},
 			Nodes: []policy.Node{
-				{Name: "one", PodCIDRs: []netip.Prefix{prefix("10.244.1.0/24"), prefix("fd00:1::/64")}, Mesh: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")}},
+				{Name: "one", PodCIDRs: []netip.Prefix{prefix("10.244.1.0/24"), prefix("fd00:1::/64")}, MeshIPs: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")}},
 				{Name: "two", PodCIDRs: []netip.Prefix{prefix("10.244.2.0/24"), prefix("fd00:2::/64")}},
 			},
 		},
@@ -92,12 +92,12 @@ func TestGuardsDropSpoofedAndMisroutedPackets(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := Hook(r, tt.hook, Packet{
+			got, err := EvaluateRuleset(r, tt.hook, Packet{
 				In: tt.in, Out: tt.out, EtherSource: tt.mac, Source: netip.MustParseAddr(tt.src), Destination: netip.MustParseAddr(tt.dst),
 				Protocol: tt.protocol, ICMPType: tt.icmp,
 			})
 			if err != nil || got.Dropped != tt.drop {
-				t.Errorf("dropped %t by %q, %v; want dropped %t", got.Dropped, got.By, err, tt.drop)
+				t.Errorf("dropped %t by %q, %v; want dropped %t", got.Dropped, got.DroppedBy, err, tt.drop)
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestGuardsDropSpoofedAndMisroutedPackets(t *testing.T) {
 func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 	addr := netip.MustParseAddr
 	own := policy.Node{
-		Name: "one", Mesh: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")},
+		Name: "one", MeshIPs: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")},
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")},
 	}
 	gone := []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24"), netip.MustParsePrefix("fd00:2::/64")}
@@ -117,18 +117,18 @@ func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 		{"172.18.0.1", "10.244.2.5", "172.18.0.1"}, {"fc00::1", "fd00:2::5", "fc00::1"}, // from the node
 	} {
 		for _, vacated := range [][]netip.Prefix{gone, nil} {
-			r := compile.Compile(compile.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, Vacated: vacated}})
-			p := Packet{In: "", Out: "eth0", Source: addr(flow.src), Destination: addr(flow.dst), Protocol: protoTCP, Address: addr(flow.address)}
-			p.Conn = Conn{State: ruleset.StateNew, Original: p.Source, Reply: p.Destination}
-			got, err := Hook(r, "postrouting", p)
+			r := compile.Compile(compile.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, ReleasedCIDRs: vacated}})
+			p := Packet{In: "", Out: "eth0", Source: addr(flow.src), Destination: addr(flow.dst), Protocol: protoTCP, MasqueradeIP: addr(flow.address)}
+			p.Conn = Conn{State: ruleset.StateNew, ClientIP: p.Source, ServerIP: p.Destination}
+			got, err := EvaluateRuleset(r, "postrouting", p)
 			if kept := vacated != nil; err != nil || got.Dropped != kept || (kept && got.Masquerade) {
 				t.Errorf("%s to %s, its CIDR kept %t: %+v, %v", flow.src, flow.dst, kept, got, err)
 			}
-			if got.Dropped && !strings.Contains(got.By, string(compile.NodeDeleted)) {
-				t.Errorf("%s to %s: got a drop by %s, want the cause %s", flow.src, flow.dst, got.By, compile.NodeDeleted)
+			if got.Dropped && !strings.Contains(got.DroppedBy, string(compile.NodeDeleted)) {
+				t.Errorf("%s to %s: got a drop by %s, want the cause %s", flow.src, flow.dst, got.DroppedBy, compile.NodeDeleted)
 			}
 			for _, p.Out = range compile.Devices {
-				if got, err := Hook(r, "postrouting", p); err != nil || got.Dropped {
+				if got, err := EvaluateRuleset(r, "postrouting", p); err != nil || got.Dropped {
 					t.Errorf("%s to %s: got %+v, %v; want it to enter %s, because a new Node may have the IP", flow.src, flow.dst, got, err, p.Out)
 				}
 			}
@@ -155,23 +155,23 @@ func TestForwardHookFailsClosedForIsolatedPods(t *testing.T) {
 		{"untracked packet from an isolated pod", subject, external, 17, 0, 0, Conn{State: ruleset.StateUntracked}, true},
 		{"invalid packet to an isolated pod", external, subject, 17, 0, 0, Conn{State: ruleset.StateInvalid}, true},
 		{"invalid packet between external hosts", external, external, 17, 0, 0, Conn{State: ruleset.StateInvalid}, false},
-		{"mid-stream ACK between external hosts", external, external, 6, ack, 0, Conn{State: ruleset.StateNew, Original: external, Reply: external}, false},
-		{"mid-stream ACK from an isolated pod", subject, external, 6, ack, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: external}, true},
-		{"ICMP error from the server of a denied connection", subject, external, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: external, Reply: subject}, true},
-		{"ICMP error to the client of a denied connection", external, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: subject, Reply: external}, true},
-		{"a third party's error", neighbour, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: subject, Reply: external}, true},
-		{"a third party's source quench", neighbour, subject, 1, 0, 4, Conn{State: ruleset.StateRelated, Original: subject, Reply: remote}, true},
+		{"mid-stream ACK between external hosts", external, external, 6, ack, 0, Conn{State: ruleset.StateNew, ClientIP: external, ServerIP: external}, false},
+		{"mid-stream ACK from an isolated pod", subject, external, 6, ack, 0, Conn{State: ruleset.StateNew, ClientIP: subject, ServerIP: external}, true},
+		{"ICMP error from the server of a denied connection", subject, external, 1, 0, 3, Conn{State: ruleset.StateRelated, ClientIP: external, ServerIP: subject}, true},
+		{"ICMP error to the client of a denied connection", external, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, ClientIP: subject, ServerIP: external}, true},
+		{"a third party's error", neighbour, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, ClientIP: subject, ServerIP: external}, true},
+		{"a third party's source quench", neighbour, subject, 1, 0, 4, Conn{State: ruleset.StateRelated, ClientIP: subject, ServerIP: remote}, true},
 		{"ICMP error without a connection", neighbour, external, 1, 0, 3, Conn{State: ruleset.StateInvalid}, true},
-		{"echo request in state related", external, subject, 1, 0, 8, Conn{State: ruleset.StateRelated, Original: subject, Reply: external}, true},
-		{"to itself", subject, subject, 6, syn, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: subject}, false},
-		{"denied", subject, external, 6, syn, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: external}, true},
+		{"echo request in state related", external, subject, 1, 0, 8, Conn{State: ruleset.StateRelated, ClientIP: subject, ServerIP: external}, true},
+		{"to itself", subject, subject, 6, syn, 0, Conn{State: ruleset.StateNew, ClientIP: subject, ServerIP: subject}, false},
+		{"denied", subject, external, 6, syn, 0, Conn{State: ruleset.StateNew, ClientIP: subject, ServerIP: external}, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := Packet{In: isolatedPodVeth, Out: "eth0", Source: tt.src, Destination: tt.dst, Protocol: tt.protocol, TCPFlags: tt.flags, ICMPType: tt.icmp, Conn: tt.conn}
-			got, err := Hook(r, "forward", p)
+			got, err := EvaluateRuleset(r, "forward", p)
 			if err != nil || got.Dropped != tt.drop {
-				t.Errorf("dropped %t by %q, %v; want dropped %t", got.Dropped, got.By, err, tt.drop)
+				t.Errorf("dropped %t by %q, %v; want dropped %t", got.Dropped, got.DroppedBy, err, tt.drop)
 			}
 		})
 	}
@@ -195,9 +195,9 @@ func TestICMPErrorSourceMustBeOnPath(t *testing.T) {
 	} {
 		for _, hook := range []string{"forward", "input"} {
 			p := Packet{In: tt.in, Source: addr(tt.src), Destination: addr("10.244.1.6"), Protocol: 1, ICMPType: 3}
-			p.Conn = Conn{State: ruleset.StateRelated, Direction: ruleset.Reply, Original: addr(tt.original), Reply: addr(tt.reply)}
-			if got, err := Hook(r, hook, p); err != nil || got.Dropped != tt.drop {
-				t.Errorf("%+v at %s: dropped %t by %q, %v", tt, hook, got.Dropped, got.By, err)
+			p.Conn = Conn{State: ruleset.StateRelated, Direction: ruleset.Reply, ClientIP: addr(tt.original), ServerIP: addr(tt.reply)}
+			if got, err := EvaluateRuleset(r, hook, p); err != nil || got.Dropped != tt.drop {
+				t.Errorf("%+v at %s: dropped %t by %q, %v", tt, hook, got.Dropped, got.DroppedBy, err)
 			}
 		}
 	}
@@ -212,10 +212,10 @@ func TestForwardHookDropsPacketsToBlockedVeth(t *testing.T) {
 		out  string
 		drop bool
 	}{{unknownPodVeth, true}, {"eth1", false}} {
-		conn := Conn{State: ruleset.StateNew, Original: external, Reply: netip.MustParseAddr("10.244.1.6")}
-		p := Packet{In: "eth0", Out: tt.out, Source: external, Destination: conn.Reply, Protocol: 17, Conn: conn}
-		if got, err := Hook(r, "forward", p); err != nil || got.Dropped != tt.drop {
-			t.Errorf("to %s: dropped %t by %q, %v", tt.out, got.Dropped, got.By, err)
+		conn := Conn{State: ruleset.StateNew, ClientIP: external, ServerIP: netip.MustParseAddr("10.244.1.6")}
+		p := Packet{In: "eth0", Out: tt.out, Source: external, Destination: conn.ServerIP, Protocol: 17, Conn: conn}
+		if got, err := EvaluateRuleset(r, "forward", p); err != nil || got.Dropped != tt.drop {
+			t.Errorf("to %s: dropped %t by %q, %v", tt.out, got.Dropped, got.DroppedBy, err)
 		}
 	}
 }

@@ -52,9 +52,9 @@ func (p Packet) matchHeader(e ruleset.Expr) (matches, known bool) {
 		return p.Protocol == e.Protocol && p.Source.Is4() == (e.Protocol == 1) && p.ICMPType == e.Type, true
 	case ruleset.FragmentationNeeded:
 		return p.Protocol == 1 && p.Source.Is4() && p.ICMPType == 3 && p.ICMPCode == 4, true
-	case ruleset.Claims:
-		return p.Protocol == e.Protocol && p.Claimed < uint32(e.Size), true
-	case ruleset.ECT1, ruleset.KeepWhole, ruleset.NotWhole:
+	case ruleset.MTUBelow:
+		return p.Protocol == e.Protocol && p.ReportedMTU < uint32(e.Size), true
+	case ruleset.ECT1, ruleset.SetDontFragment, ruleset.FragmentedProbe:
 		return false, true // simulated packets are never fragmented, and have no ECN mark
 	}
 	return false, false

@@ -35,7 +35,7 @@ func (s clusterState) cluster() policy.Cluster {
 	}
 	remote := pod("remote", s.remoteApp, remoteClientIP)
 	if s.pendingRemoteApp != "" {
-		remote.Pending = new(identity.MakeLabels(labels.Set{"app": s.pendingRemoteApp}))
+		remote.PendingLabels = new(identity.MakeLabels(labels.Set{"app": s.pendingRemoteApp}))
 	}
 	return policy.Cluster{
 		Nodes: []policy.Node{
@@ -76,7 +76,7 @@ func inFlightCases() map[string][]clusterState {
 	allow := func(pods string) policy.Rule { return podRule(policy.Accept, "", pods) }
 	deny := func(pods string) policy.Rule { return podRule(policy.Deny, "", pods) }
 	denyRange := func(cidr string) policy.Rule {
-		return policy.Rule{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}}}
+		return policy.Rule{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}}}}
 	}
 	denyAll := policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}
 	first, second := serverPolicy("first", allow("app=a")), serverPolicy("second", allow("app=other"))
@@ -204,8 +204,8 @@ func TestCommonUpdatesDoNotWaitForPacketsInFlight(t *testing.T) {
 func TestFirstAndLastRateLimitChangeInPlace(t *testing.T) {
 	c := inFlightCases()["SecondPolicy"][0].cluster()
 	run := newRollout(c, math.MaxInt)
-	for _, limits := range [][]compile.Limit{{{Address: localClientIP, PerSecond: 32}}, nil} {
-		run.compiler.SetLimits(limits)
+	for _, limits := range [][]compile.RateLimit{{{Address: localClientIP, PerSecond: 32}}, nil} {
+		run.compiler.SetRateLimits(limits)
 		if err := run.update(c); err != nil {
 			t.Fatal(err)
 		}
@@ -281,7 +281,7 @@ func TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing(t *testing.T) {
 	} {
 		paths := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 		damage(paths.Ruleset("one"))
-		if delivered, _, err := paths.Flow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80}); delivered || err != nil {
+		if delivered, _, err := paths.SimulateFlow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80}); delivered || err != nil {
 			t.Errorf("%s: got delivered %t, error %v; want a drop", name, delivered, err)
 		}
 	}
@@ -304,8 +304,8 @@ func TestTableWrittenInSeveralCommitsFailsClosed(t *testing.T) {
 			if table, err = simulateCommit(table, tx); err != nil {
 				t.Fatal(err)
 			}
-			own.table = Whole(table)
-			delivered, _, err := want.Flow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80})
+			own.table = MemoryTable(table)
+			delivered, _, err := want.SimulateFlow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80})
 			if i > 0 && (delivered || err != nil) {
 				t.Fatalf("step %d: got delivered %t, error %v; want a drop", i, delivered, err)
 			}

@@ -68,7 +68,7 @@ func clusterChanges() []clusterChange {
 		}},
 		{"schedule a policy", func(r *rand.Rand, c *policy.Cluster, _ policy.Cluster) {
 			later := rolloutStart.Add(time.Minute)
-			pickFrom(r, c.Policies).Term = *pickFrom(r, []policy.Term{{From: later}, {Until: later}, {Until: rolloutStart}, {}})
+			pickFrom(r, c.Policies).Window = *pickFrom(r, []policy.EnforcementWindow{{From: later}, {Until: later}, {Until: rolloutStart}, {}})
 		}},
 		{"relabel pods", func(r *rand.Rand, c *policy.Cluster, donor policy.Cluster) {
 			for range 1 + r.IntN(3) {

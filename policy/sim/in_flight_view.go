@@ -51,7 +51,7 @@ type History struct {
 func NewHistory(generations []ruleset.Ruleset) *History {
 	h := &History{generations: generations, changesIntervalSets: make([]bool, len(generations))}
 	for i, r := range generations {
-		h.baseChains = append(h.baseChains, Whole(r).Bases())
+		h.baseChains = append(h.baseChains, MemoryTable(r).BaseChains())
 		for name, set := range r.Sets {
 			h.changesIntervalSets[i] = h.changesIntervalSets[i] || i > 0 && set.Interval && set != generations[i-1].Sets[name]
 		}
@@ -61,16 +61,16 @@ func NewHistory(generations []ruleset.Ruleset) *History {
 
 // EachView calls walk with each distinct View that one packet can have, and stops at the first error. walk must
 // simulate the same packet each time. Only one generation switch per packet is modeled.
-func (h *History) EachView(walk func(*View) error) error {
+func (h *History) EachView(simulate func(*View) error) error {
 	for to := range h.generations {
 		for from := range to + 1 {
 			undisturbed := &View{From: from, To: to, history: h, switchReadIndex: -1}
-			if err := walk(undisturbed); err != nil {
+			if err := simulate(undisturbed); err != nil {
 				return err
 			}
 			for _, v := range undisturbed.variants() {
 				v.To, v.history = to, h
-				if err := walk(&v); err != nil {
+				if err := simulate(&v); err != nil {
 					return err
 				}
 			}
@@ -128,8 +128,8 @@ func (v *View) addSwitchPoint(c switchPoint) {
 	v.switchPoints = append(v.switchPoints, c)
 }
 
-// Bases returns the base chains of the current generation.
-func (v *View) Bases() []ruleset.ChainSpec {
+// BaseChains returns the base chains of the current generation.
+func (v *View) BaseChains() []ruleset.ChainSpec {
 	return slices.Clone(v.history.baseChains[v.countRead("a hook")])
 }
 
@@ -153,15 +153,15 @@ func (v *View) Rules(name string) ([]ruleset.Rule, error) {
 // Set returns the spec of the named set, or false if the set exists in none of the generations that the packet may see.
 func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 	for _, r := range v.history.generations[v.From : v.To+1] {
-		if spec, ok := Whole(r).Set(name); ok {
+		if spec, ok := MemoryTable(r).Set(name); ok {
 			return spec, true
 		}
 	}
 	return ruleset.SetSpec{}, false
 }
 
-// Find looks a key up in the current generation.
-func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+// Lookup looks a key up in the current generation.
+func (v *View) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	now := v.countRead(set.Name)
 	value, found := v.findIn(now, set, key)
 	switch {
@@ -182,13 +182,13 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 }
 
 func (v *View) findIn(generation int, set ruleset.SetSpec, key string) (ruleset.Value, bool) {
-	r := Whole(v.history.generations[generation])
+	r := MemoryTable(v.history.generations[generation])
 	if r.Sets[set.Name] == nil {
 		return ruleset.Value{}, false
 	}
-	value, found, _ := r.Find(set, key) // Whole.Find never fails
+	value, found, _ := r.Lookup(set, key) // MemoryTable.Lookup never fails
 	return value, found
 }
 
-// Full always returns false, because a View does not model full sets.
-func (v *View) Full(string) bool { return false }
+// IsFull always returns false, because a View does not model full sets.
+func (v *View) IsFull(string) bool { return false }

@@ -42,7 +42,7 @@ func (pe *packetEvaluator) loadField(f ruleset.Field) ([]byte, bool) {
 	case ruleset.IPDestination, ruleset.IP6Destination:
 		return addrBytes(p.Destination, fieldSize(f))
 	case ruleset.QuotedDestination, ruleset.QuotedDestination6:
-		return addrBytes(p.Quoted, fieldSize(f))
+		return addrBytes(p.QuotedDestination, fieldSize(f))
 	case ruleset.L4Proto:
 		return []byte{p.Protocol}, true
 	case ruleset.Priority:
@@ -71,9 +71,9 @@ func (pe *packetEvaluator) loadConnField(f ruleset.Field) ([]byte, bool) {
 	c := pe.packet.Conn
 	switch f {
 	case ruleset.OriginalSource, ruleset.OriginalSource6:
-		return addrBytes(c.Original, fieldSize(f))
+		return addrBytes(c.ClientIP, fieldSize(f))
 	case ruleset.ReplySource, ruleset.ReplySource6:
-		return addrBytes(c.Reply, fieldSize(f))
+		return addrBytes(c.ServerIP, fieldSize(f))
 	case ruleset.OriginalDestination, ruleset.OriginalDestination6:
 		return addrBytes(c.Dialed, fieldSize(f))
 	case ruleset.OriginalDestinationPort:

@@ -33,7 +33,7 @@ func randomLabelChange(r *rand.Rand) labelChange {
 	if r.IntN(3) == 0 {
 		n := &c.after.Namespaces[r.IntN(len(c.after.Namespaces))]
 		n.Labels = other.Namespaces[0].Labels
-		c.mustWait = func(c *compile.Compiler) bool { _, at := c.NamespaceStake(*n); return at }
+		c.mustWait = func(c *compile.Compiler) bool { _, at := c.NamespaceSyncScope(*n); return at }
 		return c
 	}
 	i := r.IntN(len(c.after.Pods))
@@ -43,7 +43,7 @@ func randomLabelChange(r *rand.Rand) labelChange {
 		c.before.Pods = slices.Delete(slices.Clone(c.before.Pods), i, i+1)
 		c.newPodIPs = p.Addresses
 	}
-	c.mustWait = func(c *compile.Compiler) bool { _, at := c.PodStake(*p); return at }
+	c.mustWait = func(c *compile.Compiler) bool { _, at := c.PodSyncScope(*p); return at }
 	return c
 }
 
@@ -88,7 +88,7 @@ func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
 		p.Labels = random.Cluster(r).Pods[0].Labels
 		for _, n := range c.Nodes {
 			in := Input(c, n.Name)
-			stake, _ := compile.CompilerOf(in).PodStake(p)
+			stake, _ := compile.CompilerOf(in).PodSyncScope(p)
 			local := map[string]bool{}
 			for _, a := range in.Attachments {
 				local[a.Pod.Namespace] = true
@@ -119,7 +119,7 @@ func TestLabelChangeThatEscapesDenyRuleIsDeferred(t *testing.T) {
 		}},
 	}
 	compiler := compile.CompilerOf(Input(c, node.Name))
-	if _, at := compiler.PodStake(identity.Pod{Namespace: "a", Name: "peer", UID: "2"}); !at {
+	if _, at := compiler.PodSyncScope(identity.Pod{Namespace: "a", Name: "peer", UID: "2"}); !at {
 		t.Error("PodStake: got false, want true")
 	}
 }
@@ -132,12 +132,12 @@ func TestUpdateWithUnchangedLabelsIsNeverDeferred(t *testing.T) {
 		compiler := compile.CompilerOf(Input(c, c.Nodes[0].Name))
 		for _, p := range c.Pods {
 			p.Addresses = nil
-			if _, at := compiler.PodStake(p); at && compiler.SameLabels(p) {
+			if _, at := compiler.PodSyncScope(p); at && compiler.SameLabels(p) {
 				t.Fatalf("seed %d: unchanged pod %s must wait", s, p.Key())
 			}
 		}
 		for _, n := range c.Namespaces {
-			if _, at := compiler.NamespaceStake(identity.Namespace{Name: n.Name, Labels: n.Labels}); at {
+			if _, at := compiler.NamespaceSyncScope(identity.Namespace{Name: n.Name, Labels: n.Labels}); at {
 				t.Fatalf("seed %d: unchanged namespace %s must wait", s, n.Name)
 			}
 		}
@@ -187,7 +187,7 @@ func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
 			}
 			c.Namespaces = append(c.Namespaces, n)
 		}
-		stake, deferred := compile.CompilerOf(Input(c, node.Name)).NamespaceStake(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
+		stake, deferred := compile.CompilerOf(Input(c, node.Name)).NamespaceSyncScope(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
 		if deferred != tt.deferred || !slices.Equal(stake.Namespaces, tt.policiesOf) {
 			t.Errorf("%s: got deferred %t until the policies of %q arrive, want %t and %q", tt.name, deferred, stake.Namespaces, tt.deferred, tt.policiesOf)
 		}

@@ -15,16 +15,16 @@ func TestPerNodeSimulationsAgreeWithReferenceEvaluator(t *testing.T) {
 	for s := range testscale.Seeds(t, 60) {
 		r := random.New(s)
 		c := random.Cluster(r)
-		all, local := Compile(c), map[string]*Paths{}
+		all, local := Compile(c), map[string]*Simulator{}
 		for _, n := range c.Nodes {
 			in := Input(c, n.Name)
-			local[n.Name] = Local(compile.Network{Node: n.Name, Nodes: c.Nodes}, in.Attachments, Whole(all.Ruleset(n.Name)))
+			local[n.Name] = ForNode(compile.Network{Node: n.Name, Nodes: c.Nodes}, in.Attachments, MemoryTable(all.Ruleset(n.Name)))
 		}
 		for range 40 {
 			f := random.Flow(r, c)
 			passes, by := true, ""
 			for _, p := range local {
-				passed, dropped, err := p.Passes(f)
+				passed, dropped, err := p.IsDelivered(f)
 				if err != nil {
 					t.Fatalf("seed %d: %v: %v", s, f, err)
 				}

@@ -41,7 +41,7 @@ func TestNamedPortDenyCoversAllPortsOfUnknownPod(t *testing.T) {
 	c := clusterDenyingNamedPort()
 	for to, want := range map[string]bool{"10.244.2.5": true, "10.244.2.77": false} {
 		f := policy.Flow{Source: c.Pods[0].Addresses[0], Destination: netip.MustParseAddr(to), Protocol: identity.TCP, Port: 8080}
-		got, trace, err := Compile(c).Flow(f)
+		got, trace, err := Compile(c).SimulateFlow(f)
 		if err != nil || got != want || policy.Decide(c, f).Allowed != want {
 			t.Errorf("to port 8080 of %s: %t by %s (%v), want %t", to, got, trace, err, want)
 		}
@@ -54,7 +54,7 @@ func TestChangeOfDeniedNamedPortIsDeferred(t *testing.T) {
 	c := clusterDenyingNamedPort()
 	peer := c.Pods[1]
 	peer.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 81}}
-	if _, at := compile.CompilerOf(Input(c, "one")).PodStake(peer); !at {
+	if _, at := compile.CompilerOf(Input(c, "one")).PodSyncScope(peer); !at {
 		t.Error("PodStake: got false, want true")
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Paths simulates the paths of packets through a cluster in which each node has its compiled ruleset.
-type Paths struct {
+// Simulator simulates the paths of packets through a cluster in which each node has its compiled ruleset.
+type Simulator struct {
 	cluster        policy.Cluster
 	nodes          map[string]*simulatedNode
 	attachmentByIP map[netip.Addr]compile.Attachment
@@ -27,7 +27,7 @@ type Paths struct {
 }
 
 // At returns a copy of p whose nodes' clocks show now. The default is the zero time.
-func (p Paths) At(now time.Time) *Paths {
+func (p Simulator) At(now time.Time) *Simulator {
 	p.now = now
 	return &p
 }
@@ -42,14 +42,14 @@ type simulatedNode struct {
 const underlayInterface = "eth0"
 
 // Compile compiles a cluster for each of its nodes.
-func Compile(c policy.Cluster) *Paths {
-	p := &Paths{cluster: c, nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}}
+func Compile(c policy.Cluster) *Simulator {
+	p := &Simulator{cluster: c, nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}}
 	for _, n := range c.Nodes {
 		in := Input(c, n.Name)
 		compiler := compile.CompilerOf(in)
 		rules := compiler.Ruleset()
-		p.nodes[n.Name] = &simulatedNode{n, rules, Whole(rules)}
-		for _, e := range compiler.Lessons(c.Answers) {
+		p.nodes[n.Name] = &simulatedNode{n, rules, MemoryTable(rules)}
+		for _, e := range compiler.AnswerElements(c.DNSAnswers) {
 			p.nodes[n.Name].ruleset.Sets[e.Set].Elements[e.Key] = e.Value
 		}
 		for _, a := range in.Attachments {
@@ -62,14 +62,14 @@ func Compile(c policy.Cluster) *Paths {
 }
 
 // Ruleset returns the ruleset of a node.
-func (p *Paths) Ruleset(name string) ruleset.Ruleset { return p.nodes[name].ruleset }
+func (p *Simulator) Ruleset(name string) ruleset.Ruleset { return p.nodes[name].ruleset }
 
 // Input returns the compiler's input for the named node. Each pod with an IP in the node's pod CIDRs gets an
 // attachment. An IP that several pods list goes to the newest pod.
 func Input(c policy.Cluster, name string) compile.Input {
 	in := compile.Input{
 		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies,
-		Network: compile.Network{Node: name, Nodes: c.Nodes, APIServer: c.APIServer, Reports: true},
+		Network: compile.Network{Node: name, Nodes: c.Nodes, APIServer: c.APIServer, LogDenials: true},
 	}
 	n := slices.IndexFunc(c.Nodes, func(n policy.Node) bool { return n.Name == name })
 	for i, p := range c.Pods {
@@ -90,17 +90,17 @@ func Input(c policy.Cluster, name string) compile.Input {
 }
 
 func isNewestOwner(pods []identity.Pod, p identity.Pod, a netip.Addr) bool {
-	return !slices.ContainsFunc(pods, func(q identity.Pod) bool { return slices.Contains(q.Addresses, a) && q.Newer(p) })
+	return !slices.ContainsFunc(pods, func(q identity.Pod) bool { return slices.Contains(q.Addresses, a) && q.IsNewerThan(p) })
 }
 
 func inPodCIDRs(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Flow reports whether a flow is delivered. It simulates the first packet, a later packet and a reply, plus an
+// SimulateFlow reports whether a flow is delivered. It simulates the first packet, a later packet and a reply, plus an
 // untracked packet if the flow is between a pod and its own node. Policies apply to whole connections, so it returns an
 // error if these packets get different verdicts.
-func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
+func (p *Simulator) SimulateFlow(f policy.Flow) (delivered bool, trace string, err error) {
 	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
 		return true, "", nil // a pod reaches its own IP over its loopback interface, which no rule sees
 	}
@@ -117,7 +117,7 @@ func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 		conns = append(conns, untracked)
 	}
 	for _, conn := range conns {
-		conn.Original, conn.Reply = p.meshSource(f), f.Destination
+		conn.ClientIP, conn.ServerIP = p.meshSource(f), f.Destination
 		by, err := p.sendPacket(f, conn)
 		if err != nil {
 			return false, "", err
@@ -133,18 +133,18 @@ func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 }
 
 // meshSource returns a flow's source IP in the mesh: a node's traffic to another node uses its mesh IP.
-func (p *Paths) meshSource(f policy.Flow) netip.Addr {
+func (p *Simulator) meshSource(f policy.Flow) netip.Addr {
 	from, to := p.nodeOf(f.Source), p.nodeOf(f.Destination)
-	if from == nil || to == nil || from == to || !slices.Contains(slices.Concat(from.Addresses, from.Secondary), f.Source) {
+	if from == nil || to == nil || from == to || !slices.Contains(slices.Concat(from.Addresses, from.SecondaryIPs), f.Source) {
 		return f.Source
 	}
-	return addrOfSameFamily(from.Mesh, f.Source)
+	return addrOfSameFamily(from.MeshIPs, f.Source)
 }
 
 // sendPacket simulates one packet along its path. It returns the node, hook and rule that dropped it, or "" if it is
 // delivered.
-func (p *Paths) sendPacket(f policy.Flow, conn Conn) (string, error) {
-	pkt := Packet{Source: conn.Original, Destination: f.Destination, Protocol: uint8(f.Protocol), Conn: conn, Now: p.now}
+func (p *Simulator) sendPacket(f policy.Flow, conn Conn) (string, error) {
+	pkt := Packet{Source: conn.ClientIP, Destination: f.Destination, Protocol: uint8(f.Protocol), Conn: conn, Now: p.now}
 	if f.Protocol == identity.TCP || f.Protocol == identity.UDP || f.Protocol == identity.SCTP {
 		pkt.Ports = &Ports{Source: 40000, Destination: f.Port}
 	}
@@ -181,14 +181,14 @@ type nodeHop struct {
 }
 
 // nodeOf returns the node that has an IP as its own or in its pod CIDRs, or nil for an external IP.
-func (p *Paths) nodeOf(a netip.Addr) *simulatedNode {
+func (p *Simulator) nodeOf(a netip.Addr) *simulatedNode {
 	for _, n := range p.nodes {
 		if inPodCIDRs(n.Node, a) || slices.Contains(n.Addresses, a) {
 			return n
 		}
 	}
 	for _, n := range p.nodes {
-		if slices.Contains(n.Secondary, a) {
+		if slices.Contains(n.SecondaryIPs, a) {
 			return n
 		}
 	}
@@ -197,7 +197,7 @@ func (p *Paths) nodeOf(a netip.Addr) *simulatedNode {
 
 // endpointNodes returns the nodes of a source and a destination. A link-local address exists on every node, so it
 // belongs to the other endpoint's node.
-func (p *Paths) endpointNodes(src, dst netip.Addr) (from, to *simulatedNode) {
+func (p *Simulator) endpointNodes(src, dst netip.Addr) (from, to *simulatedNode) {
 	from, to = p.nodeOf(src), p.nodeOf(dst)
 	if src.IsLinkLocalUnicast() {
 		from = to
@@ -208,7 +208,7 @@ func (p *Paths) endpointNodes(src, dst netip.Addr) (from, to *simulatedNode) {
 }
 
 // isBetweenPodAndItsNode reports whether one endpoint of a flow is a pod, and the other is that pod's node.
-func (p *Paths) isBetweenPodAndItsNode(f policy.Flow) bool {
+func (p *Simulator) isBetweenPodAndItsNode(f policy.Flow) bool {
 	from, to := p.endpointNodes(f.Source, f.Destination)
 	_, source := p.attachmentByIP[f.Source]
 	_, destination := p.attachmentByIP[f.Destination]
@@ -217,13 +217,13 @@ func (p *Paths) isBetweenPodAndItsNode(f policy.Flow) bool {
 
 // isUnknownPodIP reports whether a lies in n's pod CIDRs but belongs to no known pod. The simulation then skips node n,
 // which would know more about that pod than the simulation does.
-func (p *Paths) isUnknownPodIP(n *simulatedNode, a netip.Addr) bool {
+func (p *Simulator) isUnknownPodIP(n *simulatedNode, a netip.Addr) bool {
 	_, pod := p.attachmentByIP[a]
-	return n != nil && inPodCIDRs(n.Node, a) && !pod && !slices.Contains(n.Mesh, a)
+	return n != nil && inPodCIDRs(n.Node, a) && !pod && !slices.Contains(n.MeshIPs, a)
 }
 
 // route returns the hops from one address to another.
-func (p *Paths) route(src, dst netip.Addr) []nodeHop {
+func (p *Simulator) route(src, dst netip.Addr) []nodeHop {
 	from, to := p.endpointNodes(src, dst)
 	var hops []nodeHop
 	local := from == to
@@ -271,7 +271,7 @@ func (h nodeHop) traverse(p *Packet) (string, error) {
 	p.In = h.in
 	p.Out = h.out
 	p.EtherSource = h.mac
-	p.Address = h.nodeIP
+	p.MasqueradeIP = h.nodeIP
 	var hooks []string
 	switch {
 	case h.in != "" && h.out != "":
@@ -295,15 +295,15 @@ func (h nodeHop) traverse(p *Packet) (string, error) {
 		if hook == "postrouting" && at.Out == underlayInterface && at.Conn.Direction == ruleset.Reply {
 			at.Source = h.nodeIP // the reply to a NodePort client has the node's source IP
 		}
-		r, err := HookIn(h.node.table, hook, at)
+		r, err := EvaluateHook(h.node.table, hook, at)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", h.node.Name, err)
 		}
 		if r.Dropped {
-			return h.node.Name + " " + hook + " " + r.By, nil
+			return h.node.Name + " " + hook + " " + r.DroppedBy, nil
 		}
 		if r.Masquerade {
-			p.Source, p.Conn.Original = h.nodeIP, h.nodeIP
+			p.Source, p.Conn.ClientIP = h.nodeIP, h.nodeIP
 		}
 	}
 	return "", nil

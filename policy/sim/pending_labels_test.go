@@ -20,12 +20,12 @@ func relabelSome(r *rand.Rand, confirmed, donor policy.Cluster) (waiting, newest
 		if r.IntN(3) == 0 {
 			i := r.IntN(len(confirmed.Namespaces))
 			newest.Namespaces[i].Labels = pickFrom(r, donor.Namespaces).Labels
-			waiting.Namespaces[i].Pending = new(newest.Namespaces[i].LabelSet())
+			waiting.Namespaces[i].PendingLabels = new(newest.Namespaces[i].LabelSet())
 			continue
 		}
 		i := r.IntN(len(confirmed.Pods))
 		newest.Pods[i].Labels = pickFrom(r, donor.Pods).Labels
-		waiting.Pods[i].Pending = new(identity.MakeLabels(newest.Pods[i].Labels))
+		waiting.Pods[i].PendingLabels = new(identity.MakeLabels(newest.Pods[i].Labels))
 	}
 	return waiting, newest
 }
@@ -36,7 +36,7 @@ func TestPendingLabelsAllowWhatBothVersionsAllow(t *testing.T) {
 		r := random.New(seed)
 		confirmed := random.Cluster(r)
 		if seed%2 == 0 {
-			pickFrom(r, confirmed.Policies).Term = *pickFrom(r, []policy.Term{{From: rolloutStart}, {Until: rolloutStart}})
+			pickFrom(r, confirmed.Policies).Window = *pickFrom(r, []policy.EnforcementWindow{{From: rolloutStart}, {Until: rolloutStart}})
 		}
 		now := rolloutStart.Add(time.Duration(r.IntN(2)-1) * time.Minute)
 		waiting, newest := relabelSome(r, confirmed, random.Cluster(r))
@@ -44,11 +44,11 @@ func TestPendingLabelsAllowWhatBothVersionsAllow(t *testing.T) {
 		compiler.SetTime(now)
 		for range *flowsPerCluster {
 			f := random.Flow(r, confirmed)
-			before, after := policy.Decide(confirmed.SetAside(now), f).Allowed, policy.Decide(newest.SetAside(now), f).Allowed
+			before, after := policy.Decide(confirmed.SeparateUnenforced(now), f).Allowed, policy.Decide(newest.SeparateUnenforced(now), f).Allowed
 			counts[[2]bool{before, after}]++
-			part := compiler.Part(f.Source, f.Destination)
-			part.Answers = confirmed.Answers
-			delivered, trace, err := paths.Flow(f)
+			part := compiler.ClusterSubset(f.Source, f.Destination)
+			part.DNSAnswers = confirmed.DNSAnswers
+			delivered, trace, err := paths.SimulateFlow(f)
 			if explained, want := policy.DecideWithPending(part, f).Allowed, before && after; err != nil || delivered != want || explained != want {
 				t.Fatalf("KITH_SEED=%d: %v: got %t from the rules (%s, %v) and %t from the evaluator, want %t\nconfirmed: %s\nnewest: %s",
 					seed, f, delivered, trace, err, explained, want, random.Describe(confirmed), random.Describe(newest))
@@ -68,9 +68,9 @@ func TestFirstPassNeitherChangesNorTrustsThePacketMark(t *testing.T) {
 		)}
 		in := Input(state.cluster(), "one")
 		for _, mark := range []uint32{0, ruleset.ArrivedBit, ^uint32(ruleset.ArrivedBit), ^uint32(0)} {
-			got, err := Hook(compile.Compile(in), "forward", Packet{
+			got, err := EvaluateRuleset(compile.Compile(in), "forward", Packet{
 				In: compile.Devices[0], Out: in.Attachments[0].Interface, Mark: mark, Source: remoteClientIP, Destination: serverIP,
-				Protocol: uint8(identity.UDP), Conn: Conn{State: ruleset.StateNew, Original: remoteClientIP, Reply: serverIP},
+				Protocol: uint8(identity.UDP), Conn: Conn{State: ruleset.StateNew, ClientIP: remoteClientIP, ServerIP: serverIP},
 			})
 			if err != nil || got.Dropped != wantDropped || !wantDropped && got.Mark != mark {
 				t.Errorf("pending app=%s: got dropped %t and mark %#x (%v), want %t and %#x", pending, got.Dropped, got.Mark, err, wantDropped, mark)

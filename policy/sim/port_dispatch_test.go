@@ -26,7 +26,7 @@ func TestManyOverlappingPortRulesAgreeWithReferenceEvaluator(t *testing.T) {
 			for i := range uint16(10) {
 				peers := []policy.Peer{{Namespaces: labels.Everything(), Pods: appSelector("q", string(rune('a'+i)))}}
 				if i%2 == 0 {
-					peers = []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}, {Block: &policy.Block{CIDR: netip.MustParsePrefix("2001:db8::/32")}}, {Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)}}}
+					peers = []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}, {Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("2001:db8::/32")}}, {Block: &policy.IPBlock{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)}}}
 				}
 				r := policy.Rule{Action: action, Peers: peers}
 				for n := range uint16(5) {
@@ -50,7 +50,7 @@ func TestManyOverlappingPortRulesAgreeWithReferenceEvaluator(t *testing.T) {
 					if end.Is6() {
 						f.Source = six
 					}
-					got, trace, err := paths.Flow(f)
+					got, trace, err := paths.SimulateFlow(f)
 					if want := policy.Decide(c, f); err != nil || got != want.Allowed {
 						t.Fatalf("%s, then %s: %v passes: %t (%s) %v; %s", action, finalAction, f, got, trace, err, want.Egress.Reason)
 					}

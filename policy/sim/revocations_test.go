@@ -14,12 +14,12 @@ import (
 
 // allowsLocally reports whether the policies of a node's pods allow a flow.
 func allowsLocally(c *compile.Compiler, f policy.Flow) bool {
-	attached, v := c.AttachedIPs(), policy.DecideWithPending(c.Part(f.Source, f.Destination), f)
+	attached, v := c.AttachedIPs(), policy.DecideWithPending(c.ClusterSubset(f.Source, f.Destination), f)
 	return (!attached[f.Source] || v.Egress.Allowed) && (!attached[f.Destination] || v.Ingress.Allowed)
 }
 
 func coversFlow(r compile.Revocations, f policy.Flow) bool {
-	return r.Rules && (!r.Limited || slices.ContainsFunc(r.Affected, func(a netip.Addr) bool { return a == f.Source || a == f.Destination }))
+	return r.RulesChanged && (!r.OnlyAffected || slices.ContainsFunc(r.Affected, func(a netip.Addr) bool { return a == f.Source || a == f.Destination }))
 }
 
 func TestRevocationsCoverEveryFlowThatBecomesDenied(t *testing.T) {
@@ -56,7 +56,7 @@ func TestRevocationsCoverEveryFlowThatBecomesDenied(t *testing.T) {
 				if !coversFlow(c.Revocations(), f) {
 					t.Fatalf("seed %d: %q denied %+v, but got %+v", seed, names, f, c.Revocations())
 				}
-				if c.Revocations().Limited {
+				if c.Revocations().OnlyAffected {
 					limited++
 				}
 			}

@@ -22,7 +22,7 @@ type rollout struct {
 
 	network        compile.Network
 	allAttachments []compile.Attachment // every attachment that exists in any state
-	dnsAnswers     []policy.Answer
+	dnsAnswers     []policy.DNSAnswer
 	states         []ruleset.Ruleset // the compiler's ruleset for each state
 	// the table after each commit, grouped into periods between drains (waits for packets in flight)
 	drainWindows     [][]tableGeneration
@@ -38,7 +38,7 @@ type tableGeneration struct {
 }
 
 func newRollout(c policy.Cluster, limit int) *rollout {
-	r := &rollout{compiler: compile.NewCompiler(), maxObjectsPerCommit: limit, dnsAnswers: c.Answers}
+	r := &rollout{compiler: compile.NewCompiler(), maxObjectsPerCommit: limit, dnsAnswers: c.DNSAnswers}
 	r.compile(c)
 	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.maxObjectsPerCommit })
 	r.drainWindows = [][]tableGeneration{{{Ruleset: r.states[0]}}}
@@ -86,7 +86,7 @@ func (r *rollout) apply(tx ruleset.Transaction) error {
 		if step.Drain {
 			r.drain()
 		}
-		if slices.ContainsFunc(step.DeleteChains, func(name string) bool { return transition.Original(name) != name }) {
+		if slices.ContainsFunc(step.DeleteChains, func(name string) bool { return transition.OriginalName(name) != name }) {
 			r.updatesViaCopies++
 		}
 		for _, tx := range r.splitIntoBatches(step.Transaction) {
@@ -203,7 +203,7 @@ func checkNoDanglingReferences(r ruleset.Ruleset) error {
 					sets = append(sets, e.Set)
 				case ruleset.VerdictMap:
 					sets = append(sets, e.Map)
-				case ruleset.PriorityMap:
+				case ruleset.SetPriorityFromMap:
 					sets = append(sets, e.Map)
 				case ruleset.Verdict:
 					chains = append(chains, e.Chain)
@@ -235,7 +235,7 @@ type viewCoverage struct{ views, allowed, denied int }
 // packet must get the verdict of a state that was in effect while it was in flight. A drop is also acceptable if the
 // view simulates a lookup that missed a map element.
 func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
-	paths := Local(r.network, r.allAttachments, nil).At(r.now)
+	paths := ForNode(r.network, r.allAttachments, nil).At(r.now)
 	own := paths.nodes[r.network.Node]
 	if from, to := paths.endpointNodes(f.Source, f.Destination); from != own && to != own {
 		return nil
@@ -243,10 +243,10 @@ func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 	for _, conn := range []Conn{
 		{State: ruleset.StateNew}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}, {State: ruleset.StateUntracked},
 	} {
-		conn.Original, conn.Reply = paths.observedSource(f), f.Destination
+		conn.ClientIP, conn.ServerIP = paths.observedSource(f), f.Destination
 		var accepts []bool
 		for _, state := range r.states {
-			own.table = Whole(state)
+			own.table = MemoryTable(state)
 			droppedBy, err := paths.sendPacket(f, conn)
 			if err != nil {
 				return err

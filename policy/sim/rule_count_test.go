@@ -41,7 +41,7 @@ func crossNodeCost(t *testing.T, family int, state ruleset.CTState, mark uint32,
 		{"kith0", openVeth, 1, 0, []string{"prerouting", "forward", "postrouting"}},
 	} {
 		p := sim.Packet{In: leg.in, Out: leg.out, Source: a[leg.from], Destination: a[leg.to], Protocol: 17, Ports: &sim.Ports{Source: wireGuardPort, Destination: wireGuardPort}}
-		p.Conn = sim.Conn{State: ruleset.StateEstablished, Original: p.Source, Reply: p.Destination, Dialed: p.Destination, DialedPort: wireGuardPort}
+		p.Conn = sim.Conn{State: ruleset.StateEstablished, ClientIP: p.Source, ServerIP: p.Destination, Dialed: p.Destination, DialedPort: wireGuardPort}
 		if len(leg.hooks) == 3 {
 			p.Protocol, p.Ports = 6, &sim.Ports{Source: 40000, Destination: 80}
 			p.TCPFlags = map[ruleset.CTState]uint8{ruleset.StateNew: 2, ruleset.StateEstablished: 16}[state]
@@ -60,10 +60,10 @@ func crossNodeCost(t *testing.T, family int, state ruleset.CTState, mark uint32,
 				}
 			})
 			for _, hook := range leg.hooks {
-				if got, err := sim.HookIn(counted, hook, p); err != nil || got.Dropped {
+				if got, err := sim.EvaluateHook(counted, hook, p); err != nil || got.Dropped {
 					t.Fatalf("%s of %+v: got %+v and %v, want the packet to pass", hook, p, got, err)
 				}
-				for _, c := range counted.Bases() {
+				for _, c := range counted.BaseChains() {
 					if c.Hook.Name == hook && passes(c.Hook) {
 						cost.baseChains++
 					}
@@ -87,16 +87,16 @@ func newBudgetCluster() budgetCluster {
 	c.Pods = append(c.Pods, identity.Pod{Namespace: "a", Name: "remote", UID: "2", Node: "two", Addresses: kithtest.Addrs("10.244.2.5", "fd00:1:2::5")})
 	rules := policy.Rules{{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}}}
 	c.Policies[0].Ingress, c.Policies[0].Egress = &rules, &rules
-	c.Network.Resets, c.Network.Reports = true, true
+	c.Network.CanReset, c.Network.LogDenials = true, true
 	c.Network.APIServer = kithtest.AddrPorts("192.0.2.1:6443")
 	return c
 }
 
 func (c budgetCluster) tables(t *testing.T) []ruleset.Ruleset {
 	compiler := compile.CompilerOf(c.Input)
-	compiler.SetRate(c.rateLimit)
+	compiler.SetPodRateLimit(c.rateLimit)
 	tables := []ruleset.Ruleset{compiler.Ruleset()}
-	stampMask.Put(tables[0], 1)
+	stampMask.PutChains(tables[0], 1)
 	if c.firewall {
 		closed := firewalltest.Object(t, "closed", "ingress: []")
 		tables = append(tables, nodefirewall.Compile(nodefirewall.Input{Network: firewalltest.Network(), Objects: []nodefirewall.Object{closed}}))
@@ -122,15 +122,15 @@ var featureBudgets = []struct {
 		encryptNodes(&c.Network)
 		x := &c.Network.Exceptions
 		x.NodeGuard.Addresses, x.NodeGuard.SameSite = nil, nil
-		x.OnlyFromKnownNodes, x.FurtherSources = true, map[netip.Addr][]netip.Addr{x.NodeAddresses[0]: x.NodeGuard.PodTargets[:1]}
+		x.OnlyFromKnownNodes, x.TargetsBySource = true, map[netip.Addr][]netip.Addr{x.NodeAddresses[0]: x.NodeGuard.PodTargets[:1]}
 	}, ruleBudget{[2]int{44, 67}, [2]int{115, 146}, 27}},
 	{"encryptPodsToNodes: false", func(*budgetCluster) {}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"hub", func(c *budgetCluster) { c.Network.Exceptions.Relay = overlay.RelayRange() }, ruleBudget{[2]int{39, 56}, [2]int{112, 137}, 20}},
-	{"deleted Node", func(c *budgetCluster) { c.Network.Vacated = kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	{"deleted Node", func(c *budgetCluster) { c.Network.ReleasedCIDRs = kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"known pod range", func(c *budgetCluster) {
 		c.Network.PodRanges, c.Network.APIService = kithtest.Prefixes("10.244.0.0/16", "fd00:1::/32"), kithtest.Addrs("10.96.0.1")[0]
 	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
-	{"unknown pod range", func(c *budgetCluster) { c.Network.NextBlocks = kithtest.Prefixes("10.244.32.0/19", "fd00:1:20::/59") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	{"unknown pod range", func(c *budgetCluster) { c.Network.NextPodCIDRs = kithtest.Prefixes("10.244.32.0/19", "fd00:1:20::/59") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"noMasquerade", func(c *budgetCluster) {
 		c.Network.NoMasquerade = kithtest.Prefixes("198.51.100.0/24", "2001:db8:5::/64")
 	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
@@ -155,7 +155,7 @@ var featureBudgets = []struct {
 		c.evaluation = true
 	}, ruleBudget{[2]int{72, 95}, [2]int{104, 129}, 20}},
 	{"scheduled policy", func(c *budgetCluster) {
-		c.Policies[0].Term = policy.Term{Until: time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)}
+		c.Policies[0].Window = policy.EnforcementWindow{Until: time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)}
 		c.evaluation = true
 	}, ruleBudget{[2]int{74, 97}, [2]int{106, 131}, 20}},
 	{"encryptNodes", func(c *budgetCluster) { encryptNodes(&c.Network) }, ruleBudget{[2]int{56, 84}, [2]int{127, 163}, 33}},

@@ -18,7 +18,7 @@ func withRandomSchedules(c policy.Cluster, r *rand.Rand, start time.Time) policy
 		ends[ofNamespace] = start.Add(time.Duration(1+r.IntN(4)) * time.Minute)
 	}
 	for i := range c.Policies {
-		term, end := &c.Policies[i].Term, ends[c.Policies[i].Tier == policy.NetworkPolicy]
+		term, end := &c.Policies[i].Window, ends[c.Policies[i].Tier == policy.NetworkPolicy]
 		switch r.IntN(4) {
 		case 0:
 			term.From = end
@@ -41,8 +41,8 @@ func TestScheduledPoliciesStartAndExpireWithoutTableUpdate(t *testing.T) {
 			f, before := random.Flow(r, c), false
 			for minute := range 6 {
 				for _, now := range []time.Time{start.Add(time.Duration(minute)*time.Minute - time.Second), start.Add(time.Duration(minute) * time.Minute)} {
-					got, trace, err := paths.At(now).Flow(f)
-					want := policy.Decide(c.SetAside(now), f).Allowed
+					got, trace, err := paths.At(now).SimulateFlow(f)
+					want := policy.Decide(c.SeparateUnenforced(now), f).Allowed
 					if err != nil || got != want {
 						t.Fatalf("seed %d, %v after the start: %v: %t by %s (%v), want %t\n%s", s, now.Sub(start), f, got, trace, err, want, random.Describe(c))
 					}

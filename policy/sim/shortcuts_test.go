@@ -44,7 +44,7 @@ func twoNodes() compile.Input {
 			{Pod: identity.PodKey{Namespace: "a", Name: "unknown"}, Interface: closedVeth, MAC: podMAC, Addresses: kithtest.Addrs("10.244.1.6", "fd00:1::6")},
 		},
 		Network: compile.Network{Node: "one", Ports: compile.Ports{Gossip: 7950, WireGuard: wireGuardPort}, Nodes: []policy.Node{
-			{Name: "one", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Mesh: kithtest.Addrs("10.244.1.1", "fd00:1::1"), Addresses: kithtest.Addrs("192.0.2.1", "2001:db8::1")},
+			{Name: "one", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), MeshIPs: kithtest.Addrs("10.244.1.1", "fd00:1::1"), Addresses: kithtest.Addrs("192.0.2.1", "2001:db8::1")},
 			{Name: "two", PodCIDRs: kithtest.Prefixes("10.244.2.0/24", "fd00:1:2::/64"), Addresses: kithtest.Addrs("192.0.2.2", "2001:db8::2")},
 		}},
 	}
@@ -55,7 +55,7 @@ func encryptNodes(n *compile.Network) {
 	n.Exceptions.FirstPort, n.Exceptions.LastPort = 61000, 65535
 	n.Exceptions.FirstPrivilegedPort, n.Exceptions.LastPrivilegedPort = 512, 1023
 	n.Exceptions.NodeGuard = compile.NodeGuard{
-		Addresses: n.Nodes[1].Addresses, SameSite: n.Nodes[1].Addresses, UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark, Labels: true,
+		Addresses: n.Nodes[1].Addresses, SameSite: n.Nodes[1].Addresses, UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark, HasConntrackLabels: true,
 		PodTargets: n.Nodes[1].Addresses, PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
 		ExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: wireGuardPort}, {Protocol: 17, Port: wireGuardPort + 1}, {Protocol: 6, Port: 22}},
 	}
@@ -79,7 +79,7 @@ func randomNetwork(r *rand.Rand) compile.Network {
 		func() { *own = append(*own, kithtest.Addrs("10.244.3.1", "fd00:1:1::1")...) },
 		func() { *own = append(*own, kithtest.Addrs("192.0.2.3", "2001:db8::3")...) },
 		func() { *peer = append(*peer, kithtest.Addrs("10.244.3.2", "fd00:1:1::2")...) },
-		func() { n.Vacated = kithtest.Prefixes("10.250.0.0/24", "fd77::/64") },
+		func() { n.ReleasedCIDRs = kithtest.Prefixes("10.250.0.0/24", "fd77::/64") },
 		func() { n.PodRanges = kithtest.Prefixes("10.240.0.0/12", "fd00::/8") },
 		func() { n.NoMasquerade = kithtest.Prefixes("198.51.100.0/24", "2001:db8:5::/64") },
 		func() { n.Exceptions.Relay = overlay.RelayRange() },
@@ -96,7 +96,7 @@ func randomNetwork(r *rand.Rand) compile.Network {
 	if r.IntN(3) > 0 {
 		encryptNodes(&n)
 		guard := &n.Exceptions.NodeGuard
-		guard.Labels, guard.ExemptPorts = r.IntN(4) > 0, guard.ExemptPorts[r.IntN(2):]
+		guard.HasConntrackLabels, guard.ExemptPorts = r.IntN(4) > 0, guard.ExemptPorts[r.IntN(2):]
 		switch r.IntN(3) {
 		case 0:
 			guard.Addresses, guard.SameSite = nil, nil // the default settings
@@ -113,7 +113,7 @@ func gatewayRules(gateway string) egress.Rules {
 	})})
 	return egress.Rules{
 		Node: "one", Objects: objects, Routed: egress.RoutedRanges(objects, nil), Mark: overlay.EgressMark,
-		Internal: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00::/16", "192.0.2.0/30")),
+		InternalCIDRs: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00::/16", "192.0.2.0/30")),
 	}
 }
 
@@ -127,7 +127,7 @@ func randomPacket(r *rand.Rand) sim.Packet {
 		return firewalltest.Pick[uint16](r, wireGuardPort, wireGuardPort, wireGuardPort+1, 22, 80, 7950, 40000)
 	}
 	p := sim.Packet{
-		In: device(), Out: device(), Source: addr(), Destination: addr(), Quoted: addr(), Address: addr(), EtherSource: firewalltest.Pick(r, &podMAC, &podMAC, &ruleset.MAC{}),
+		In: device(), Out: device(), Source: addr(), Destination: addr(), QuotedDestination: addr(), MasqueradeIP: addr(), EtherSource: firewalltest.Pick(r, &podMAC, &podMAC, &ruleset.MAC{}),
 		Protocol: firewalltest.Pick(r, 6, 17, 17, 47, []uint8{1, 58}[family]), Ports: &sim.Ports{Source: port(), Destination: port()},
 		TCPFlags: firewalltest.Pick[uint8](r, 2, 4, 16, 18), ICMPType: firewalltest.Pick[uint8](r, 2, 3, 8, 134, 135, 137), ICMPCode: 4,
 		Mark: firewalltest.Pick[uint32](r, 0, 0, 0, ruleset.ArrivedBit, overlay.UnderlayMark, overlay.TunnelMark, 0x0b000000),
@@ -137,13 +137,13 @@ func randomPacket(r *rand.Rand) sim.Packet {
 	}
 	p.Conn = sim.Conn{
 		State:     firewalltest.Pick(r, ruleset.StateNew, ruleset.StateEstablished, ruleset.StateEstablished, ruleset.StateRelated, ruleset.StateInvalid, ruleset.StateUntracked),
-		Direction: ruleset.CTDirection(r.IntN(2)), Original: addr(), Reply: addr(), Dialed: addr(), DialedPort: port(),
-		Translated: r.IntN(3) == 0, Labels: [2]uint64{1: r.Uint64()},
+		Direction: ruleset.CTDirection(r.IntN(2)), ClientIP: addr(), ServerIP: addr(), Dialed: addr(), DialedPort: port(),
+		HasDNAT: r.IntN(3) == 0, Labels: [2]uint64{1: r.Uint64()},
 	}
 	if isICMP := p.Protocol == 1 || p.Protocol == 58; isICMP && p.Conn.State == ruleset.StateEstablished {
 		p.ICMPType = 8 // conntrack classifies an error as related or invalid
 	}
-	if !p.Conn.Translated {
+	if !p.Conn.HasDNAT {
 		p.Conn.DialedPort = []uint16{p.Ports.Destination, p.Ports.Source}[p.Conn.Direction]
 	}
 	return p
@@ -181,7 +181,7 @@ func observe(table ruleset.Ruleset, seen func(chain, event string, r ruleset.Rul
 			observed.Chains[name].Rules = append(observed.Chains[name].Rules, ruleset.Rule{Exprs: exprs, Comment: r.Comment})
 		}
 	}
-	t.Table = sim.Whole(observed)
+	t.Table = sim.MemoryTable(observed)
 	return t
 }
 
@@ -192,12 +192,12 @@ func (t observedTable) Set(name string) (ruleset.SetSpec, bool) {
 	return t.Table.Set(name)
 }
 
-func (t observedTable) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+func (t observedTable) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	if report := t.probes[set.Name]; report != nil {
 		report()
 		return ruleset.Value{}, true, nil
 	}
-	return t.Table.Find(set, key)
+	return t.Table.Lookup(set, key)
 }
 
 // withLaterMasquerade adds a chain like kube-proxy's, which rewrites the source of a TCP connection without a NAT binding.
@@ -224,9 +224,9 @@ func TestShortcutsChangeNoResult(t *testing.T) {
 			for range 1500 {
 				hook, p := firewalltest.Pick(r, "prerouting", "input", "forward", "output", "postrouting"), randomPacket(r)
 				got, gotPacket, err := sim.EvalHook(table, hook, p)
-				want, wantPacket, wantErr := sim.EvalHook(withoutShortcuts{sim.Whole(rules)}, hook, p)
-				got.By, _, _ = strings.Cut(got.By, ":")
-				want.By, _, _ = strings.Cut(want.By, ":")
+				want, wantPacket, wantErr := sim.EvalHook(withoutShortcuts{sim.MemoryTable(rules)}, hook, p)
+				got.DroppedBy, _, _ = strings.Cut(got.DroppedBy, ":")
+				want.DroppedBy, _, _ = strings.Cut(want.DroppedBy, ":")
 				if err != nil || wantErr != nil || got != want {
 					t.Fatalf("seed %d, %s of %+v, ports %v: got %+v and %v, want %+v and %v", seed, hook, p, p.Ports, got, err, want, wantErr)
 				}

@@ -33,28 +33,28 @@ type Packet struct {
 	Protocol            uint8
 	Ports               *Ports // nil for a protocol without ports
 	ICMPType, ICMPCode  uint8
-	Quoted              netip.Addr // for an ICMP error, the destination of the packet that it quotes
-	Claimed             uint32     // for a packet-too-big error, the MTU that it reports
+	QuotedDestination   netip.Addr // for an ICMP error, the destination of the packet that it quotes
+	ReportedMTU         uint32     // for a packet-too-big error, the MTU that it reports
 	TCPFlags            uint8      // the flags byte of the TCP header
 	Arrived             bool       // at the output hook, whether the packet passed the input hook first, as with IPVS
 	Mark                uint32     // the packet mark before the hook
 	Now                 time.Time  // the node's clock
 	Conn                Conn
-	Address             netip.Addr // the node's IP on Out, which masquerading uses as the source
+	MasqueradeIP        netip.Addr // the node's IP on Out, which masquerading uses as the source
 }
 
 // Ports are the ports in a packet's transport header.
 type Ports struct{ Source, Destination uint16 }
 
-// Conn is a packet's conntrack state. Original is the client's IP, and Reply is the server's IP after DNAT.
+// Conn is a packet's conntrack state. ClientIP is the client's IP, and ServerIP is the server's IP after DNAT.
 type Conn struct {
-	State           ruleset.CTState
-	Direction       ruleset.CTDirection
-	Original, Reply netip.Addr
-	Dialed          netip.Addr // the destination before DNAT; if it is unset, no rule on it matches
-	DialedPort      uint16     // the destination port before DNAT
-	Translated      bool       // the destination was rewritten by DNAT
-	Protocol        uint8      // for an ICMP error, the protocol of the quoted connection; zero means the packet's own
+	State              ruleset.CTState
+	Direction          ruleset.CTDirection
+	ClientIP, ServerIP netip.Addr
+	Dialed             netip.Addr // the destination before DNAT; if it is unset, no rule on it matches
+	DialedPort         uint16     // the destination port before DNAT
+	HasDNAT            bool       // the destination was rewritten by DNAT
+	Protocol           uint8      // for an ICMP error, the protocol of the quoted connection; zero means the packet's own
 	// for an ICMP error, the server's port in the quoted connection; used only if Protocol is set
 	ServerPort uint16
 	Mark       uint32    // the conntrack mark, which holds the fast path's stamp
@@ -64,27 +64,27 @@ type Conn struct {
 // Result is the outcome for a packet at one hook.
 type Result struct {
 	Dropped    bool
-	By         string // the chain and rule that dropped it
+	DroppedBy  string // the chain and rule that dropped it
 	Masquerade bool
 	Priority   uint32    // the packet's final priority field, which the rules use as scratch space
 	Mark       uint32    // the packet mark after the hook
 	Labels     [2]uint64 // the conntrack labels after the hook
 }
 
-// Hook evaluates a packet in all base chains of a hook, in the order of their priorities.
-func Hook(r ruleset.Ruleset, hook string, p Packet) (Result, error) {
-	return HookIn(Whole(r), hook, p)
+// EvaluateRuleset evaluates a packet in all base chains of a hook, in the order of their priorities.
+func EvaluateRuleset(r ruleset.Ruleset, hook string, p Packet) (Result, error) {
+	return EvaluateHook(MemoryTable(r), hook, p)
 }
 
-// HookIn is Hook for a table that is read on demand.
-func HookIn(t Table, hook string, p Packet) (Result, error) {
+// EvaluateHook is EvaluateRuleset for a table that is read on demand.
+func EvaluateHook(t Table, hook string, p Packet) (Result, error) {
 	result, _, err := evalHook(t, hook, p)
 	return result, err
 }
 
-// evalHook is HookIn that also returns the packet after SNAT.
+// evalHook is EvaluateHook that also returns the packet after SNAT.
 func evalHook(t Table, hook string, p Packet) (Result, Packet, error) {
-	bases := slices.DeleteFunc(t.Bases(), func(c ruleset.ChainSpec) bool { return c.Hook.Name != hook })
+	bases := slices.DeleteFunc(t.BaseChains(), func(c ruleset.ChainSpec) bool { return c.Hook.Name != hook })
 	slices.SortFunc(bases, func(a, b ruleset.ChainSpec) int {
 		return cmp.Or(cmp.Compare(a.Hook.Priority, b.Hook.Priority), strings.Compare(a.Name, b.Name))
 	})
@@ -140,7 +140,7 @@ func (pe *packetEvaluator) evalChain(name string, depth int) (ruleset.VerdictKin
 		case ruleset.VerdictNone:
 			continue
 		case ruleset.Drop:
-			pe.result.By = fmt.Sprintf("%s: %s", name, r)
+			pe.result.DroppedBy = fmt.Sprintf("%s: %s", name, r)
 			return ruleset.Drop, nil
 		case ruleset.Accept:
 			return ruleset.Accept, nil
@@ -201,13 +201,13 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 		return pe.matchInterface(e), nil
 	case ruleset.State:
 		return p.Conn.State&e.States != 0, nil
-	case ruleset.Translated:
-		return pe.hasConntrackEntry() && p.Conn.Translated, nil
-	case ruleset.Untranslated:
-		return pe.hasConntrackEntry() && !p.Conn.Translated, nil
+	case ruleset.HasDNAT:
+		return pe.hasConntrackEntry() && p.Conn.HasDNAT, nil
+	case ruleset.NoDNAT:
+		return pe.hasConntrackEntry() && !p.Conn.HasDNAT, nil
 	case ruleset.Unconfirmed:
 		return pe.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
-	case ruleset.Beyond, ruleset.HasSocket, ruleset.Unroutable:
+	case ruleset.OverRate, ruleset.HasSocket, ruleset.Unroutable:
 		return false, nil
 	case ruleset.Direction:
 		return pe.hasConntrackEntry() && p.Conn.Direction == e.Of, nil
@@ -219,7 +219,7 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 		return pe.hasConntrackEntry() && p.Conn.Mark&e.Mask == e.Value, nil
 	case ruleset.ConnLabel:
 		return pe.hasConntrackEntry() && pe.result.Labels[e.Bit/64]>>(e.Bit%64)&1 != 0, nil
-	case ruleset.Before:
+	case ruleset.TimeBefore:
 		return p.Now.Unix() < e.Second, nil
 	case ruleset.Lookup:
 		if _, ok := pe.lookupKey(e.Fields); !ok {
@@ -230,7 +230,7 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 	case ruleset.Update:
 		_, found, err := pe.lookUp(e.Set, e.Fields)
 		_, ok := pe.lookupKey(e.Fields)
-		return err == nil && (found || ok && !pe.table.Full(e.Set)), err
+		return err == nil && (found || ok && !pe.table.IsFull(e.Set)), err
 	}
 	if matches, ok := p.matchHeader(e); ok {
 		return matches, nil
@@ -242,19 +242,19 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 // continues.
 func (pe *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 	switch e := e.(type) {
-	case ruleset.PriorityMap:
+	case ruleset.SetPriorityFromMap:
 		v, ok, err := pe.lookUp(e.Map, []ruleset.Field{e.Field})
 		if ok {
 			pe.priority = v.Priority
 		}
 		return ok, err
-	case ruleset.PriorityNone:
+	case ruleset.ClearPriority:
 		pe.priority = 0
 		return true, nil
-	case ruleset.PriorityIsNone:
+	case ruleset.PriorityIsZero:
 		return pe.priority == 0, nil
-	case ruleset.PriorityUnknown:
-		pe.priority = identity.Unknown
+	case ruleset.SetPriorityUnknown:
+		pe.priority = identity.UnknownNumber
 		return true, nil
 	case ruleset.SetArrived:
 		pe.result.Mark |= ruleset.ArrivedBit
@@ -266,13 +266,13 @@ func (pe *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 		pe.result.Mark = pe.result.Mark&^e.Mask | e.Value
 		return true, nil
 	case ruleset.SourceToServer:
-		pe.packet.Source = pe.packet.Conn.Reply
+		pe.packet.Source = pe.packet.Conn.ServerIP
 		return true, nil
-	case ruleset.Counter, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
+	case ruleset.Counter, ruleset.SetConnMark, ruleset.Log, ruleset.KeepDestination:
 		return true, nil
 	case ruleset.Masquerade:
 		pe.result.Masquerade = true
-		pe.packet.Source = pe.packet.Address
+		pe.packet.Source = pe.packet.MasqueradeIP
 		return true, nil
 	case ruleset.KeepSource:
 		return pe.packet.Source.Is4() == (e.Field == ruleset.IPSource), nil
@@ -318,5 +318,5 @@ func (pe *packetEvaluator) lookUp(set string, fields []ruleset.Field) (ruleset.V
 	if !ok {
 		return ruleset.Value{}, false, nil
 	}
-	return pe.table.Find(s, k)
+	return pe.table.Lookup(s, k)
 }

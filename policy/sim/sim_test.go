@@ -27,7 +27,7 @@ func TestCompiledRulesAgreeWithReferenceEvaluator(t *testing.T) {
 		paths := Compile(c)
 		for range *flowsPerCluster {
 			f := random.Flow(r, c)
-			got, _, err := paths.Flow(f)
+			got, _, err := paths.SimulateFlow(f)
 			if err != nil || got != policy.Decide(c, f).Allowed {
 				t.Fatalf("seed %d: %s", s, describeMismatch(c, f))
 			}
@@ -45,17 +45,17 @@ func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 	for s := range testscale.Seeds(t, clusterCount/3) {
 		r := random.New(s)
 		c := random.Cluster(r)
-		screen, homes := identity.NewScreen(), map[string][]netip.Prefix{}
+		screen, homes := identity.NewIPFilter(), map[string][]netip.Prefix{}
 		for _, n := range c.Nodes {
 			homes[n.Name] = n.PodCIDRs
 		}
-		screen.SetHomes(homes)
+		screen.SetPodCIDRs(homes)
 		with := c
-		with.Pods = screen.Pods(random.Forged(r, c))
+		with.Pods = screen.FilterAll(random.PodsWithForgedIPs(r, c))
 		paths := Compile(with)
 		for range *flowsPerCluster {
 			f := random.Flow(r, c)
-			got, trace, err := paths.Flow(f)
+			got, trace, err := paths.SimulateFlow(f)
 			want := policy.Decide(c, f).Allowed
 			if err != nil || got != want || policy.Decide(with, f).Allowed != want {
 				t.Fatalf("seed %d: %v: %t by %s (%v), want %t\n%s", s, f, got, trace, err, want, random.Describe(with))
@@ -67,10 +67,10 @@ func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 // describeMismatch shrinks a cluster in which the rules and policy.Decide disagree about a flow, and describes it.
 func describeMismatch(c policy.Cluster, f policy.Flow) string {
 	c = random.Shrink(c, func(c policy.Cluster) bool {
-		got, _, err := Compile(c).Flow(f)
+		got, _, err := Compile(c).SimulateFlow(f)
 		return err != nil || got != policy.Decide(c, f).Allowed
 	})
-	got, trace, err := Compile(c).Flow(f)
+	got, trace, err := Compile(c).SimulateFlow(f)
 	v := policy.Decide(c, f)
 	return fmt.Sprintf("%s → %s, protocol %s, port %d: the ruleset delivers: %t (%s) %v\nspecification: %t (egress: %s; ingress: %s)\n%s",
 		f.Source, f.Destination, f.Protocol, f.Port, got, trace, err, v.Allowed, v.Egress.Reason, v.Ingress.Reason, random.Describe(c))

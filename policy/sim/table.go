@@ -8,23 +8,23 @@ import (
 
 // Table gives the simulation access to the chains and sets of an nftables table.
 type Table interface {
-	// Bases returns the base chains of all hooks.
-	Bases() []ruleset.ChainSpec
+	// BaseChains returns the base chains of all hooks.
+	BaseChains() []ruleset.ChainSpec
 	// Rules returns the rules of a chain.
 	Rules(chain string) ([]ruleset.Rule, error)
 	// Set returns the spec of a set, or false if it does not exist.
 	Set(name string) (ruleset.SetSpec, bool)
-	// Find looks a key up in a set. In an interval set, it matches the interval that contains the key.
-	Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error)
-	// Full reports whether a dynamic set has reached its size limit.
-	Full(set string) bool
+	// Lookup looks a key up in a set. In an interval set, it matches the interval that contains the key.
+	Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error)
+	// IsFull reports whether a dynamic set has reached its size limit.
+	IsFull(set string) bool
 }
 
-// Whole is a Table backed by a complete ruleset in memory.
-type Whole ruleset.Ruleset
+// MemoryTable is a Table backed by a complete ruleset in memory.
+type MemoryTable ruleset.Ruleset
 
-// Bases returns the chains that have a hook.
-func (w Whole) Bases() []ruleset.ChainSpec {
+// BaseChains returns the chains that have a hook.
+func (w MemoryTable) BaseChains() []ruleset.ChainSpec {
 	var out []ruleset.ChainSpec
 	for _, c := range w.Chains {
 		if c.Hook != nil {
@@ -35,7 +35,7 @@ func (w Whole) Bases() []ruleset.ChainSpec {
 }
 
 // Rules returns the rules of a chain.
-func (w Whole) Rules(chain string) ([]ruleset.Rule, error) {
+func (w MemoryTable) Rules(chain string) ([]ruleset.Rule, error) {
 	c := w.Chains[chain]
 	if c == nil {
 		return nil, fmt.Errorf("there is no chain %s", chain)
@@ -44,7 +44,7 @@ func (w Whole) Rules(chain string) ([]ruleset.Rule, error) {
 }
 
 // Set returns the spec of a set, or false if it does not exist.
-func (w Whole) Set(name string) (ruleset.SetSpec, bool) {
+func (w MemoryTable) Set(name string) (ruleset.SetSpec, bool) {
 	s := w.Sets[name]
 	if s == nil {
 		return ruleset.SetSpec{}, false
@@ -52,8 +52,8 @@ func (w Whole) Set(name string) (ruleset.SetSpec, bool) {
 	return s.SetSpec, true
 }
 
-// Find looks a key up as the kernel does.
-func (w Whole) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+// Lookup looks a key up as the kernel does.
+func (w MemoryTable) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	elements := w.Sets[set.Name].Elements
 	if !set.Interval {
 		v, ok := elements[ruleset.Key{Low: key}]
@@ -67,5 +67,7 @@ func (w Whole) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	return ruleset.Value{}, false, nil
 }
 
-// Full reports whether a dynamic set has reached its size limit.
-func (w Whole) Full(set string) bool { return len(w.Sets[set].Elements) >= ruleset.LearnedSize }
+// IsFull reports whether a dynamic set has reached its size limit.
+func (w MemoryTable) IsFull(set string) bool {
+	return len(w.Sets[set].Elements) >= ruleset.DynamicSetSize
+}

@@ -17,7 +17,7 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 	rule := func(a policy.Action, p policy.Peer) policy.Rule {
 		return policy.Rule{Action: a, Peers: []policy.Peer{p}, AllPorts: true}
 	}
-	nodes, all := policy.Peer{Nodes: labels.Everything()}, policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("0.0.0.0/0")}}
+	nodes, all := policy.Peer{Nodes: labels.Everything()}, policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("0.0.0.0/0")}}
 	for _, tt := range []struct {
 		name                             string
 		rules                            policy.Rules
@@ -33,13 +33,13 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 				Namespaces: []identity.Namespace{{Name: "a"}}, Pods: []identity.Pod{pod},
 				Nodes: []policy.Node{
 					{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}},
-					{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}, Addresses: []netip.Addr{vouched}, Stated: []netip.Addr{stated}},
+					{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}, Addresses: []netip.Addr{vouched}, UnverifiedIPs: []netip.Addr{stated}},
 				},
 				Policies: []policy.Policy{{Name: "p", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &tt.rules}},
 			}
 			for to, want := range map[netip.Addr]bool{stated: tt.allowsUnverified, vouched: tt.allowsVerified} {
 				f := policy.Flow{Source: pod.Addresses[0], Destination: to, Protocol: identity.TCP, Port: 80}
-				got, trace, err := Compile(c).Flow(f)
+				got, trace, err := Compile(c).SimulateFlow(f)
 				if err != nil || got != want || policy.Decide(c, f).Allowed != want {
 					t.Errorf("to %s: %t by %s (%v), want %t", to, got, trace, err, want)
 				}

@@ -16,8 +16,8 @@ type program struct {
 	// words only suggest the program, in any name or label. Each is a regular expression for whole words in lower case,
 	// in which a leading * matches any prefix.
 	words []string
-	// hasOneJob means that a pod with one of the words does nothing else. An nginx pod, for example, may be a web server.
-	hasOneJob bool
+	// isDedicated means that a pod with one of the words does nothing else. An nginx pod, for example, may be a web server.
+	isDedicated bool
 
 	class       string // a word in the names of an ingress controller's classes
 	dialsPodIPs bool   // the ingress controller needs no DNS
@@ -25,23 +25,23 @@ type program struct {
 }
 
 var ingressControllers = []program{
-	{class: "traefik", applications: []string{"traefik"}, words: []string{"traefik"}, hasOneJob: true, dialsPodIPs: true},
+	{class: "traefik", applications: []string{"traefik"}, words: []string{"traefik"}, isDedicated: true, dialsPodIPs: true},
 	{class: "nginx", applications: []string{"ingress-nginx", "nginx-ingress", "nginx-ingress-controller"}, words: []string{"*nginx"}, dialsPodIPs: true},
 	{class: "haproxy", applications: []string{"haproxy-ingress", "kubernetes-ingress"}, dialsPodIPs: true},
 	{class: "kong", applications: []string{"kong"}, words: []string{"kong"}},
 	{class: "apisix", applications: []string{"apisix"}, words: []string{"apisix"}},
 	{class: "istio", applications: []string{"istio-ingressgateway", "istio-ingress"}, words: []string{"istio"}},
-	{words: []string{"ingress", "ingresscontroller", "ingressgateway"}, hasOneJob: true},
+	{words: []string{"ingress", "ingresscontroller", "ingressgateway"}, isDedicated: true},
 	{words: []string{"*gateway", "*proxy", "envoy", "*contour", "caddy", "cloudflared?", "tailscale", "kube system"}},
 }
 
 var scrapers = []program{
-	{applications: []string{"prometheus", "prometheus-agent"}, words: []string{"*prometheus"}, hasOneJob: true},
+	{applications: []string{"prometheus", "prometheus-agent"}, words: []string{"*prometheus"}, isDedicated: true},
 	{applications: []string{"vmagent"}, words: []string{"victoria", "victoriametrics"}},
 	{applications: []string{"alloy", "alloy-metrics", "grafana-agent"}, words: []string{"alloy"}, isCollector: true},
 	{applications: []string{"opentelemetry-collector"}, words: []string{"otel", "otelcol"}, isCollector: true},
 	{applications: []string{"telegraf"}, words: []string{"telegraf"}, isCollector: true},
-	{words: []string{"monitoring", "observability"}, hasOneJob: true},
+	{words: []string{"monitoring", "observability"}, isDedicated: true},
 	{words: []string{"prom", "promxy", "monitor", "observe", "scrape", "scraper", "*collector", "*agent", "datadog"}},
 }
 
@@ -60,7 +60,7 @@ func ScraperWords() Words { return wordsOf(scrapers) }
 func wordsOf(programs []program) (all Words) {
 	for _, p := range programs {
 		all.Possible = append(all.Possible, p.words...)
-		if p.hasOneJob {
+		if p.isDedicated {
 			all.Dedicated = append(all.Dedicated, p.words...)
 		}
 	}

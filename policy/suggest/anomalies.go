@@ -37,7 +37,7 @@ func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	}
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		// The client's history has the server's denials, but only a reply shows that the server allowed a connection.
-		if t.denied[d] > 0 && t.allowed[d] == 0 && !(t.deniedByPeer && t.answered) {
+		if t.denied[d] > 0 && t.allowed[d] == 0 && !(t.deniedByPeer && t.gotReply) {
 			return strings.TrimSuffix("it was denied: "+t.denialReason, ": ")
 		}
 	}
@@ -55,7 +55,7 @@ func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 		return "only a rule for all ports would allow " + t.protocol
 	}
 	denial := cs.denialOf(t.samples)
-	if maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool { return !cs.decide(s, cs.permitting).Allowed }); len(t.samples) == 0 {
+	if maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool { return !cs.decide(s, cs.limitingPolicies).Allowed }); len(t.samples) == 0 {
 		return "current policies deny it: " + denial
 	}
 	return ""
@@ -123,15 +123,15 @@ func providerNetwork(a netip.Addr) netip.Prefix {
 // isExternal reports whether the endpoint is not a workload, a node or the API server.
 func (e endpoint) isExternal() bool { return e.workload == nil && e.node == "" && !e.apiServer }
 
-// wentUnanswered reports whether no connection of t has worked. Some UDP clients expect no reply.
-func (t *trafficGroup) wentUnanswered() bool {
-	return t.unanswered && !t.answered && !t.longLived && protocolOf(t.protocol) != identity.UDP
+// neverGotReply reports whether no connection of t has worked. Some UDP clients expect no reply.
+func (t *trafficGroup) neverGotReply() bool {
+	return t.missedReply && !t.gotReply && !t.longLived && protocolOf(t.protocol) != identity.UDP
 }
 
 // anomalyReason returns a reason if t went unanswered or looks like a port scan, and otherwise "".
 func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
-	case t.wentUnanswered():
+	case t.neverGotReply():
 		return "the destination did not respond"
 	case t.mayBePortScan() && s.scannedPortCount[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
 		return reasonPortScan
@@ -153,14 +153,14 @@ func (s trafficStats) oneOffReason(t *trafficGroup) string {
 
 // applyOneOffRule returns oneOffReason, unless the single connection may be a regular one. It then sets t.doubt.
 func (cs *clusterSnapshot) applyOneOffRule(t *trafficGroup, stats trafficStats) string {
-	switch why := stats.oneOffReason(t); {
-	case why == "":
+	switch reason := stats.oneOffReason(t); {
+	case reason == "":
 	case cs.isPooled(t):
-		t.doubt = "such a client can send all requests over one connection"
+		t.oneOffException = "such a client can send all requests over one connection"
 	case t.recent:
-		t.doubt = "the history cannot tell yet whether that connection is still open"
+		t.oneOffException = "the history cannot tell yet whether that connection is still open"
 	default:
-		return why
+		return reason
 	}
 	return ""
 }
@@ -181,6 +181,6 @@ func (cs *clusterSnapshot) isPooled(t *trafficGroup) bool {
 		return cs.hasProxyOnNodes
 	}
 	client := cs.pods[t.from.pods[0].Key()]
-	hasOutsideClients := slices.ContainsFunc(cs.frontends, func(f frontend.Port) bool { return f.IsExternal && f.NumberOn(client) != 0 })
+	hasOutsideClients := slices.ContainsFunc(cs.frontends, func(f frontend.Port) bool { return f.IsExternal && f.TargetPortOn(client) != 0 })
 	return hasOutsideClients || software.HasWord(t.from.displayName(), "ingress", "gateway", "proxy")
 }

@@ -53,7 +53,7 @@ func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 	with.Policies = slices.Concat(s.Policies, r.plainPolicies())
 	seen := map[string]bool{}
 	omittedCount := uint64(0)
-	for _, l := range r.Left {
+	for _, l := range r.Omissions {
 		omittedCount += l.Count
 	}
 	for _, x := range s.records {
@@ -67,7 +67,7 @@ func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 		}
 	}
 	if len(s.anomalousRecords) == 0 && omittedCount > 0 || len(s.anomalousRecords) > 0 && omittedCount == 0 {
-		t.Errorf("the scenario has %d anomalous records, but got Left = %v", len(s.anomalousRecords), r.Left)
+		t.Errorf("the scenario has %d anomalous records, but got Left = %v", len(s.anomalousRecords), r.Omissions)
 	}
 	ports := []uint16{22, 53, 80, 443, 3306, 8443}
 	for _, x := range s.records {

@@ -8,19 +8,19 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// omission is traffic that gets no rule of its own.
-type omission struct {
+// omittedGroup is traffic that gets no rule of its own.
+type omittedGroup struct {
 	*trafficGroup
-	why      string
+	reason   string
 	isDenied bool // by the current policies, or when it was recorded
 }
 
 // classifyTraffic adds each traffic group of the subjects either to r.allowedTraffic or, with a
 // reason, to r.omitted.
-func (r *Result) classifyTraffic(q Question) {
+func (r *Result) classifyTraffic(req Request) {
 	all := r.allTraffic
 	concerns := func(t *trafficGroup) bool {
-		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return r.isSubject[t.subject(d).workload] })
+		return slices.ContainsFunc(req.Directions, func(d policy.Direction) bool { return r.isSubject[t.subject(d).workload] })
 	}
 	stats, hasDomain := newTrafficStats(all), domainPorts(all)
 	stillDenied := 0
@@ -32,37 +32,37 @@ func (r *Result) classifyTraffic(q Question) {
 		if denial != "" {
 			stillDenied++
 		}
-		why := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
-		if why == "" && !q.Rare {
-			why = r.snapshot.applyOneOffRule(t, stats)
+		reason := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
+		if reason == "" && !req.IncludeRare {
+			reason = r.snapshot.applyOneOffRule(t, stats)
 		}
-		t.besideDomain = t.to.isExternal() && t.to.domain == "" && hasDomain[t.withoutDestination()]
-		if why == "" && t.besideDomain && t.to.network.IsValid() {
-			why = "a rule for the whole network would undo the domain rule for that port"
+		t.sharesPortWithDomain = t.to.isExternal() && t.to.domain == "" && hasDomain[t.withoutDestination()]
+		if reason == "" && t.sharesPortWithDomain && t.to.network.IsValid() {
+			reason = "a rule for the whole network would undo the domain rule for that port"
 			r.addUndecided("%s connected to many IPs in %s at %s without a recorded name; add an ipBlock if they do not belong to its domains",
 				t.from.workload, t.to.network, t.portText())
 		}
-		if strings.HasSuffix(why, reasonNoLabel) && t.count() > 1 {
-			r.addUndecided("%s, so its connections get no rule; add one, such as app", why)
+		if strings.HasSuffix(reason, reasonNoLabel) && t.count() > 1 {
+			r.addUndecided("%s, so its connections get no rule; add one, such as app", reason)
 		}
-		if t.mayBeOutsideHost && t.count() > 0 && !t.wentUnanswered() {
+		if t.mayBeOutsideHost && t.count() > 0 && !t.neverGotReply() {
 			r.addUndecided("%s, which is in the pod range and gets no rule; pass --pod-cidr to show whether it is an outside host or a deleted node's pod", t.unattributedReason)
 		}
-		if why != "" {
-			r.omitted = append(r.omitted, omission{t, why, denial != "" || t.denied != [2]uint64{}})
+		if reason != "" {
+			r.omittedTraffic = append(r.omittedTraffic, omittedGroup{t, reason, denial != "" || t.denied != [2]uint64{}})
 			continue
 		}
 		if denial != "" {
-			r.omitted = append(r.omitted, omission{t, "current policies deny it for some pods: " + denial, true})
+			r.omittedTraffic = append(r.omittedTraffic, omittedGroup{t, "current policies deny it for some pods: " + denial, true})
 		}
-		r.Seen += t.count()
+		r.AllowedCount += t.count()
 		r.allowedTraffic = append(r.allowedTraffic, t)
 	}
 	switch {
-	case stillDenied > 0 && q.Denied && q.ByNamespace:
+	case stillDenied > 0 && req.IncludeDenied && req.ByNamespace:
 		r.addUndecided("policies of other namespaces or of single workloads deny %d of the connections that got no rule; "+
 			"if they are wanted, name the namespaces of both ends, or generate rules by workload for one that has its own policy", stillDenied)
-	case stillDenied > 0 && q.Denied:
+	case stillDenied > 0 && req.IncludeDenied:
 		r.addUndecided("policies that were not asked for, or that belong to other workloads, deny %d of the connections that got no rule", stillDenied)
 	case stillDenied > 0:
 		r.addUndecided("current policies deny %d of the connections that got no rule; if they are wanted, generate their rules with --denied", stillDenied)
@@ -72,7 +72,7 @@ func (r *Result) classifyTraffic(q Question) {
 // listOmissions adds the omitted traffic to r.Left, unless a rule for other traffic allows it anyway.
 func (r *Result) listOmissions(directions []policy.Direction, added []policy.Policy) {
 	with := *r.snapshot
-	for _, o := range r.omitted {
+	for _, o := range r.omittedTraffic {
 		isAllowed := !o.isDenied && len(o.samples) > 0
 		for _, d := range directions {
 			w := o.subject(d).workload
@@ -83,28 +83,28 @@ func (r *Result) listOmissions(directions []policy.Direction, added []policy.Pol
 			isAllowed = len(with.Policies) > 0 && !with.needsRule(o.trafficGroup, d)
 		}
 		if isAllowed {
-			r.Seen += o.count()
+			r.AllowedCount += o.count()
 		} else {
-			r.leaveOut(o.trafficGroup, o.why)
+			r.addOmission(o.trafficGroup, o.reason)
 		}
 	}
 }
 
-// leaveOut adds t to r.Left, the list of connections that the policies will not allow. It merges entries that differ
+// addOmission adds t to r.Left, the list of connections that the policies will not allow. It merges entries that differ
 // only in the external client's IP or in the ports of a scan.
-func (r *Result) leaveOut(t *trafficGroup, why string) {
-	l := Left{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Why: why}
+func (r *Result) addOmission(t *trafficGroup, reason string) {
+	l := Omission{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Reason: reason}
 	if t.from.isExternal() {
 		l.From = "outside the cluster"
 	}
-	if why == reasonPortScan {
+	if reason == reasonPortScan {
 		l.Port = "at many ports"
 	}
-	for i, known := range r.Left {
-		if known.From == l.From && known.To == l.To && known.Port == l.Port && known.Why == l.Why {
-			r.Left[i].Count += l.Count
+	for i, known := range r.Omissions {
+		if known.From == l.From && known.To == l.To && known.Port == l.Port && known.Reason == l.Reason {
+			r.Omissions[i].Count += l.Count
 			return
 		}
 	}
-	r.Left = append(r.Left, l)
+	r.Omissions = append(r.Omissions, l)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// openUp permits new rules for connections that the subject's own NetworkPolicies deny in the given directions, if
-// Question.Denied asks for that.
-func (cs *clusterSnapshot) openUp(namespace string, subject labels.Selector, directions ...policy.Direction) {
+// permitDenied permits new rules for connections that the subject's own NetworkPolicies deny in the given directions, if
+// Request.IncludeDenied asks for that.
+func (cs *clusterSnapshot) permitDenied(namespace string, subject labels.Selector, directions ...policy.Direction) {
 	if !cs.allowsDenied || subject == nil {
 		return
 	}
@@ -23,22 +23,22 @@ func (cs *clusterSnapshot) openUp(namespace string, subject labels.Selector, dir
 	if slices.Contains(directions, policy.Egress) {
 		p.Egress = all
 	}
-	cs.permitting = append(cs.permitting, p)
+	cs.limitingPolicies = append(cs.limitingPolicies, p)
 }
 
 // limitToRepairs keeps a request for denied connections from isolating anything new, if it names no direction and the
 // user has already chosen how far to isolate the targets with policies by namespace.
-func (r *Result) limitToRepairs(q Question) {
-	hasChosen := slices.ContainsFunc(q.Targets, func(t Target) bool {
-		return slices.ContainsFunc(slices.Collect(maps.Keys(q.NamespacePolicies)), func(n policy.Name) bool { return n.Namespace == t.Namespace })
+func (r *Result) limitToRepairs(req Request) {
+	hasChosen := slices.ContainsFunc(req.Targets, func(t Target) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Keys(req.NamespacePolicies)), func(n policy.Name) bool { return n.Namespace == t.Namespace })
 	})
-	if !q.Denied || !hasChosen {
+	if !req.IncludeDenied || !hasChosen {
 		return
 	}
-	if r.snapshot.onlyRepairs = len(q.Directions) > 1; r.snapshot.onlyRepairs {
+	if r.snapshot.onlyRepairs = len(req.Directions) > 1; r.snapshot.onlyRepairs {
 		r.addNote("--denied isolates nothing new beside policies by namespace, unless you pass either --ingress or --egress")
 	}
-	if !q.ByNamespace {
+	if !req.ByNamespace {
 		r.addNote("--denied keeps the policies by namespace; to replace them, apply this repair, and then run the command without --denied")
 	}
 }
@@ -56,7 +56,7 @@ func (cs *clusterSnapshot) currentDenial(t *trafficGroup) string {
 func (cs *clusterSnapshot) denialOf(samples map[sampleKey]flowSample) string {
 	var reasons []string
 	for _, s := range samples {
-		v := cs.decide(s, cs.permitting)
+		v := cs.decide(s, cs.limitingPolicies)
 		for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 			if !d.Allowed {
 				reasons = append(reasons, d.Reason)

@@ -25,7 +25,7 @@ func dnsPorts() []policy.Port {
 // clusterDNSRule returns the ingress rule of a DNS server, which admits every pod.
 func clusterDNSRule(ports []policy.Port) rule {
 	everyPod := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
-	return widened(policy.Rule{Ports: ports, Peers: []policy.Peer{everyPod}}, "cluster DNS, because any pod may resolve a name")
+	return widenedRule(policy.Rule{Ports: ports, Peers: []policy.Peer{everyPod}}, "cluster DNS, because any pod may resolve a name")
 }
 
 // unrecordedDNSRule returns the rule for DNS that s needs in direction d although no query was recorded.
@@ -64,5 +64,5 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 	if i := slices.IndexFunc(r.snapshot.workloads, (*workload).isClusterDNS); i >= 0 {
 		servers, _ = r.snapshot.podPeers(s, []*peerPorts{{endpoint: endpoint{workload: r.snapshot.workloads[i]}}})
 	}
-	return widened(policy.Rule{Ports: dnsPorts(), Peers: servers}, "DNS; no query was recorded, but a new pod probably resolves its servers"), true
+	return widenedRule(policy.Rule{Ports: dnsPorts(), Peers: servers}, "DNS; no query was recorded, but a new pod probably resolves its servers"), true
 }

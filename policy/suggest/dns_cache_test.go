@@ -41,7 +41,7 @@ func TestSuggestedPoliciesKeepDNSOnTheNode(t *testing.T) {
 func TestEveryClientGetsDNSWhereTheCacheRuns(t *testing.T) {
 	for _, hasCache := range []bool{false, true} {
 		s := newScenario(t, "shop Deployment/web 1 app=web\nshop Deployment/db 1 app=db\n"+corednsSpec+"\nshop/web > shop/db:5432 40")
-		r := s.suggestWith(t, Question{HasDNSCache: hasCache})
+		r := s.suggestWith(t, Request{HasDNSCache: hasCache})
 		s.Policies = r.plainPolicies()
 		query := policy.Flow{Source: s.Pods[0].Addresses[0], Destination: netip.MustParseAddr("169.254.20.10"), Protocol: identity.UDP, Port: 53, Untracked: true}
 		if got := policy.Decide(s.Cluster, query).Allowed; got != hasCache {

@@ -51,8 +51,8 @@ func (cs *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
 }
 
 // noteExternalDestinations warns about egress rules with IPs where a domain name would last longer.
-func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
-	if q.ByAddress || !slices.Contains(q.Directions, policy.Egress) {
+func (r *Result) noteExternalDestinations(req Request, subjects []*workload) {
+	if req.ByAddress || !slices.Contains(req.Directions, policy.Egress) {
 		return
 	}
 	var unnamed []string
@@ -71,9 +71,9 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 				reason = "it connects after its DNS answer for " + t.recordedDomain + " has expired; make it resolve the name again, or the rule fails when the IP changes"
 			}
 			r.addNote("%s is allowed to reach %s by IP instead of by name: %s", t.from.workload, t.to.displayName(), reason)
-		case r.uninspectedServerOf(t.from.workload) != "":
+		case r.uncapturedDNSServerOf(t.from.workload) != "":
 			r.addUndecided("%s uses the name server %s, and no domain name was recorded, so its rules list IPs that may change; "+
-				"have the server added to policy.nameServers, or pass --addresses", t.from.workload, r.uninspectedServerOf(t.from.workload))
+				"have the server added to policy.nameServers, or pass --addresses", t.from.workload, r.uncapturedDNSServerOf(t.from.workload))
 		case !slices.Contains(unnamed, t.from.displayName()):
 			unnamed = append(unnamed, t.from.displayName())
 		}
@@ -84,8 +84,8 @@ func (r *Result) noteExternalDestinations(q Question, subjects []*workload) {
 	}
 }
 
-// uninspectedServerOf returns an external DNS server of a workload for which no domain name was recorded, or "".
-func (r *Result) uninspectedServerOf(w *workload) (server string) {
+// uncapturedDNSServerOf returns an external DNS server of a workload for which no domain name was recorded, or "".
+func (r *Result) uncapturedDNSServerOf(w *workload) (server string) {
 	for _, t := range r.allowedTraffic {
 		switch {
 		case t.from.workload != w:
@@ -138,11 +138,11 @@ func domainRule(peerGroup []*peerPorts) policy.Rule {
 	return rule
 }
 
-// unnamedRule returns one rule for exactly the given external IPs.
-func unnamedRule(peerGroup []*peerPorts) policy.Rule {
+// unresolvedIPRule returns one rule for exactly the given external IPs.
+func unresolvedIPRule(peerGroup []*peerPorts) policy.Rule {
 	rule := policy.Rule{Ports: peerGroup[0].ports, Name: "IPs without a valid DNS answer, which a domain rule would not allow"}
 	for _, n := range peerGroup {
-		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(n.address, n.address.BitLen())}})
+		rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(n.address, n.address.BitLen())}})
 	}
 	return rule
 }

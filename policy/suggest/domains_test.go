@@ -18,7 +18,7 @@ import (
 // override an existing Deny rule.
 func TestSuggestedRulesUseDomainNamesWhenSafe(t *testing.T) {
 	denyPolicies := []policy.Policy{{Tier: policy.Baseline, Name: "apart", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
-		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: kithtest.Prefixes("203.0.113.128/25")[0]}}}, AllPorts: true},
+		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: kithtest.Prefixes("203.0.113.128/25")[0]}}}, AllPorts: true},
 	}}}
 	for _, tt := range []struct {
 		name      string
@@ -34,7 +34,7 @@ func TestSuggestedRulesUseDomainNamesWhenSafe(t *testing.T) {
 					d.Domain = "api.example.com"
 				}
 			}
-			r, err := Suggest(Question{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}, ByAddress: tt.byAddress})
+			r, err := Suggest(Request{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}, ByAddress: tt.byAddress})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -44,7 +44,7 @@ func TestSuggestedRulesUseDomainNamesWhenSafe(t *testing.T) {
 			at := slices.IndexFunc(s.Pods, func(p identity.Pod) bool { return p.Labels["app"] == "web" })
 			c, elsewhere := s.Cluster, kithtest.Addrs("203.0.113.99")[0]
 			c.Policies = append(slices.Clone(c.Policies), r.plainPolicies()...)
-			c.Answers = []policy.Answer{{Pod: s.Pods[at].Key(), Name: "api.example.com", Address: elsewhere}}
+			c.DNSAnswers = []policy.DNSAnswer{{Pod: s.Pods[at].Key(), Name: "api.example.com", Address: elsewhere}}
 			f := policy.Flow{Source: s.Pods[at].Addresses[0], Destination: elsewhere, Protocol: identity.TCP, Port: 443}
 			if v := policy.Decide(c, f); v.Allowed != tt.want {
 				t.Errorf("new IP of the domain: got %+v, want allowed %t", v.Egress, tt.want)
@@ -66,7 +66,7 @@ func TestSuggestRefusesToExceedDomainLimit(t *testing.T) {
 	s.Policies = []policy.Policy{{Namespace: "shop", Name: "full", Created: time.Unix(1, 0), Subject: labels.Nothing(), Egress: &policy.Rules{
 		{Peers: []policy.Peer{{Domains: slices.Repeat([]policy.Domain{"other.example"}, policy.MaxNamespaceDomains)}}, AllPorts: true},
 	}}}
-	_, err := Suggest(Question{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}})
+	_, err := Suggest(Request{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}})
 	if err == nil || !strings.Contains(err.Error(), "would exceed their limit of 256 domain names") {
 		t.Errorf("got %v, want an error about the limit of domain names", err)
 	}

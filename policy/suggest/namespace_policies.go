@@ -42,7 +42,7 @@ func (w *workload) isIngressController() bool {
 // rules that the earlier one lacks.
 func (r *Result) addNamespacePolicies(scope namespaceScope) {
 	cs, d := r.snapshot, scope.direction
-	var border []*trafficGroup
+	var crossNamespace []*trafficGroup
 	var external []*workload
 	for _, t := range r.neededTraffic(scope.members, d) {
 		isBetweenPods := t.from.workload != nil && t.to.workload != nil
@@ -50,20 +50,20 @@ func (r *Result) addNamespacePolicies(scope namespaceScope) {
 		case isBetweenPods && (t.from.namespace == t.to.namespace || t.to.isClusterDNS() && t.port == 53):
 		case cs.followsRoute(t): // see routeRules
 		case isBetweenPods || d == policy.Egress:
-			border = append(border, t)
+			crossNamespace = append(crossNamespace, t)
 		case !slices.Contains(external, t.to.workload):
 			external = append(external, t.to.workload)
 		}
 	}
-	rules := slices.Concat(r.routeRules(scope), r.rulesFor(cs.wholeNamespace(scope.namespace), d, border))
+	rules := slices.Concat(r.routeRules(scope), r.rulesFor(cs.wholeNamespace(scope.namespace), d, crossNamespace))
 	for i := range rules {
 		if !rules[i].isWidened {
 			rules[i].widen("for all pods of the namespace, so that a new one needs no rule")
 		}
 	}
 	if len(rules) > 0 || scope.isNew {
-		p := Policy{Policy: policy.Policy{Namespace: scope.namespace, Subject: scope.subject}, For: scope.describe(), ByNamespace: true}
-		r.setRules(&p, d, slices.Concat(cs.basicRules(scope), rules))
+		p := Policy{Policy: policy.Policy{Namespace: scope.namespace, Subject: scope.subject}, Description: scope.describe(), ByNamespace: true}
+		r.setRules(&p, d, slices.Concat(cs.baseRules(scope), rules))
 		r.addPolicy(p, "namespace-"+d.String())
 	}
 	for _, w := range external {
@@ -75,7 +75,7 @@ func (r *Result) addNamespacePolicies(scope namespaceScope) {
 // clients of a public front end would also reach an internal one on the same port.
 func (r *Result) addExternalPolicy(scope namespaceScope, w *workload) {
 	traffic := slices.DeleteFunc(r.neededTraffic([]*workload{w}, policy.Ingress), func(t *trafficGroup) bool { return t.from.workload != nil })
-	p := Policy{Policy: policy.Policy{Namespace: w.namespace, Subject: scope.narrow(w.selector)}, For: "the clients that are not pods, for " + w.describe(), ByNamespace: true}
+	p := Policy{Policy: policy.Policy{Namespace: w.namespace, Subject: scope.narrow(w.selector)}, Description: "the clients that are not pods, for " + w.describe(), ByNamespace: true}
 	r.setRules(&p, policy.Ingress, r.rulesFor(w, policy.Ingress, traffic))
 	r.addPolicy(p, w.policyName()+"-external")
 	isRouted := func(t *trafficGroup) bool {
@@ -98,15 +98,15 @@ func (scope namespaceScope) describe() string {
 		"\nA later pod that the selector leaves out stays open until it has its own policy too."
 }
 
-// basicRules returns the rules that need no record: for the namespace's own pods, and for the cluster's DNS.
-func (cs *clusterSnapshot) basicRules(scope namespaceScope) []rule {
-	rules := []rule{widened(policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}},
+// baseRules returns the rules that need no record: for the namespace's own pods, and for the cluster's DNS.
+func (cs *clusterSnapshot) baseRules(scope namespaceScope) []rule {
+	rules := []rule{widenedRule(policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}},
 		"everything inside the namespace, because a recording misses failovers and new pods")}
 	switch {
 	case scope.direction == policy.Ingress && slices.ContainsFunc(scope.members, (*workload).isClusterDNS):
 		rules = append(rules, clusterDNSRule(dnsPorts()))
 	case scope.direction == policy.Egress && scope.namespace != policy.DNSNamespace:
-		rules = append(rules, widened(policy.Rule{Ports: dnsPorts(), Peers: usualDNSServers()}, "DNS, because any pod may resolve a name"))
+		rules = append(rules, widenedRule(policy.Rule{Ports: dnsPorts(), Peers: usualDNSServers()}, "DNS, because any pod may resolve a name"))
 	}
 	return rules
 }
@@ -143,18 +143,18 @@ func (r *Result) routeRules(scope namespaceScope) []rule {
 		return nil
 	}
 	selectors, _ := cs.podPeers(cs.wholeNamespace(scope.namespace), peers)
-	return []rule{widened(policy.Rule{AllPorts: true, Peers: selectors}, "all ports for the ingress controller, because a new route can lead to any pod, such as a certificate's solver")}
+	return []rule{widenedRule(policy.Rule{AllPorts: true, Peers: selectors}, "all ports for the ingress controller, because a new route can lead to any pod, such as a certificate's solver")}
 }
 
 func namespaceNamed(name string) labels.Selector {
 	return labels.SelectorFromSet(labels.Set{identity.NameLabel: name})
 }
 
-// minCrowdedNamespace is the number of workloads from which it matters that a namespace is not isolated inside.
-const minCrowdedNamespace = 3
+// minLargeNamespace is the number of workloads from which it matters that a namespace is not isolated inside.
+const minLargeNamespace = 3
 
-// noteCrowdedNamespace warns if most of the cluster's applications share one of the scopes.
-func (r *Result) noteCrowdedNamespace(scopes []namespaceScope) {
+// noteLargeNamespace warns if most of the cluster's applications share one of the scopes.
+func (r *Result) noteLargeNamespace(scopes []namespaceScope) {
 	countApplications := func(all []*workload) int {
 		return len(slices.DeleteFunc(slices.Clone(all), func(w *workload) bool { return w.namespace == policy.DNSNamespace || !w.isRunning }))
 	}
@@ -162,7 +162,7 @@ func (r *Result) noteCrowdedNamespace(scopes []namespaceScope) {
 		n := countApplications(scope.members)
 		knowsOtherNamespaces := len(r.snapshot.partialNamespaces) == 0
 		hasMost := knowsOtherNamespaces && 2*n > countApplications(r.snapshot.workloads)
-		if scope.direction == policy.Ingress && n >= minCrowdedNamespace && (hasMost || scope.namespace == "default") {
+		if scope.direction == policy.Ingress && n >= minLargeNamespace && (hasMost || scope.namespace == "default") {
 			r.addNote("a policy by namespace gains little for %s, because its %d workloads still reach each other; continue with policies by workload", scope.namespace, n)
 			return
 		}

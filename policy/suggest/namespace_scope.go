@@ -43,9 +43,9 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 	cs := r.snapshot
 	scope := namespaceScope{namespace: workloads[0].namespace, direction: d}
 	pods := cs.withAllLabels(podsExcept(workloads))
-	own, open := cs.ownPolicies(scope.namespace, d), pods
+	own, open := cs.specificPolicies(scope.namespace, d), pods
 	for _, p := range own {
-		open = unmatched(open, p.Subject)
+		open = nonMatchingPods(open, p.Subject)
 		scope.except = append(scope.except, p.Key())
 		if p.Tier == policy.Baseline {
 			r.addUndecided("the pods that the Baseline policy %s selects get no policy by namespace for %s, because that would override its denials; "+
@@ -66,10 +66,10 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 	}
 	if len(earlier) > 0 && cs.allowsDenied { // a repair respects the exclusions that the user has added
 		added, _ := earlier[0].Requirements()
-		exclusions, open = append(exclusions, added...), matched(open, earlier[0])
+		exclusions, open = append(exclusions, added...), matchingPods(open, earlier[0])
 	}
 	scope.subject = joinExclusions(exclusions)
-	scope.isNew = len(earlier) == 0 || cs.hasUncoveredPod(matched(open, scope.subject), earlier)
+	scope.isNew = len(earlier) == 0 || cs.hasUncoveredPod(matchingPods(open, scope.subject), earlier)
 	for _, w := range workloads {
 		if cs.selectsAnyPod(scope.subject, w) {
 			scope.members = append(scope.members, w)
@@ -77,7 +77,7 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 			r.noteIsolated(w, d)
 		}
 	}
-	for _, p := range unmatched(open, scope.subject) {
+	for _, p := range nonMatchingPods(open, scope.subject) {
 		r.addUndecided("%s stays open for %s, because no single label separates it from the pods that have their own policy; "+
 			"add a label, or generate a policy for that workload", cs.workloadByPod[p.Key()], d)
 	}
@@ -87,7 +87,7 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 // earlierSubjects returns the selectors of the current policies by namespace for direction d.
 func (cs *clusterSnapshot) earlierSubjects(namespace string, d policy.Direction) (all []labels.Selector) {
 	for _, p := range cs.Policies {
-		if p.Namespace == namespace && p.In(d) != nil && cs.namespacePolicies[p.Key()] && !isExternalPolicy(p) {
+		if p.Namespace == namespace && p.RulesFor(d) != nil && cs.namespacePolicies[p.Key()] && !isExternalPolicy(p) {
 			all = append(all, p.Subject)
 		}
 	}
@@ -98,15 +98,15 @@ func (cs *clusterSnapshot) earlierSubjects(namespace string, d policy.Direction)
 // because it may have had a policy of its own.
 func (cs *clusterSnapshot) hasUncoveredPod(pods []identity.Pod, subjects []labels.Selector) bool {
 	for _, subject := range subjects {
-		pods = unmatched(pods, subject)
+		pods = nonMatchingPods(pods, subject)
 	}
 	return slices.ContainsFunc(pods, func(p identity.Pod) bool { return cs.workloadByPod[p.Key()].isRunning })
 }
 
-// ownPolicies returns the policies that a rule for a whole namespace would undo in direction d.
-func (cs *clusterSnapshot) ownPolicies(namespace string, d policy.Direction) (all []policy.Policy) {
+// specificPolicies returns the policies that a rule for a whole namespace would undo in direction d.
+func (cs *clusterSnapshot) specificPolicies(namespace string, d policy.Direction) (all []policy.Policy) {
 	for _, p := range cs.Policies {
-		if p.In(d) == nil || p.Subject == nil || cs.namespacePolicies[p.Key()] {
+		if p.RulesFor(d) == nil || p.Subject == nil || cs.namespacePolicies[p.Key()] {
 			continue
 		}
 		if _, canMatch := p.Subject.Requirements(); canMatch && (p.Namespace == namespace || cs.isBaselineDenial(p, namespace, d)) {
@@ -123,12 +123,12 @@ func (cs *clusterSnapshot) isBaselineDenial(p policy.Policy, namespace string, d
 		return false
 	}
 	mayBePods := func(peer policy.Peer) bool {
-		return peer.OfPods() || peer.Block != nil && slices.ContainsFunc(cs.podRange, peer.Block.CIDR.Overlaps)
+		return peer.SelectsPods() || peer.Block != nil && slices.ContainsFunc(cs.podRange, peer.Block.CIDR.Overlaps)
 	}
 	canBeOverridden := func(rule policy.Rule) bool {
 		return rule.Action == policy.Deny && (rule.AllPeers || !p.Subject.Empty() || slices.ContainsFunc(rule.Peers, mayBePods))
 	}
-	return p.Namespaces.Matches(cs.namespaceLabels(namespace)) && slices.ContainsFunc(*p.In(d), canBeOverridden)
+	return p.Namespaces.Matches(cs.namespaceLabels(namespace)) && slices.ContainsFunc(*p.RulesFor(d), canBeOverridden)
 }
 
 // exclusionOf returns a requirement that no pod of a selector meets, and that as many of the open pods as possible do.
@@ -137,7 +137,7 @@ func exclusionOf(selector labels.Selector, pods, open []identity.Pod) labels.Req
 	requirements, _ := selector.Requirements()
 	requirements = slices.Clone(requirements)
 	slices.SortStableFunc(requirements, func(a, b labels.Requirement) int { return compareLabelKeys(a.Key(), b.Key()) })
-	shared, _ := labels.SelectorFromSet(commonStableLabels(matched(pods, selector))).Requirements()
+	shared, _ := labels.SelectorFromSet(commonStableLabels(matchingPods(pods, selector))).Requirements()
 	opposite := map[selection.Operator]selection.Operator{
 		selection.Equals: selection.NotIn, selection.In: selection.NotIn, selection.NotIn: selection.In,
 		selection.Exists: selection.DoesNotExist, selection.DoesNotExist: selection.Exists,
@@ -146,7 +146,7 @@ func exclusionOf(selector labels.Selector, pods, open []identity.Pod) labels.Req
 	fewest := len(open) + 1
 	for _, q := range slices.Concat(requirements, shared) {
 		negated, _ := labels.NewRequirement(q.Key(), opposite[q.Operator()], q.ValuesUnsorted()) // q has passed the same validation
-		if lost := len(unmatched(open, labels.NewSelector().Add(*negated))); lost < fewest {
+		if lost := len(nonMatchingPods(open, labels.NewSelector().Add(*negated))); lost < fewest {
 			best, fewest = *negated, lost
 		}
 	}
@@ -170,13 +170,13 @@ func joinExclusions(exclusions []labels.Requirement) labels.Selector {
 	return selector
 }
 
-// matched returns the pods that a selector matches.
-func matched(pods []identity.Pod, selector labels.Selector) []identity.Pod {
+// matchingPods returns the pods that a selector matches.
+func matchingPods(pods []identity.Pod, selector labels.Selector) []identity.Pod {
 	return slices.DeleteFunc(slices.Clone(pods), func(p identity.Pod) bool { return !selector.Matches(labels.Set(p.Labels)) })
 }
 
-// unmatched returns the pods that a selector does not match.
-func unmatched(pods []identity.Pod, selector labels.Selector) []identity.Pod {
+// nonMatchingPods returns the pods that a selector does not match.
+func nonMatchingPods(pods []identity.Pod, selector labels.Selector) []identity.Pod {
 	return slices.DeleteFunc(slices.Clone(pods), func(p identity.Pod) bool { return selector.Matches(labels.Set(p.Labels)) })
 }
 

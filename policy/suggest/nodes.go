@@ -75,17 +75,17 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 }
 
 // anyNode returns an endpoint that represents every node in the IP family of like.
-func anyNode(like netip.Addr) endpoint {
-	return endpoint{node: "*", address: netip.PrefixFrom(like, 0).Masked().Addr()}
+func anyNode(familyOf netip.Addr) endpoint {
+	return endpoint{node: "*", address: netip.PrefixFrom(familyOf, 0).Masked().Addr()}
 }
 
-// nodesOutsideCIDRs returns the nodes' IPs that Question.NodeCIDRs lacks, in the families of the given IPs.
+// nodesOutsideCIDRs returns the nodes' IPs that Request.NodeCIDRs lacks, in the families of the given IPs.
 func (cs *clusterSnapshot) nodesOutsideCIDRs(families []netip.Addr) (all []netip.Prefix) {
 	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		if !slices.ContainsFunc(families, netip.PrefixFrom(family, 0).Contains) {
 			continue
 		}
-		for _, a := range frontend.NodeSources(cs.Nodes, family) {
+		for _, a := range frontend.NodeSourceIPs(cs.Nodes, family) {
 			if !supernet.AnyContains(cs.nodeCIDRs, a) {
 				all = append(all, netip.PrefixFrom(a, a.BitLen()))
 			}
@@ -96,17 +96,17 @@ func (cs *clusterSnapshot) nodesOutsideCIDRs(families []netip.Addr) (all []netip
 
 // hasSeveralNodes reports whether the cluster is known to have more than one node. Without the Nodes, it counts the
 // nodes that the pods and the records name.
-func hasSeveralNodes(q Question) bool {
-	if len(q.Cluster.Nodes) > 0 {
-		return len(q.Cluster.Nodes) > 1
+func hasSeveralNodes(req Request) bool {
+	if len(req.Cluster.Nodes) > 0 {
+		return len(req.Cluster.Nodes) > 1
 	}
 	names := map[string]bool{}
-	for _, p := range q.Cluster.Pods {
+	for _, p := range req.Cluster.Pods {
 		names[p.Node] = true
 	}
-	for _, r := range q.Records {
+	for _, r := range req.Records {
 		// An implied record has a node's IP in place of its name.
-		if names[r.Node] = true; r.Source.Who != nil && r.Source.Node != r.Source.Address.String() {
+		if names[r.Node] = true; r.Source.Owner != nil && r.Source.Node != r.Source.Address.String() {
 			names[r.Source.Node] = true
 		}
 	}
@@ -145,9 +145,9 @@ func portList(ports []policy.Port) string {
 	return joinNames(texts)
 }
 
-// withPodsElsewhere returns the nodes without their pod CIDRs, and one further node with all of those. No connection
+// withPodsOnOtherNode returns the nodes without their pod CIDRs, and one further node with all of those. No connection
 // then comes from a pod's own node, which policies would always allow.
-func withPodsElsewhere(nodes []policy.Node) (out []policy.Node) {
+func withPodsOnOtherNode(nodes []policy.Node) (out []policy.Node) {
 	elsewhere := policy.Node{Name: "(another node)"}
 	for _, n := range nodes {
 		elsewhere.PodCIDRs, n.PodCIDRs = append(elsewhere.PodCIDRs, n.PodCIDRs...), nil

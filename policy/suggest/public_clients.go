@@ -37,14 +37,14 @@ func isPublic(a netip.Addr) bool {
 
 // publicPortSet holds the ports of a workload, by portText, whose clients are in so many networks that the port probably
 // is public, and the subset that clearly is.
-type publicPortSet struct{ probably, clearly map[string]bool }
+type publicPortSet struct{ likely, certain map[string]bool }
 
 // isUndecided reports whether t has a client on the internet, and the records cannot tell whether its port is public.
 func (p publicPortSet) isUndecided(t *trafficGroup) bool {
-	if t.peerKindFor(policy.Ingress) != publicClients || p.clearly[t.portText()] {
+	if t.peerKindFor(policy.Ingress) != publicClients || p.certain[t.portText()] {
 		return false
 	}
-	return p.probably[t.portText()] || t.from.prefix().IsSingleIP()
+	return p.likely[t.portText()] || t.from.prefix().IsSingleIP()
 }
 
 func (r *Result) publicPorts(s *workload) publicPortSet {
@@ -71,8 +71,8 @@ func (r *Result) publicPorts(s *workload) publicPortSet {
 		mayAllBePrivate := t.from.network.Bits() > 0 && hasPrivateIPs(t.from.network)
 		// A history merges networks when its list is full, but private clients take places in that list too.
 		provesMany := isMerged && !mayAllBePrivate && !hasPrivateClients[port]
-		ports.clearly[port] = ports.clearly[port] || provesMany || len(networks[port]) > maxPartnerNetworks
-		ports.probably[port] = ports.probably[port] || isMerged || len(networks[port]) >= minPublicNetworks
+		ports.certain[port] = ports.certain[port] || provesMany || len(networks[port]) > maxPartnerNetworks
+		ports.likely[port] = ports.likely[port] || isMerged || len(networks[port]) >= minPublicNetworks
 	}
 	return ports
 }

@@ -26,9 +26,9 @@ const (
 	serviceClients // the outside clients that a Service accepts through any node
 	domainPeers
 	externalPeers
-	unnamedPeers    // external IPs beside a domain, which are never widened
-	publicClients   // a few clients with public IPs
-	internetClients // all public IPs of one family
+	unresolvedIPPeers // external IPs beside a domain, which are never widened
+	publicClients     // a few clients with public IPs
+	internetClients   // all public IPs of one family
 )
 
 // peerKindFor returns the kind of rule that allows t in direction d.
@@ -53,8 +53,8 @@ func (t *trafficGroup) peerKindFor(d policy.Direction) peerKind {
 		return nodePeers
 	case d == policy.Ingress && isPublic(other.address):
 		return publicClients
-	case t.besideDomain:
-		return unnamedPeers
+	case t.sharesPortWithDomain:
+		return unresolvedIPPeers
 	}
 	return externalPeers
 }
@@ -96,15 +96,15 @@ func (r *Result) rulesFor(s *workload, d policy.Direction, traffic []*trafficGro
 	if d == policy.Ingress {
 		traffic = r.addServiceClients(s, &needed, traffic, public)
 	}
-	maybePartners := peerPorts{peerKind: internetClients}
+	maybeRestricted := peerPorts{peerKind: internetClients}
 	mayDenyPrivateClients := false
 	for _, t := range traffic {
 		peer, kind := t.peer(d), t.peerKindFor(d)
-		if kind == publicClients && public.probably[t.portText()] {
+		if kind == publicClients && public.likely[t.portText()] {
 			mayDenyPrivateClients = mayDenyPrivateClients || hasPrivateIPs(peer.network)
 			peer, kind = endpoint{address: internetOf(peer.address).Addr()}, internetClients
-			if !public.clearly[t.portText()] {
-				maybePartners.addPort(t)
+			if !public.certain[t.portText()] {
+				maybeRestricted.addPort(t)
 			}
 		}
 		if r.snapshot.byNamespace {
@@ -116,10 +116,10 @@ func (r *Result) rulesFor(s *workload, d policy.Direction, traffic []*trafficGro
 	if mayDenyPrivateClients {
 		r.addNote("%s gets a rule for the internet, which denies private IPs; add any private clients that only an older agent recorded, because it merged them with public IPs", s)
 	}
-	if len(maybePartners.ports) > 0 {
-		maybePartners.compactPorts()
+	if len(maybeRestricted.ports) > 0 {
+		maybeRestricted.compactPorts()
 		r.addUndecided("%s has clients in several public networks at %s; the rule allows the whole internet, "+
-			"so list the clients' networks instead unless the port is public", s, portList(maybePartners.ports))
+			"so list the clients' networks instead unless the port is public", s, portList(maybeRestricted.ports))
 	}
 	return rules
 }
@@ -141,7 +141,7 @@ func (r *Result) buildRules(s *workload, d policy.Direction, neededPeers peerLis
 			}
 		}
 		rule := r.buildRule(s, d, peerGroup)
-		r.explain(&rule, peerGroup)
+		r.addWideningReasons(&rule, peerGroup)
 		if slices.Contains([]peerKind{externalPeers, publicClients, internetClients}, first.peerKind) {
 			rule.Name += r.snapshot.restrictionComment(peerGroup)
 		}
@@ -238,8 +238,8 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 	switch first.peerKind {
 	case domainPeers:
 		return rule{Rule: domainRule(peerGroup)}
-	case unnamedPeers:
-		return rule{Rule: unnamedRule(peerGroup)}
+	case unresolvedIPPeers:
+		return rule{Rule: unresolvedIPRule(peerGroup)}
 	case nodePeers:
 		return r.nodeRule(s, d, peerGroup)
 	case serviceClients:

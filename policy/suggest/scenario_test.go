@@ -41,7 +41,7 @@ func newScenario(t *testing.T, text string) *scenario {
 	for n := range 3 {
 		s.Nodes = append(s.Nodes, policy.Node{
 			Name: fmt.Sprintf("node-%d", n+1), Addresses: kithtest.Addrs(fmt.Sprintf("192.168.0.%d", n+1)),
-			PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", n)), Mesh: kithtest.Addrs(fmt.Sprintf("10.244.%d.1", n)),
+			PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", n)), MeshIPs: kithtest.Addrs(fmt.Sprintf("10.244.%d.1", n)),
 		})
 	}
 	for line := range strings.Lines(text) {
@@ -112,19 +112,19 @@ func (s *scenario) addConnections(t *testing.T, words []string) {
 	for i := range recordCount {
 		r := flow.Record{
 			Time: s.now, Verdict: flow.Allowed, Protocol: protocol, Source: from[i%len(from)], Destination: to[i%len(to)],
-			Count: uint64(count / recordCount), Ending: &flow.Ending{Answered: true, Duration: time.Second},
+			Count: uint64(count / recordCount), FinalStats: &flow.FinalStats{Answered: true, Duration: time.Second},
 		}
 		r.Source.Port, r.Destination.Port = 40000, uint16(port)
 		if len(words) > 4 && words[4] == "open" {
-			r.Ending, r.Time = nil, s.now.Add(-time.Hour)
+			r.FinalStats, r.Time = nil, s.now.Add(-time.Hour)
 		}
 		var both []flow.Record
-		if r.Source.Who != nil && r.Source.Pod != "" {
-			r.End, r.Node = flow.Egress, r.Source.Node
+		if r.Source.Owner != nil && r.Source.Pod != "" {
+			r.Direction, r.Node = flow.Egress, r.Source.Node
 			both = append(both, r)
 		}
-		if r.Destination.Who != nil && r.Destination.Pod != "" {
-			r.End, r.Node = flow.Ingress, r.Destination.Node
+		if r.Destination.Owner != nil && r.Destination.Pod != "" {
+			r.Direction, r.Node = flow.Ingress, r.Destination.Node
 			both = append(both, r)
 		}
 		s.records = append(s.records, both...)
@@ -135,19 +135,19 @@ func (s *scenario) addConnections(t *testing.T, words []string) {
 }
 
 // resolveEndpoints returns the flow endpoints for a workload's pods, a node or an IP.
-func (s *scenario) resolveEndpoints(t *testing.T, text string) (all []flow.Party) {
+func (s *scenario) resolveEndpoints(t *testing.T, text string) (all []flow.Endpoint) {
 	t.Helper()
 	for _, p := range s.podsByWorkload[text] {
-		who := &flow.Who{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Workload: flow.Workload(p.Name, p.Labels), Node: s.nodeOf(p.Addresses[0])}
-		all = append(all, flow.Party{Address: p.Addresses[0], Who: who})
+		who := &flow.Owner{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Workload: flow.InferWorkload(p.Name, p.Labels), Node: s.nodeOf(p.Addresses[0])}
+		all = append(all, flow.Endpoint{Address: p.Addresses[0], Owner: who})
 	}
 	for _, n := range s.Nodes {
 		if n.Name == text {
-			all = append(all, flow.Party{Address: n.Addresses[0], Who: &flow.Who{Node: n.Name}})
+			all = append(all, flow.Endpoint{Address: n.Addresses[0], Owner: &flow.Owner{Node: n.Name}})
 		}
 	}
 	if len(all) == 0 {
-		all = append(all, flow.Party{Address: netip.MustParseAddr(text)})
+		all = append(all, flow.Endpoint{Address: netip.MustParseAddr(text)})
 	}
 	return all
 }
@@ -173,7 +173,7 @@ func mustAtoi(t *testing.T, text string) int {
 // suggest runs Suggest for both directions of the targets.
 func (s *scenario) suggest(t *testing.T, targets ...Target) Result {
 	t.Helper()
-	r, err := Suggest(Question{
+	r, err := Suggest(Request{
 		Cluster: s.Cluster, Records: s.records, Targets: targets, Directions: []policy.Direction{policy.Ingress, policy.Egress},
 	})
 	if err != nil {

@@ -21,7 +21,7 @@ func (cs *clusterSnapshot) frontendsOf(k trafficKey) (all []frontend.Port) {
 		if f.Namespace != k.to.namespace || f.Target.Protocol != protocolOf(k.protocol) {
 			continue
 		}
-		if slices.ContainsFunc(k.to.pods, func(p identity.Pod) bool { return f.NumberOn(cs.pods[p.Key()]) == k.port }) {
+		if slices.ContainsFunc(k.to.pods, func(p identity.Pod) bool { return f.TargetPortOn(cs.pods[p.Key()]) == k.port }) {
 			all = append(all, f)
 		}
 	}
@@ -51,7 +51,7 @@ func (cs *clusterSnapshot) acceptedClients(t *trafficGroup) (all []netip.Prefix)
 			}
 		}
 		for _, family := range families {
-			all = append(all, f.Clients(family)...)
+			all = append(all, f.ClientRanges(family)...)
 		}
 	}
 	return outermost(all)
@@ -110,7 +110,7 @@ func (r *Result) restrictedPorts(s *workload, needed []*trafficGroup, public pub
 			if len(d.SourceRanges) == 0 && !isOpenThroughNodes {
 				ports[t.portText()] = true
 				r.addUndecided("NetworkPolicy %s limits the clients of %s at %s, but a rule for the nodes admits every client that they forward for Service %s; %s",
-					d.Policies[0], s, t.portText(), d.Service, d.Remedy())
+					d.Policies[0], s, t.portText(), d.Service, d.Fix())
 			}
 		}
 	}
@@ -130,10 +130,10 @@ func (r *Result) admitsNodes(d frontend.NodeDependence, t *trafficGroup, needed 
 }
 
 // hasAllNodes reports whether a rule for the networks admits every current and future node in the family of like.
-func (cs *clusterSnapshot) hasAllNodes(networks []netip.Prefix, like netip.Addr) bool {
+func (cs *clusterSnapshot) hasAllNodes(networks []netip.Prefix, familyOf netip.Addr) bool {
 	// A node without an IP in this family matches with its mesh IP, which the rule leaves out with the pod range.
 	isMeshIP := func(a netip.Addr) bool { return supernet.AnyContains(cs.podRange, a) }
-	return slices.Contains(networks, netip.PrefixFrom(like, 0).Masked()) && !slices.ContainsFunc(frontend.NodeSources(cs.Nodes, like), isMeshIP)
+	return slices.Contains(networks, netip.PrefixFrom(familyOf, 0).Masked()) && !slices.ContainsFunc(frontend.NodeSourceIPs(cs.Nodes, familyOf), isMeshIP)
 }
 
 // isAmongClients reports whether a rule for the networks replaces a rule for the client of t.
@@ -226,15 +226,15 @@ func (r *Result) noteNodeDependences(subjects []*workload, added []policy.Policy
 	c.Policies = slices.Concat(c.Policies, added)
 	c.Pods = slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool { return !slices.Contains(subjects, cs.workloadByPod[p.Key()]) })
 	for _, d := range frontend.NodeDependences(c, cs.frontends) {
-		isCutOffByMove := func(t *trafficGroup) bool {
-			isToPort := t.to.workload == cs.workloadByPod[d.Pod.Key()] && t.port == d.NumberOn(d.Pod)
+		isDeniedAfterMove := func(t *trafficGroup) bool {
+			isToPort := t.to.workload == cs.workloadByPod[d.Pod.Key()] && t.port == d.TargetPortOn(d.Pod)
 			isDeniedNow := t.count() > 0 && len(t.samples) == 0 // cannotAllowReason has deleted the samples
 			return isToPort && t.wasForwarded && isDeniedNow
 		}
-		if slices.ContainsFunc(r.allTraffic, isCutOffByMove) {
+		if slices.ContainsFunc(r.allTraffic, isDeniedAfterMove) {
 			r.addUndecided("NetworkPolicy %s %s; if the recorded clients are wanted, generate their rule with --denied", d.Policies[0], d.Effect)
 		} else {
-			r.addNote("NetworkPolicy %s %s; %s", d.Policies[0], d.Effect, d.Remedy())
+			r.addNote("NetworkPolicy %s %s; %s", d.Policies[0], d.Effect, d.Fix())
 		}
 	}
 }

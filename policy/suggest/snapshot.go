@@ -23,21 +23,21 @@ type clusterSnapshot struct {
 	pods              map[identity.PodKey]identity.Pod
 	nodeByAddr        map[netip.Addr]policy.Node // keyed by each of the node's IPs
 	domainsAllowed    map[*workload]bool         // cache of canUseDomains
-	byAddress         bool                       // see Question.ByAddress
+	byAddress         bool                       // see Request.ByAddress
 	partialNamespaces []string
-	nodesAfterMove    []policy.Node   // see withPodsElsewhere
-	nodeCIDRs         []netip.Prefix  // see Question.NodeCIDRs
-	allowsDenied      bool            // see Question.Denied
+	nodesAfterMove    []policy.Node   // see withPodsOnOtherNode
+	nodeCIDRs         []netip.Prefix  // see Request.NodeCIDRs
+	allowsDenied      bool            // see Request.IncludeDenied
 	podRange          []netip.Prefix  // see findPodRange
-	frontends         []frontend.Port // see Question.Frontends
-	hasProxyOnNodes   bool            // see Question.HasProxyOnNodes
-	hasDNSCache       bool            // see Question.HasDNSCache
+	frontends         []frontend.Port // see Request.Frontends
+	hasProxyOnNodes   bool            // see Request.HasProxyOnNodes
+	hasDNSCache       bool            // see Request.HasDNSCache
 	// mayWatchAPI has the pods with a connection to the API server whose end was not recorded.
 	mayWatchAPI       map[identity.PodKey]bool
 	hasSeveralNodes   bool
-	byNamespace       bool                 // see Question.ByNamespace
-	namespacePolicies map[policy.Name]bool // see Question.NamespacePolicies
-	templates         map[Target]Template  // see Question.Templates
+	byNamespace       bool                 // see Request.ByNamespace
+	namespacePolicies map[policy.Name]bool // see Request.NamespacePolicies
+	templates         map[Target]Template  // see Request.Templates
 	wholeNamespaces   map[string]*workload // cache of wholeNamespace
 	estimatedPodRange []netip.Prefix       // the part of podRange that is a guess
 	separateSiblings  []Target             // the serviceNames whose StatefulSets cannot be one workload
@@ -46,46 +46,46 @@ type clusterSnapshot struct {
 	labelsAtStart map[identity.PodKey]map[string]string
 	// current are the cluster's policies. Cluster.Policies lacks those in replaced; see hideNamespacePolicies.
 	current, replaced []policy.Policy
-	// permitting are the policies that must allow a connection for it to get a rule. They are the current policies,
-	// unless openUp has added some.
-	permitting []policy.Policy
+	// limitingPolicies are the policies that must allow a connection for it to get a rule. They are the current policies,
+	// unless permitDenied has added some.
+	limitingPolicies []policy.Policy
 }
 
-func newClusterSnapshot(q Question) *clusterSnapshot {
+func newClusterSnapshot(req Request) *clusterSnapshot {
 	w := &clusterSnapshot{
-		Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{},
-		domainsAllowed: map[*workload]bool{}, byAddress: q.ByAddress, partialNamespaces: q.PartialNamespaces,
-		nodeCIDRs: q.NodeCIDRs, permitting: slices.Clone(q.Cluster.Policies), nodesAfterMove: withPodsElsewhere(q.Cluster.Nodes),
-		frontends: q.Frontends, hasProxyOnNodes: q.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(q), mayWatchAPI: map[identity.PodKey]bool{},
-		byNamespace: q.ByNamespace, namespacePolicies: q.NamespacePolicies, templates: q.Templates, wholeNamespaces: map[string]*workload{},
-		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: q.Denied, current: q.Cluster.Policies, hasDNSCache: q.HasDNSCache,
+		Cluster: req.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{},
+		domainsAllowed: map[*workload]bool{}, byAddress: req.ByAddress, partialNamespaces: req.PartialNamespaces,
+		nodeCIDRs: req.NodeCIDRs, limitingPolicies: slices.Clone(req.Cluster.Policies), nodesAfterMove: withPodsOnOtherNode(req.Cluster.Nodes),
+		frontends: req.Frontends, hasProxyOnNodes: req.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(req), mayWatchAPI: map[identity.PodKey]bool{},
+		byNamespace: req.ByNamespace, namespacePolicies: req.NamespacePolicies, templates: req.Templates, wholeNamespaces: map[string]*workload{},
+		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: req.IncludeDenied, current: req.Cluster.Policies, hasDNSCache: req.HasDNSCache,
 	}
-	for _, n := range q.Cluster.Nodes {
-		for _, a := range n.All() {
+	for _, n := range req.Cluster.Nodes {
+		for _, a := range n.AllIPs() {
 			w.nodeByAddr[a] = n
 		}
 	}
-	for _, p := range q.Cluster.Pods {
+	for _, p := range req.Cluster.Pods {
 		w.pods[p.Key()] = p
 	}
-	for _, r := range q.Records {
-		if r.Destination.APIServer && r.Ending == nil && r.Summary == nil {
+	for _, r := range req.Records {
+		if r.Destination.APIServer && r.FinalStats == nil && r.Summary == nil {
 			w.mayWatchAPI[podKeyOf(r.Source)] = true
 		}
-		for _, party := range []flow.Party{r.Source, r.Destination} {
-			if party.Who == nil || party.Pod == "" {
+		for _, recordedEndpoint := range []flow.Endpoint{r.Source, r.Destination} {
+			if recordedEndpoint.Owner == nil || recordedEndpoint.Pod == "" {
 				continue
 			}
-			p := identity.Pod{Namespace: party.Namespace, Name: party.Pod, Labels: party.Labels}
+			p := identity.Pod{Namespace: recordedEndpoint.Namespace, Name: recordedEndpoint.Pod, Labels: recordedEndpoint.Labels}
 			if _, known := w.pods[p.Key()]; !known && w.hasNamespace(p.Namespace) {
-				p.Labels = w.withOmittedLabels(party)
+				p.Labels = w.withOmittedLabels(recordedEndpoint)
 				w.pods[p.Key()] = p
 			}
-			w.addRecordedPorts(party, r.Protocol)
+			w.addRecordedPorts(recordedEndpoint, r.Protocol)
 		}
 	}
 	byNamespace, isLive := map[string][]identity.Pod{}, map[identity.PodKey]bool{}
-	for _, p := range q.Cluster.Pods {
+	for _, p := range req.Cluster.Pods {
 		isLive[p.Key()] = true
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(w.pods), comparePods) {
@@ -147,7 +147,7 @@ func (cs *clusterSnapshot) copyPortsToDeletedPods(wl *workload, isLive map[ident
 type flowSample struct {
 	pods []identity.Pod
 	policy.Flow
-	dnsAnswers []policy.Answer
+	dnsAnswers []policy.DNSAnswer
 	apiServer  []netip.AddrPort // the endpoints that the record marks as the API server
 }
 
@@ -156,7 +156,7 @@ func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Ver
 	c := cs.Cluster
 	c.Pods = s.pods
 	c.Policies = with
-	c.Answers = slices.Concat(cs.Answers, s.dnsAnswers)
+	c.DNSAnswers = slices.Concat(cs.DNSAnswers, s.dnsAnswers)
 	c.APIServer = slices.Concat(cs.APIServer, s.apiServer)
 	return policy.Decide(c, s.Flow)
 }
@@ -203,7 +203,7 @@ func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 			for _, peer := range rule.Peers {
 				for _, domain := range peer.Domains {
 					with := s
-					with.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: exampleDomainName(domain), Address: s.Destination}}
+					with.dnsAnswers = []policy.DNSAnswer{{Pod: s.pods[0].Key(), Name: exampleDomainName(domain), Address: s.Destination}}
 					if cs.decide(with, cs.Policies).Allowed {
 						return with
 					}
@@ -225,7 +225,7 @@ func exampleDomainName(d policy.Domain) policy.Domain {
 // isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
 func (cs *clusterSnapshot) isolatingPolicies(wl *workload, d policy.Direction) (names []string) {
 	for _, p := range cs.Policies {
-		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == wl.namespace && cs.selectsAnyPod(p.Subject, wl) {
+		if p.Tier == policy.NetworkPolicy && p.RulesFor(d) != nil && p.Namespace == wl.namespace && cs.selectsAnyPod(p.Subject, wl) {
 			names = append(names, p.Key().String())
 		}
 	}

@@ -87,16 +87,16 @@ func (cs *clusterSnapshot) labelsOfSiblings(pods []identity.Pod, policies []poli
 		}
 		shared := commonStableLabels(sets)
 		selector := labels.SelectorFromSet(shared)
-		isStranger := func(p identity.Pod) bool {
+		isUnrelatedPod := func(p identity.Pod) bool {
 			name := workloadName(p)
 			isSibling := slices.ContainsFunc(sets, func(set identity.Pod) bool { return set.Name == name })
 			return !isSibling && selector.Matches(labels.Set(p.Labels))
 		}
 		selectsOnlySome := func(p policy.Policy) bool {
-			others := len(unmatched(sets, p.Subject))
+			others := len(nonMatchingPods(sets, p.Subject))
 			return others > 0 && others < len(sets)
 		}
-		if len(shared) == 0 || slices.ContainsFunc(pods, isStranger) || slices.ContainsFunc(policies, selectsOnlySome) {
+		if len(shared) == 0 || slices.ContainsFunc(pods, isUnrelatedPod) || slices.ContainsFunc(policies, selectsOnlySome) {
 			cs.separateSiblings = append(cs.separateSiblings, Target{namespace, key.service})
 			continue
 		}

@@ -13,18 +13,18 @@ import (
 // hideNamespacePolicies finds the policies that the result replaces, and removes them from the snapshot, so that the
 // workloads get rules of their own. cs.permitting keeps them, so what they deny stays denied. A namespace keeps its
 // policies if none of its traffic gets a rule.
-func (r *Result) hideNamespacePolicies(q Question) {
+func (r *Result) hideNamespacePolicies(req Request) {
 	cs, hasTraffic := r.snapshot, map[string]bool{}
 	for _, t := range r.allowedTraffic {
-		for _, d := range q.Directions {
+		for _, d := range req.Directions {
 			if w := t.subject(d).workload; w != nil {
 				hasTraffic[w.namespace] = true
 			}
 		}
 	}
 	cs.Policies = slices.DeleteFunc(slices.Clone(cs.Policies), func(p policy.Policy) bool {
-		isTarget := cs.namespacePolicies[p.Key()] && slices.Contains(q.Targets, Target{Namespace: p.Namespace})
-		hasOtherDirection := len(q.Directions) == 1 && p.In(policy.Ingress+policy.Egress-q.Directions[0]) != nil
+		isTarget := cs.namespacePolicies[p.Key()] && slices.Contains(req.Targets, Target{Namespace: p.Namespace})
+		hasOtherDirection := len(req.Directions) == 1 && p.RulesFor(policy.Ingress+policy.Egress-req.Directions[0]) != nil
 		switch {
 		case !isTarget, hasOtherDirection:
 			return false
@@ -43,26 +43,26 @@ func (r *Result) hideNamespacePolicies(q Question) {
 // selectsWholeWorkload reports whether a workload can take over the rules of p without giving them to further pods.
 func (cs *clusterSnapshot) selectsWholeWorkload(p policy.Policy) bool {
 	return slices.ContainsFunc(cs.workloads, func(w *workload) bool {
-		return w.namespace == p.Namespace && len(unmatched(cs.withAllLabels(w.pods), p.Subject)) == 0
+		return w.namespace == p.Namespace && len(nonMatchingPods(cs.withAllLabels(w.pods), p.Subject)) == 0
 	})
 }
 
 // isExternalPolicy reports whether a policy by namespace is a result of addExternalPolicy. Its rules are for one
 // workload already, and users edit their networks, so the workload's policy gets a copy of them.
 func isExternalPolicy(p policy.Policy) bool {
-	return p.Egress == nil && !p.Subject.Empty() && !slices.ContainsFunc(*p.Ingress, isInsideRule)
+	return p.Egress == nil && !p.Subject.Empty() && !slices.ContainsFunc(*p.Ingress, isSameNamespaceRule)
 }
 
-func isInsideRule(r policy.Rule) bool {
+func isSameNamespaceRule(r policy.Rule) bool {
 	return slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.OwnNamespace && p.Pods.Empty() })
 }
 
-// keptRules returns the ingress rules that a workload takes over from its replaced policies.
-func (cs *clusterSnapshot) keptRules(w *workload) (rules []rule) {
+// inheritedRules returns the ingress rules that a workload takes over from its replaced policies.
+func (cs *clusterSnapshot) inheritedRules(w *workload) (rules []rule) {
 	for _, p := range cs.replaced {
 		if p.Namespace == w.namespace && isExternalPolicy(p) && cs.selectsAnyPod(p.Subject, w) {
 			for _, kept := range *p.Ingress {
-				rules = append(rules, widened(kept, "the clients that "+p.Name+" admits, which are not narrowed further"))
+				rules = append(rules, widenedRule(kept, "the clients that "+p.Name+" admits, which are not narrowed further"))
 			}
 		}
 	}
@@ -72,13 +72,13 @@ func (cs *clusterSnapshot) keptRules(w *workload) (rules []rule) {
 // isTightened reports whether a workload loses a policy by namespace in direction d.
 func (cs *clusterSnapshot) isTightened(w *workload, d policy.Direction) bool {
 	return slices.ContainsFunc(cs.replaced, func(p policy.Policy) bool {
-		return p.Namespace == w.namespace && p.In(d) != nil && cs.selectsAnyPod(p.Subject, w)
+		return p.Namespace == w.namespace && p.RulesFor(d) != nil && cs.selectsAnyPod(p.Subject, w)
 	})
 }
 
-// addDefaultDenials overwrites each replaced policy with a default deny. Deleting a policy instead would take a second
+// addDefaultDenyPolicies overwrites each replaced policy with a default deny. Deleting a policy instead would take a second
 // command, and deleting it first would cause an outage. The denials must come last, because kubectl applies in order.
-func (r *Result) addDefaultDenials() {
+func (r *Result) addDefaultDenyPolicies() {
 	var names []string
 	for _, old := range r.snapshot.replaced {
 		deny := policy.Policy{Namespace: old.Namespace, Name: old.Name, Subject: labels.Everything()}
@@ -94,7 +94,7 @@ func (r *Result) addDefaultDenials() {
 			r.noteUnusedRules(old, policy.Egress)
 		}
 		r.snapshot.Policies = slices.DeleteFunc(r.snapshot.Policies, func(p policy.Policy) bool { return p.Key() == old.Key() })
-		r.Policies = append(r.Policies, Policy{Policy: deny, For: "a default deny that replaces the policy by namespace"})
+		r.Policies = append(r.Policies, Policy{Policy: deny, Description: "a default deny that replaces the policy by namespace"})
 		names = append(names, old.Key().String())
 	}
 	if len(names) > 0 {
@@ -116,9 +116,9 @@ func (r *Result) noteUnusedRules(old policy.Policy, d policy.Direction) {
 			return w != nil && w.namespace == old.Namespace && !alone.needsRule(t, d)
 		})
 	}
-	for i, whole := range *old.In(d) {
-		if isInsideRule(whole) && len(whole.Peers) == 1 || slices.Equal(whole.Ports, dnsPorts()) {
-			continue // see basicRules
+	for i, whole := range *old.RulesFor(d) {
+		if isSameNamespaceRule(whole) && len(whole.Peers) == 1 || slices.Equal(whole.Ports, dnsPorts()) {
+			continue // see baseRules
 		}
 		var parts []policy.Rule
 		for peer := range slices.Chunk(whole.Peers, 1) {
@@ -135,10 +135,10 @@ func (r *Result) noteUnusedRules(old policy.Policy, d policy.Direction) {
 
 // noteAuditedPolicies warns of each policy in audit mode that, once enforced, would overlap with the result. The
 // remains of a trial do not count.
-func (r *Result) noteAuditedPolicies(q Question) {
+func (r *Result) noteAuditedPolicies(req Request) {
 	for _, p := range r.snapshot.Audited {
-		isOfOtherKind := r.snapshot.namespacePolicies[p.Key()] != q.ByNamespace
-		if isOfOtherKind && !p.OnTrial && slices.Contains(q.Targets, Target{Namespace: p.Namespace}) {
+		isOfOtherKind := r.snapshot.namespacePolicies[p.Key()] != req.ByNamespace
+		if isOfOtherKind && !p.OnTrial && slices.Contains(req.Targets, Target{Namespace: p.Namespace}) {
 			r.addNote("%s is in audit mode, and was ignored; a policy by namespace undoes any stricter policy for the same pods, so enforce or delete it, and run this again", p.Key())
 		}
 	}

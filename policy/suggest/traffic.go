@@ -88,24 +88,24 @@ type trafficGroup struct {
 	viaService        bool
 	viaWebhookService bool
 	deniedByPeer      bool // a denial at ingress comes from the client's history
-	// besideDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably belong
+	// sharesPortWithDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably belong
 	// to the domain, and their neighbors to other customers of its provider.
-	besideDomain         bool
-	allowed, denied      [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
-	denialReason         string    // reason of the last denial
-	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
-	mayBeOutsideHost     bool      // that endpoint is in a pod range that may be too wide
-	recordedDomain       string    // a name that the source resolved to the destination, even if the rule cannot use it
-	domainExpired        bool      // a connection started after the DNS answer for recordedDomain had expired
-	maxDuration          time.Duration
-	answered, unanswered bool // whether at least one connection got a reply, and whether at least one got no reply
+	sharesPortWithDomain  bool
+	allowed, denied       [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
+	denialReason          string    // reason of the last denial
+	unattributedReason    string    // why an endpoint matches no workload, node or external host; usually ""
+	mayBeOutsideHost      bool      // that endpoint is in a pod range that may be too wide
+	recordedDomain        string    // a name that the source resolved to the destination, even if the rule cannot use it
+	domainExpired         bool      // a connection started after the DNS answer for recordedDomain had expired
+	maxDuration           time.Duration
+	gotReply, missedReply bool // whether at least one connection got a reply, and whether at least one got no reply
 	// longLived is set for a connection that is still open. The traffic history also sets it, and the other flags: see
 	// flow.Summary.
 	longLived, repeated, recent, scan bool
 	isRecorded                        bool   // false if other connections only imply these
 	isDeclared                        bool   // the connections are made up from the ports that a StatefulSet declares
 	needsPortNumber                   bool   // the rule is for a namespace, in which a port's name has a different number on each pod
-	doubt                             string // why a single connection gets a rule; usually ""
+	oneOffException                   string // why a single connection gets a rule; usually ""
 }
 
 // sampleKey identifies a connection's endpoints by both pod and IP, because a pod can get a new IP and an IP can be
@@ -130,7 +130,7 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 		}
 	}
 	all := map[trafficKey]*trafficGroup{}
-	for r := range flow.Once(records) {
+	for r := range flow.Deduplicate(records) {
 		from, to := podKeyOf(r.Source), podKeyOf(r.Destination)
 		if from == to && from.Name != "" {
 			continue // a pod can always reach itself
@@ -146,7 +146,7 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 		}
 		wasAllowed, samples := r.Verdict == flow.Allowed, t.samples
 		if !wasAllowed && cs.allowsDenied {
-			r.Verdict, r.Ending = flow.Allowed, &flow.Ending{Answered: true}
+			r.Verdict, r.FinalStats = flow.Allowed, &flow.FinalStats{Answered: true}
 		} else if !wasAllowed {
 			samples = t.deniedSamples
 		}
@@ -165,8 +165,8 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 	})
 }
 
-func podKeyOf(p flow.Party) identity.PodKey {
-	if p.Who == nil || p.Pod == "" {
+func podKeyOf(p flow.Endpoint) identity.PodKey {
+	if p.Owner == nil || p.Pod == "" {
 		return identity.PodKey{}
 	}
 	return identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
@@ -174,7 +174,7 @@ func podKeyOf(p flow.Party) identity.PodKey {
 
 // endpointOf converts an endpoint of a flow record to the form that a rule would match. A node has several IPs, so for
 // a node it chooses the IP that the policy evaluator compares with ipBlocks.
-func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint {
+func (cs *clusterSnapshot) endpointOf(p flow.Endpoint, at policy.Direction) endpoint {
 	if wl := cs.workloadByPod[podKeyOf(p)]; wl != nil {
 		return endpoint{workload: wl}
 	}
@@ -186,20 +186,20 @@ func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoin
 		return endpoint{apiServer: true}
 	case p.Summary != nil && p.Summary.Name != "" && !p.Summary.CIDRs[0].IsSingleIP():
 		return endpoint{address: p.Address, network: p.Summary.CIDRs[0]}
-	case !isNode && p.Who != nil && p.Pod == "":
+	case !isNode && p.Owner != nil && p.Pod == "":
 		return endpoint{address: p.Address, node: p.Node} // the user may not read the Nodes, or the node was deleted
 	case !isNode:
 		return endpoint{address: p.Address}
 	}
 	ofFamily := func(a netip.Addr) bool { return a.Is4() == p.Address.Is4() }
-	if slices.Contains(n.Mesh, p.Address) || at == policy.Egress && slices.ContainsFunc(n.Mesh, ofFamily) {
-		return endpoint{address: n.Behind(p.Address, policy.Accept), node: n.Name}
+	if slices.Contains(n.MeshIPs, p.Address) || at == policy.Egress && slices.ContainsFunc(n.MeshIPs, ofFamily) {
+		return endpoint{address: n.NodeIPForMeshIP(p.Address, policy.Accept), node: n.Name}
 	}
 	return endpoint{address: p.Address, node: n.Name}
 }
 
 // attributionProblem returns why p cannot be attributed to a workload, a node or an external host, or "".
-func (cs *clusterSnapshot) attributionProblem(p flow.Party) string {
+func (cs *clusterSnapshot) attributionProblem(p flow.Endpoint) string {
 	key := podKeyOf(p)
 	if p.Summary != nil && p.Summary.Unidentified {
 		return "the peer was a pod that its node did not know"
@@ -217,15 +217,15 @@ func (cs *clusterSnapshot) attributionProblem(p flow.Party) string {
 // input.
 func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 	at, count := policy.Ingress, max(r.Count, 1)
-	if r.End == flow.Egress {
+	if r.Direction == flow.Egress {
 		at = policy.Egress
 	}
-	t.isRecorded = t.isRecorded || !r.Implied
+	t.isRecorded = t.isRecorded || !r.Derived
 	t.scan = t.scan || r.Summary != nil && r.Summary.Scan
 	if r.Verdict == flow.Denied {
 		t.denied[at] += count
-		t.deniedByPeer = t.deniedByPeer || r.Heard && r.Summary != nil
-		if r.Why != nil {
+		t.deniedByPeer = t.deniedByPeer || r.FromNotice && r.Summary != nil
+		if r.Decision != nil {
 			t.denialReason = r.Reason
 		}
 		return
@@ -235,17 +235,17 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 	t.wasForwarded = t.wasForwarded || r.ViaNode.IsValid()
 	t.viaWebhookService = t.viaWebhookService || strings.Contains(r.ServiceName, "webhook")
 	t.recordedDomain, t.domainExpired = cmp.Or(t.recordedDomain, r.Destination.Domain), t.domainExpired || r.Destination.DomainExpired
-	lasted := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open
-	if r.Ending != nil {
-		lasted = r.Duration
-		t.answered, t.unanswered = t.answered || r.Answered, t.unanswered || !r.Answered
+	duration := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open
+	if r.FinalStats != nil {
+		duration = r.Duration
+		t.gotReply, t.missedReply = t.gotReply || r.Answered, t.missedReply || !r.Answered
 	}
 	t.longLived = t.longLived || r.IsLongLived()
 	if r.Summary != nil {
 		t.repeated, t.recent = t.repeated || r.Summary.Repeated, t.recent || r.Summary.Recent
 		return
 	}
-	t.maxDuration = max(t.maxDuration, lasted)
+	t.maxDuration = max(t.maxDuration, duration)
 }
 
 // newSample converts a record to the input of policy.Decide.
@@ -254,20 +254,20 @@ func (cs *clusterSnapshot) newSample(r flow.Record) flowSample {
 		Source: r.Source.Address, Destination: r.Destination.Address, Protocol: protocolOf(r.Protocol), Port: r.Destination.Port,
 		Hairpin: r.Service.IsValid(),
 	}}
-	for _, p := range []flow.Party{r.Source, r.Destination} {
+	for _, p := range []flow.Endpoint{r.Source, r.Destination} {
 		if pod, known := cs.pods[podKeyOf(p)]; known {
 			pod.Addresses = []netip.Addr{p.Address}
 			s.pods = append(s.pods, pod)
 		}
 	}
-	for _, p := range []flow.Party{r.Source, r.Destination} {
+	for _, p := range []flow.Endpoint{r.Source, r.Destination} {
 		if p.APIServer {
 			s.apiServer = append(s.apiServer, netip.AddrPortFrom(p.Address, p.Port))
 		}
 	}
 	for _, name := range r.Destination.Domains() {
 		if !r.Destination.DomainExpired && len(s.pods) > 0 {
-			s.dnsAnswers = append(s.dnsAnswers, policy.Answer{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination})
+			s.dnsAnswers = append(s.dnsAnswers, policy.DNSAnswer{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination})
 		}
 	}
 	return s

@@ -179,7 +179,7 @@ func workloadName(p identity.Pod) string {
 		name, _, _ := strings.Cut(p.Name, " ")
 		return name
 	}
-	name := flow.Workload(p.Name, p.Labels)
+	name := flow.InferWorkload(p.Name, p.Labels)
 	if job, ok := strings.CutPrefix(name, "Job/"); ok && cronJobSuffix.MatchString(job) {
 		return "CronJob/" + cronJobSuffix.ReplaceAllString(job, "")
 	}
@@ -260,7 +260,7 @@ func commonStableLabels(pods []identity.Pod) map[string]string {
 	for _, p := range pods {
 		if shared == nil {
 			shared = identity.WorkloadLabels(p.Labels)
-			maps.DeleteFunc(shared, func(k, v string) bool { return isVolatileLabel(k) || namesRelease(k, v) })
+			maps.DeleteFunc(shared, func(k, v string) bool { return isVolatileLabel(k) || isRolloutLabel(k, v) })
 			maps.DeleteFunc(shared, func(k, _ string) bool { return isServiceLBInstanceLabel(p.Labels, k) })
 		}
 		maps.DeleteFunc(shared, func(k, v string) bool { return p.Labels[k] != v })
@@ -279,9 +279,9 @@ func isVolatileLabel(key string) bool {
 		func(word string) bool { return strings.Contains(name, word) })
 }
 
-// namesRelease reports whether a label tells the releases of a blue-green or canary deployment apart. A selector
+// isRolloutLabel reports whether a label tells the releases of a blue-green or canary deployment apart. A selector
 // omits such a label, because the next release has another value.
-func namesRelease(key, value string) bool {
+func isRolloutLabel(key, value string) bool {
 	return slices.Contains([]string{"blue", "green", "canary", "stable"}, value) && !slices.Contains(applicationLabels(), key)
 }
 

@@ -8,23 +8,23 @@ import (
 
 // addWorkloadPolicies adds a NetworkPolicy for each subject that needs one and has a label that a policy could select.
 func (r *Result) addWorkloadPolicies(subjects []*workload, directions []policy.Direction) {
-	var silent []string
+	var withoutTraffic []string
 	for _, s := range subjects {
 		members := r.memberTraffic(s)
 		hasTraffic := slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool { return t.from.workload == s || t.to.workload == s })
 		isTightened := slices.ContainsFunc(directions, func(d policy.Direction) bool { return r.snapshot.isTightened(s, d) })
-		needsRulesAnyway := len(members) > 0 || len(r.snapshot.keptRules(s)) > 0 || s.isClusterDNS()
+		needsRulesAnyway := len(members) > 0 || len(r.snapshot.inheritedRules(s)) > 0 || s.isClusterDNS()
 		switch {
 		case !hasTraffic && !(isTightened && needsRulesAnyway):
-			silent = append(silent, s.String())
+			withoutTraffic = append(withoutTraffic, s.String())
 		case s.selector == nil:
 			r.addNote("%s has no label that a policy could select: add one, such as app", s)
 		default:
 			r.addWorkloadPolicy(s, directions, members)
 		}
 	}
-	if len(silent) > 0 {
-		r.addNote("no traffic was recorded for %s, for which no policy is suggested", joinNames(silent))
+	if len(withoutTraffic) > 0 {
+		r.addNote("no traffic was recorded for %s, for which no policy is suggested", joinNames(withoutTraffic))
 	}
 }
 
@@ -32,10 +32,10 @@ func (r *Result) addWorkloadPolicies(subjects []*workload, directions []policy.D
 // result of memberTraffic.
 func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, members []*trafficGroup) {
 	cs := r.snapshot
-	p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: s.selector}, For: s.describe()}
+	p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: s.selector}, Description: s.describe()}
 	r.noteUnknownMembers(s, directions)
 	if !s.isRunning {
-		p.For += ", which has no running pod"
+		p.Description += ", which has no running pod"
 	}
 	for _, d := range directions {
 		isIsolated := len(cs.isolatingPolicies(s, d)) > 0
@@ -45,7 +45,7 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 		unrecorded := slices.DeleteFunc(slices.Clone(members), func(t *trafficGroup) bool { return !cs.needsRule(t, d) })
 		rules := r.rulesFor(s, d, append(r.neededTraffic([]*workload{s}, d), unrecorded...))
 		if d == policy.Ingress {
-			rules = append(rules, cs.keptRules(s)...)
+			rules = append(rules, cs.inheritedRules(s)...)
 		}
 		if isIsolated && !cs.isTightened(s, d) {
 			r.noteIsolated(s, d)
@@ -56,7 +56,7 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 			rules = slices.Insert(rules, 0, dns)
 		}
 		if len(rules) == 0 {
-			p.For += "\nNo recorded " + d.String() + " traffic needs a rule."
+			p.Description += "\nNo recorded " + d.String() + " traffic needs a rule."
 		}
 		r.setRules(&p, d, rules)
 	}
@@ -73,7 +73,7 @@ func (r *Result) noteIsolated(w *workload, d policy.Direction) {
 }
 
 // noteIsolatedWorkloads adds one note for all such workloads, so that it does not bury the others during an outage.
-func (r *Result) noteIsolatedWorkloads(q Question) {
+func (r *Result) noteIsolatedWorkloads(req Request) {
 	var names []string
 	for _, w := range r.isolated {
 		names = append(names, w.String())
@@ -81,9 +81,9 @@ func (r *Result) noteIsolatedWorkloads(q Question) {
 	if len(names) > 0 {
 		r.addNote("current policies already isolate %s: traffic that they allow remains allowed", joinNames(names))
 	}
-	for _, t := range q.Targets {
-		isInTheWay := func(p policy.Policy) bool { return p.Namespace == t.Namespace && r.snapshot.namespacePolicies[p.Key()] }
-		if t.Workload != "" && !q.Denied && slices.ContainsFunc(r.snapshot.Policies, isInTheWay) {
+	for _, t := range req.Targets {
+		isNamespacePolicy := func(p policy.Policy) bool { return p.Namespace == t.Namespace && r.snapshot.namespacePolicies[p.Key()] }
+		if t.Workload != "" && !req.IncludeDenied && slices.ContainsFunc(r.snapshot.Policies, isNamespacePolicy) {
 			r.addNote("%s has a policy by namespace, which only the policies for all of its workloads replace: name the namespace instead", t.Namespace)
 		}
 	}

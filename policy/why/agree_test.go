@@ -21,20 +21,20 @@ func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 	for s := range testscale.Seeds(t, 60) {
 		r := random.New(s)
 		c := random.Cluster(r)
-		c.Answers = nil
-		all, local := sim.Compile(c), map[string]*sim.Paths{}
+		c.DNSAnswers = nil
+		all, local := sim.Compile(c), map[string]*sim.Simulator{}
 		for _, n := range c.Nodes {
 			network := compile.Network{Node: n.Name, Nodes: c.Nodes}
-			local[n.Name] = sim.Local(network, sim.Input(c, n.Name).Attachments, sim.Whole(all.Ruleset(n.Name)))
+			local[n.Name] = sim.ForNode(network, sim.Input(c, n.Name).Attachments, sim.MemoryTable(all.Ruleset(n.Name)))
 		}
-		w := World{Cluster: c}
+		w := Snapshot{Cluster: c}
 		for _, p := range c.Pods {
 			w.Pods = append(w.Pods, Pod{PodKey: p.Key(), Labels: p.Labels, Addresses: p.Addresses, Ready: true})
 		}
 		for range 40 {
 			f := random.Flow(r, c)
-			j := w.choosePath(Journey{}, []connectionPath{{from: w.endpointAt(f.Source), to: w.endpointAt(f.Destination), egressFlow: f, ingressFlow: f}})
-			for _, end := range []*endpoint{&j.path.from, &j.path.to} {
+			trace := w.choosePath(Trace{}, []connectionPath{{from: w.endpointAt(f.Source), to: w.endpointAt(f.Destination), egressFlow: f, ingressFlow: f}})
+			for _, end := range []*endpoint{&trace.path.from, &trace.path.to} {
 				i := slices.IndexFunc(c.Nodes, func(n policy.Node) bool {
 					return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(end.address) })
 				})
@@ -42,16 +42,16 @@ func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 					end.node = c.Nodes[i].Name
 				}
 			}
-			var answers []Answer
-			for _, a := range j.Asks() {
+			var responses []Response
+			for _, a := range trace.Requests() {
 				requests++
-				passes, by, err := local[a.Node].Passes(f)
+				passes, by, err := local[a.Node].IsDelivered(f)
 				if err != nil {
 					t.Fatal(err)
 				}
-				answers = append(answers, Answer{Passage: &agentapi.Passage{Passes: passes, DroppedBy: by}})
+				responses = append(responses, Response{NodeTrace: &agentapi.NodeTrace{Accepted: passes, DroppedBy: by}})
 			}
-			for _, station := range j.Arrive(answers, time.Time{}).Stations {
+			for _, station := range trace.Complete(responses, time.Time{}).Hops {
 				if station.Kernel != nil && station.Kernel.Differs {
 					t.Fatalf("seed %d: %v: hop %+v reports a differing kernel verdict %+v\n%s", s, f, station, *station.Kernel, random.Describe(c))
 				}

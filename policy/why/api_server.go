@@ -25,24 +25,24 @@ func (t Target) IsAPIServer() bool {
 }
 
 // IsFromAPIServer reports whether the question named the API server as the source.
-func (j Journey) IsFromAPIServer() bool { return j.query.From.IsAPIServer() }
+func (trace Trace) IsFromAPIServer() bool { return trace.query.From.IsAPIServer() }
 
 // withAPIService adds the Service default/kubernetes, for a user who may not read it. Its backends are the cluster's
 // API server endpoints, which may be placeholders. Its ClusterIP is unknown.
-func (w World) withAPIService() World {
+func (w Snapshot) withAPIService() Snapshot {
 	s := Service{
 		PodKey: identity.PodKey{Namespace: apiServiceNamespace, Name: apiServiceName},
 		Ports:  []ServicePort{{Name: "https", Protocol: identity.TCP, Number: policy.APIServicePort}},
 	}
 	for _, e := range w.Cluster.APIServer {
-		s.Backends = append(s.Backends, Backend{Port: "https", Address: e.Addr(), Number: e.Port(), Ready: true})
+		s.Backends = append(s.Backends, Backend{PortName: "https", Address: e.Addr(), Number: e.Port(), Ready: true})
 	}
 	w.Services = append(slices.Clip(w.Services), s)
 	return w
 }
 
 // apiServerEndpoints returns the endpoints from which the API server connects to webhooks.
-func (w World) apiServerEndpoints() (all []endpoint) {
+func (w Snapshot) apiServerEndpoints() (all []endpoint) {
 	for _, e := range w.Cluster.APIServer {
 		server := w.endpointAt(e.Addr())
 		server.isAPIServer = true
@@ -77,16 +77,16 @@ func (c *connectionPath) dependsOnUnknownAPIServer(d policy.Decision, f policy.F
 		return d.Direction == policy.Egress && assumed.Egress.Allowed || d.Direction == policy.Ingress && assumed.Ingress.Allowed
 	}
 	mayMatch := func(p policy.Peer) bool { return p.Block != nil || p.APIServer && d.Direction == policy.Egress }
-	return slices.ContainsFunc(policy.Isolating(c.cluster, f, d.Direction, policy.NetworkPolicy), func(p policy.Policy) bool {
-		return slices.ContainsFunc(*p.In(d.Direction), func(r policy.Rule) bool { return r.AllPeers || slices.ContainsFunc(r.Peers, mayMatch) })
+	return slices.ContainsFunc(policy.ApplicablePolicies(c.cluster, f, d.Direction, policy.NetworkPolicy), func(p policy.Policy) bool {
+		return slices.ContainsFunc(*p.RulesFor(d.Direction), func(r policy.Rule) bool { return r.AllPeers || slices.ContainsFunc(r.Peers, mayMatch) })
 	})
 }
 
 // peerIsAPIServer reports whether the peer kith.network/peer=api-server should be suggested for f in direction d. At
 // ingress that is so only if the user asked about the API server, because other processes share its node's IPs.
-func (j Journey) peerIsAPIServer(d policy.Direction, f policy.Flow) bool {
+func (trace Trace) peerIsAPIServer(d policy.Direction, f policy.Flow) bool {
 	if d == policy.Egress {
-		return j.path.cluster.IsToAPIServer(f)
+		return trace.path.cluster.IsToAPIServer(f)
 	}
-	return j.IsFromAPIServer()
+	return trace.IsFromAPIServer()
 }

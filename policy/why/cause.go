@@ -11,11 +11,11 @@ import (
 
 // overallVerdict returns the verdict of a whole trace, with the kind of the deciding hop and its cause. The deciding
 // hop is the first hop that stops the connection, or else the first Unclear hop that has a cause.
-func overallVerdict(all []Station) (v Verdict, at Kind, cause string) {
-	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Stops }); i >= 0 {
-		return Stops, all[i].Kind, cmp.Or(all[i].cause, all[i].Says)
+func overallVerdict(all []Hop) (v Verdict, at HopKind, cause string) {
+	if i := slices.IndexFunc(all, func(s Hop) bool { return s.Verdict == Blocked }); i >= 0 {
+		return Blocked, all[i].Kind, cmp.Or(all[i].cause, all[i].Summary)
 	}
-	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Unclear && s.cause != "" }); i >= 0 {
+	if i := slices.IndexFunc(all, func(s Hop) bool { return s.Verdict == Unclear && s.cause != "" }); i >= 0 {
 		return Unclear, all[i].Kind, all[i].cause
 	}
 	return Passes, "", ""
@@ -26,9 +26,9 @@ const maxRecentFlows = 4
 
 // recentFlows returns the newest flow records of this connection from all agents. It skips records of pods that
 // previously had one of the IPs.
-func (c *connectionPath) recentFlows(answers []Answer) []flow.Record {
+func (c *connectionPath) recentFlows(responses []Response) []flow.Record {
 	var all []flow.Record
-	for _, a := range answers {
+	for _, a := range responses {
 		for _, r := range a.Flows {
 			if r.Lost == 0 && c.from.matchesRecord(r.Source) && c.to.matchesRecord(r.Destination) {
 				all = append(all, r)
@@ -41,8 +41,8 @@ func (c *connectionPath) recentFlows(answers []Answer) []flow.Record {
 
 // matchesRecord reports whether an endpoint in a flow record could be e. It returns false only if the record names a
 // different pod, which had e's IP earlier.
-func (e endpoint) matchesRecord(recorded flow.Party) bool {
-	if e.pod == nil || recorded.Who == nil || recorded.Pod == "" {
+func (e endpoint) matchesRecord(recorded flow.Endpoint) bool {
+	if e.pod == nil || recorded.Owner == nil || recorded.Pod == "" {
 		return true
 	}
 	return recorded.Pod == e.pod.Name && recorded.Namespace == e.pod.Namespace
@@ -50,7 +50,7 @@ func (e endpoint) matchesRecord(recorded flow.Party) bool {
 
 // relevantProblems returns the problems in a node's report that mention the source or destination pod. If the kernel's
 // verdict differs from the policies, it returns all of them.
-func (c *connectionPath) relevantProblems(r *agentapi.Report, k *Kernel) []string {
+func (c *connectionPath) relevantProblems(r *agentapi.Report, k *KernelVerdict) []string {
 	if r == nil {
 		return nil
 	}

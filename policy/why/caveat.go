@@ -14,10 +14,10 @@ func (c *connectionPath) policyCaveats(f policy.Flow, d policy.Decision) (notes 
 	if d.Direction == policy.Egress {
 		subject = f.Source
 	}
-	names := append(c.cluster.Isolating(subject, d.Direction), d.Policy)
+	names := append(c.cluster.IsolatingPolicies(subject, d.Direction), d.Policy)
 	for _, p := range c.cluster.Policies {
-		if !p.Term.Until.IsZero() && slices.Contains(names, p.Key()) {
-			notes = append(notes, p.Key().String()+" is enforced until "+p.Term.Until.Format(time.RFC3339))
+		if !p.Window.Until.IsZero() && slices.Contains(names, p.Key()) {
+			notes = append(notes, p.Key().String()+" is enforced until "+p.Window.Until.Format(time.RFC3339))
 		}
 		if why := c.invalidPolicies[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
 			notes = append(notes, p.Key().String()+" is not enforced as written: "+why)

@@ -26,7 +26,7 @@ func (c *connectionPath) destinationDomains(to Target) []string {
 
 // withDNSAnswer returns a copy of the cluster in which the source pod has resolved domain to the destination's IP.
 func (c *connectionPath) withDNSAnswer(cluster policy.Cluster, domain policy.Domain) policy.Cluster {
-	cluster.Answers = append(cluster.Answers[:len(cluster.Answers):len(cluster.Answers)], policy.Answer{
+	cluster.DNSAnswers = append(cluster.DNSAnswers[:len(cluster.DNSAnswers):len(cluster.DNSAnswers)], policy.DNSAnswer{
 		Pod: c.from.pod.PodKey, Name: domain, Address: c.to.address,
 	})
 	return cluster
@@ -36,8 +36,8 @@ func (c *connectionPath) withDNSAnswer(cluster policy.Cluster, domain policy.Dom
 // node's kernel knows which names the pod has resolved. If the kernel's verdict p allows traffic that only a domain
 // name rule could allow, the pod must have resolved that name, so the egress decision is recomputed with that DNS
 // answer.
-func (c connectionPath) withInferredDNSAnswer(p *agentapi.Passage) *connectionPath {
-	if p == nil || !p.Passes || c.Egress.Allowed || c.from.pod == nil {
+func (c connectionPath) withInferredDNSAnswer(p *agentapi.NodeTrace) *connectionPath {
+	if p == nil || !p.Accepted || c.Egress.Allowed || c.from.pod == nil {
 		return &c
 	}
 	for _, pol := range c.cluster.Policies {

@@ -28,7 +28,7 @@ func (c *connectionPath) encryption(h agentResponses) Encryption {
 	}
 	result := Encrypted
 	for i := range len(h.requests) - 1 {
-		switch p := h.byIndex(i).Passage; {
+		switch p := h.byIndex(i).NodeTrace; {
 		case p == nil || p.Encrypted == nil:
 			result = EncryptionUnknown
 		case !*p.Encrypted:

@@ -18,7 +18,7 @@ const excludedFromLoadBalancers = "node.kubernetes.io/exclude-from-external-load
 type EntryResult struct {
 	Node    string  `json:"node"`
 	Verdict Verdict `json:"verdict"`
-	At      Kind    `json:"at,omitempty"`
+	AtHop   HopKind `json:"at,omitempty"`
 	Cause   string  `json:"cause,omitempty"`
 	Partial bool    `json:"partial,omitempty"`
 }
@@ -28,14 +28,14 @@ type EntryResult struct {
 //
 // Nodes that are not Ready or are labeled as excluded come last. MetalLB ignores the condition, and with
 // --ignore-exclude-lb also the label (speaker/layer2_controller.go). kube-vip's elections ignore both.
-func (w World) eligibleNodes(c *connectionPath) []string {
+func (w Snapshot) eligibleNodes(c *connectionPath) []string {
 	a := c.service
 	var names, unlikely []string
 	for _, n := range w.Cluster.Nodes {
 		_, isExcluded := n.Labels[excludedFromLoadBalancers]
 		hasEndpoint := slices.ContainsFunc(a.Backends, func(b Backend) bool { return b.Ready && b.Node == n.Name })
 		switch {
-		case a.IsLoadBalancer && a.OuterNearOnly && !hasEndpoint:
+		case a.IsLoadBalancer && a.ExternalTrafficLocal && !hasEndpoint:
 		case n.Name == c.to.node:
 			names = slices.Insert(names, 0, n.Name)
 		case isExcluded || slices.Contains(w.NotReady, n.Name):
@@ -49,17 +49,17 @@ func (w World) eligibleNodes(c *connectionPath) []string {
 
 // planEntryNodes returns j with a trace through each eligible node, if its path starts at an IP that is on no node. all
 // holds the paths from which that path was chosen.
-func (w World) planEntryNodes(j Journey, all []connectionPath) Journey {
-	if !j.path.hasUnknownEntryNode() || j.path.dialsAddressBehindNAT() || w.Gaps.Addresses {
-		return j
+func (w Snapshot) planEntryNodes(trace Trace, all []connectionPath) Trace {
+	if !trace.path.hasUnknownEntryNode() || trace.path.dialsAddressBehindNAT() || w.Gaps.IncompleteIPs {
+		return trace
 	}
-	if len(j.path.excludingSourceRanges()) > 0 { // kube-proxy drops the client on every node
-		return j
+	if len(trace.path.excludingSourceRanges()) > 0 { // kube-proxy drops the client on every node
+		return trace
 	}
 	frontends := slices.CompactFunc(slices.Clone(all), func(a, b connectionPath) bool { return a.dialedAddr == b.dialedAddr })
-	j.entryNodes = w.eligibleNodes(j.path)
-	for _, node := range j.entryNodes[:min(len(j.entryNodes), maxEntryNodes)] {
-		through := Journey{query: j.query, nodeConditions: j.nodeConditions, gaps: j.gaps, source: j.source}
+	trace.entryNodes = w.eligibleNodes(trace.path)
+	for _, node := range trace.entryNodes[:min(len(trace.entryNodes), maxEntryNodes)] {
+		through := Trace{query: trace.query, nodeConditions: trace.nodeConditions, gaps: trace.gaps, source: trace.source}
 		var paths []connectionPath
 		for _, c := range frontends {
 			if c.service == nil {
@@ -70,29 +70,29 @@ func (w World) planEntryNodes(j Journey, all []connectionPath) Journey {
 			if a.node == "" {
 				a.node, a.isNodeAssumed = node, true
 			}
-			more, end := w.servicePaths(a, j.path.from)
-			paths, through.failedHops = append(paths, more...), []Station{end}
+			more, end := w.servicePaths(a, trace.path.from)
+			paths, through.failedHops = append(paths, more...), []Hop{end}
 		}
 		if len(paths) > 0 {
 			through = w.choosePath(through, paths)
 		}
-		j.entries = append(j.entries, through)
+		trace.entryTraces = append(trace.entryTraces, through)
 	}
-	return j
+	return trace
 }
 
 // ThroughEachNode returns a trace for each node that may receive the connection, if an outside client dials a load
-// balancer IP or an external IP that is on no node. Pass their results to [Journey.CompareNodes].
-func (j Journey) ThroughEachNode() []Journey { return j.entries }
+// balancer IP or an external IP that is on no node. Pass their results to [Trace.CompareNodes].
+func (trace Trace) ThroughEachNode() []Trace { return trace.entryTraces }
 
-// CompareNodes combines the results of [Journey.ThroughEachNode], and returns the index of the result whose hops it
+// CompareNodes combines the results of [Trace.ThroughEachNode], and returns the index of the result whose hops it
 // shows. The verdict is Unclear unless all eligible nodes agree.
-func (j Journey) CompareNodes(results []Result) (r Result, shown int) {
+func (trace Trace) CompareNodes(results []Result) (r Result, shown int) {
 	nodes, entries := map[Verdict][]string{}, make([]EntryResult, len(results))
-	worstFirst := []Verdict{Stops, Unclear, Passes}
+	worstFirst := []Verdict{Blocked, Unclear, Passes}
 	for i, each := range results {
-		entries[i] = EntryResult{j.entryNodes[i], each.Verdict, each.At, each.Cause, each.Partial}
-		nodes[each.Verdict] = append(nodes[each.Verdict], j.entryNodes[i])
+		entries[i] = EntryResult{trace.entryNodes[i], each.Verdict, each.AtHop, each.Cause, each.Partial}
+		nodes[each.Verdict] = append(nodes[each.Verdict], trace.entryNodes[i])
 		if slices.Index(worstFirst, each.Verdict) < slices.Index(worstFirst, results[shown].Verdict) {
 			shown = i
 		}
@@ -101,32 +101,32 @@ func (j Journey) CompareNodes(results []Result) (r Result, shown int) {
 	r.EntryNodes = entries
 	summary := describeNodes(nodes)
 	switch {
-	case len(nodes[Stops]) > 0 && len(nodes[Passes]) > 0:
+	case len(nodes[Blocked]) > 0 && len(nodes[Passes]) > 0:
 		summary = "the result depends on the node that receives it: " + summary
-	case len(results) < len(j.entryNodes):
-		summary = fmt.Sprintf("only %d of %d eligible nodes were traced: %s", len(results), len(j.entryNodes), summary)
+	case len(results) < len(trace.entryNodes):
+		summary = fmt.Sprintf("only %d of %d eligible nodes were traced: %s", len(results), len(trace.entryNodes), summary)
 	case len(nodes) == 1 && r.Verdict != Unclear:
 		summary = "all eligible nodes agree: " + summary
 	}
-	if len(nodes) > 1 || len(results) < len(j.entryNodes) {
-		r.Verdict, r.At = Unclear, Balancing
+	if len(nodes) > 1 || len(results) < len(trace.entryNodes) {
+		r.Verdict, r.AtHop = Unclear, HopService
 		r.Cause = strings.TrimSuffix(summary+": "+r.Cause, ": ")
 	}
-	r.Partial = r.Verdict == Stops && slices.ContainsFunc(results, func(each Result) bool { return each.Partial })
-	if i := slices.IndexFunc(r.Stations, func(s Station) bool { return s.Kind == Balancing }); i >= 0 {
-		r.Stations = slices.Clone(r.Stations)
-		r.Stations[i].Notes = append(slices.Clip(r.Stations[i].Notes), summary)
+	r.Partial = r.Verdict == Blocked && slices.ContainsFunc(results, func(each Result) bool { return each.Partial })
+	if i := slices.IndexFunc(r.Hops, func(s Hop) bool { return s.Kind == HopService }); i >= 0 {
+		r.Hops = slices.Clone(r.Hops)
+		r.Hops[i].Notes = append(slices.Clip(r.Hops[i].Notes), summary)
 	}
-	return j.withOwnFamily(r), shown
+	return trace.withOwnFamily(r), shown
 }
 
 // describeNodes says through which nodes a connection has each verdict. The worst verdict is last.
 func describeNodes(nodes map[Verdict][]string) string {
 	const maxListed = 4
 	var parts []string
-	for _, v := range []Verdict{Passes, Unclear, Stops} {
+	for _, v := range []Verdict{Passes, Unclear, Blocked} {
 		if len(nodes[v]) > 0 {
-			verb := map[Verdict]string{Passes: "passes", Unclear: "is unknown", Stops: "stops"}[v]
+			verb := map[Verdict]string{Passes: "passes", Unclear: "is unknown", Blocked: "stops"}[v]
 			parts = append(parts, verb+" through "+phrase.List(nodes[v], maxListed))
 		}
 	}

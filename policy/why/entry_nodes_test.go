@@ -10,13 +10,13 @@ import (
 )
 
 func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
-	type changes = []func(*World)
+	type changes = []func(*Snapshot)
 	onlyNodes, onlyClients := admitOnly("192.0.2.0/24"), admitOnly("203.0.113.0/24")
-	local := func(w *World) { w.Services[0].OuterNearOnly = true }
-	externalIP := func(w *World) { w.Services[0].IsLoadBalancer = false }
-	down := func(w *World) { w.NotReady = []string{"n-1"} }
-	excluded := func(w *World) { w.Cluster.Nodes[0].Labels = map[string]string{excludedFromLoadBalancers: ""} }
-	large := func(w *World) {
+	local := func(w *Snapshot) { w.Services[0].ExternalTrafficLocal = true }
+	externalIP := func(w *Snapshot) { w.Services[0].IsLoadBalancer = false }
+	down := func(w *Snapshot) { w.NotReady = []string{"n-1"} }
+	excluded := func(w *Snapshot) { w.Cluster.Nodes[0].Labels = map[string]string{excludedFromLoadBalancers: ""} }
+	large := func(w *Snapshot) {
 		for i := range maxEntryNodes {
 			w.Cluster.Nodes = append(w.Cluster.Nodes, policy.Node{Name: fmt.Sprint("m-", i), Addresses: kithtest.Addrs(fmt.Sprint("192.0.2.", 10+i))})
 		}
@@ -27,7 +27,7 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 		text    string
 	}{
 		"no policy":         {nil, Passes, "all eligible nodes agree: it passes through n-2, n-1"},
-		"closed":            {changes{admitOnly("198.51.100.0/24")}, Stops, "all eligible nodes agree: it stops through n-2, n-1"},
+		"closed":            {changes{admitOnly("198.51.100.0/24")}, Blocked, "all eligible nodes agree: it stops through n-2, n-1"},
 		"only nodes":        {changes{onlyNodes}, Unclear, "depends on the node that receives it: it passes through n-1, and stops through n-2"},
 		"only clients":      {changes{onlyClients}, Unclear, "it passes through n-2, and stops through n-1"},
 		"Local":             {changes{onlyClients, local}, Passes, "it passes through n-2"},
@@ -37,16 +37,16 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 		"many nodes":        {changes{admitOnly("198.51.100.0/24"), large}, Unclear, "only 32 of 34 eligible nodes"},
 	} {
 		w := dualStackCluster()
-		w.Secondary = nil
+		w.SecondaryIPOwners = nil
 		for _, change := range tt.changes {
 			change(&w)
 		}
-		j := mustPlan(t, w, "203.0.113.7", "192.0.2.100:80")
+		trace := mustPlan(t, w, "203.0.113.7", "192.0.2.100:80")
 		var results []Result
-		for _, through := range j.ThroughEachNode() {
-			results = append(results, arriveHealthy(through))
+		for _, through := range trace.ThroughEachNode() {
+			results = append(results, completeHealthy(through))
 		}
-		r, _ := j.CompareNodes(results)
+		r, _ := trace.CompareNodes(results)
 		if r.Verdict != tt.want || r.Families[0].Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
 			t.Errorf("%s: got %s\nwant %s, %q", name, resultText(r), tt.want, tt.text)
 		}
@@ -56,7 +56,7 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 // TestClientOutsideTheSourceRangesIsTracedOnce matters in a large cluster, where untraced nodes leave a verdict unknown.
 func TestClientOutsideTheSourceRangesIsTracedOnce(t *testing.T) {
 	w := dualStackCluster()
-	w.Secondary, w.Services[0].SourceRanges = nil, kithtest.Prefixes("198.51.100.0/24")
+	w.SecondaryIPOwners, w.Services[0].SourceRanges = nil, kithtest.Prefixes("198.51.100.0/24")
 	for client, want := range map[string]int{"203.0.113.7": 0, "198.51.100.7": 2} {
 		if got := len(mustPlan(t, w, client, "192.0.2.100:80").ThroughEachNode()); got != want {
 			t.Errorf("%s: got traces through %d nodes, want %d", client, got, want)

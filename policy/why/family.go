@@ -21,7 +21,7 @@ const (
 type FamilyResult struct {
 	Family  Family  `json:"family"`
 	Verdict Verdict `json:"verdict"`
-	At      Kind    `json:"at,omitempty"`
+	AtHop   HopKind `json:"at,omitempty"`
 	Cause   string  `json:"cause,omitempty"`
 	Partial bool    `json:"partial,omitempty"`
 	// Source is the source's IP in this family, if it is known. A trace from that IP shows the family's hops.
@@ -48,8 +48,8 @@ func familiesOf(addresses []netip.Addr) (all []Family) {
 
 // families returns the families of a Service's ClusterIPs, or those of its ready endpoints if it has no ClusterIP.
 func (s *Service) families() []Family {
-	if len(s.Addresses) > 0 {
-		return familiesOf(s.Addresses)
+	if len(s.ClusterIPs) > 0 {
+		return familiesOf(s.ClusterIPs)
 	}
 	return slices.DeleteFunc([]Family{IPv4, IPv6}, func(f Family) bool {
 		return !slices.ContainsFunc(s.Backends, func(b Backend) bool { return b.Ready && familyOf(b.Address) == f })
@@ -57,7 +57,7 @@ func (s *Service) families() []Family {
 }
 
 // destinationFamilies returns the families in which the destination of q has an IP, with its primary family first.
-func (w World) destinationFamilies(q Question, from []endpoint) []Family {
+func (w Snapshot) destinationFamilies(q Query, from []endpoint) []Family {
 	if s, err := w.findService(q.To); q.To.Kind == kindService && len(q.To.Resolved) == 0 && err == nil {
 		return s.families()
 	}
@@ -74,13 +74,13 @@ func (w World) destinationFamilies(q Question, from []endpoint) []Family {
 }
 
 // primaryFamilyOfNodePort returns the primary family of the hostPort or Service behind a node's port, or "".
-func (w World) primaryFamilyOfNodePort(q Question, from []endpoint) Family {
+func (w Snapshot) primaryFamilyOfNodePort(q Query, from []endpoint) Family {
 	if paths := w.hostPortPaths(q, from); len(paths) > 0 {
 		return familyOf(paths[0].to.address)
 	}
 	for _, address := range w.primaryAddresses(q.To) {
-		if a, _, _ := w.findServiceAccess(Target{Address: address}, q.Port); a != nil && len(a.Addresses) > 0 {
-			return familyOf(a.Addresses[0])
+		if a, _, _ := w.findServiceAccess(Target{Address: address}, q.Port); a != nil && len(a.ClusterIPs) > 0 {
+			return familyOf(a.ClusterIPs[0])
 		}
 	}
 	return ""
@@ -88,16 +88,16 @@ func (w World) primaryFamilyOfNodePort(q Question, from []endpoint) Family {
 
 // planEachFamily completes j for each family that both ends have. It returns the trace in the destination's primary
 // family, unless the policies deny only the other family.
-func (w World) planEachFamily(j Journey, from []endpoint) (Journey, error) {
-	var all []Journey
-	families := w.destinationFamilies(j.query, from)
+func (w Snapshot) planEachFamily(trace Trace, from []endpoint) (Trace, error) {
+	var all []Trace
+	families := w.destinationFamilies(trace.query, from)
 	for _, family := range families {
 		sources := slices.DeleteFunc(slices.Clone(from), func(e endpoint) bool { return familyOf(e.address) != family })
 		if len(sources) == 0 {
 			continue
 		}
-		j.source = sources[0].address
-		planned, err := w.planFrom(j, sources)
+		trace.source = sources[0].address
+		planned, err := w.planFrom(trace, sources)
 		if err != nil {
 			return planned, err
 		}
@@ -105,11 +105,11 @@ func (w World) planEachFamily(j Journey, from []endpoint) (Journey, error) {
 	}
 	switch {
 	case len(all) == 0:
-		if reason := w.unlistedSourceReason(j.query.From, from, families); reason != "" {
-			j.failedHops = []Station{{Kind: Source, Verdict: Unclear, Says: reason, cause: reason}}
-			return j, nil
+		if reason := w.unlistedSourceReason(trace.query.From, from, families); reason != "" {
+			trace.failedHops = []Hop{{Kind: HopSource, Verdict: Unclear, Summary: reason, cause: reason}}
+			return trace, nil
 		}
-		return w.planFrom(j, from)
+		return w.planFrom(trace, from)
 	case len(all) == 1:
 		return all[0], nil
 	case all[1].IsDenied() && !all[0].IsDenied():
@@ -121,7 +121,7 @@ func (w World) planEachFamily(j Journey, from []endpoint) (Journey, error) {
 
 // unlistedSourceReason explains why a source without a known IP in the destination's families may still connect, or
 // returns "". A node has a mesh IP in each pod CIDR, whichever addresses its Node lists.
-func (w World) unlistedSourceReason(t Target, from []endpoint, families []Family) string {
+func (w Snapshot) unlistedSourceReason(t Target, from []endpoint, families []Family) string {
 	if len(from) == 0 {
 		return fmt.Sprintf("the status of %s lists no IP address", t.Text)
 	}
@@ -141,31 +141,31 @@ func (w World) unlistedSourceReason(t Target, from []endpoint, families []Family
 
 // OtherFamily returns the trace in the second IP family, if both ends have two. A Journey covers only one family, so
 // the caller must pass the second result to [Result.WithOtherFamily].
-func (j Journey) OtherFamily() (Journey, bool) {
-	if j.otherFamily == nil {
-		return j, false
+func (trace Trace) OtherFamily() (Trace, bool) {
+	if trace.otherFamily == nil {
+		return trace, false
 	}
-	return *j.otherFamily, true
+	return *trace.otherFamily, true
 }
 
 // withOwnFamily returns r with its verdict recorded as that of the family that j covers.
-func (j Journey) withOwnFamily(r Result) Result {
-	if j.source.IsValid() {
+func (trace Trace) withOwnFamily(r Result) Result {
+	if trace.source.IsValid() {
 		r.Families = []FamilyResult{{
-			Family: familyOf(j.source), Verdict: r.Verdict, At: r.At, Cause: r.Cause, Partial: r.Partial, Source: j.source, Probe: r.Probe,
+			Family: familyOf(trace.source), Verdict: r.Verdict, AtHop: r.AtHop, Cause: r.Cause, Partial: r.Partial, Source: trace.source, Probe: r.Probe,
 		}}
-		if c := j.path; c != nil && (c.from.isPlaceholder() || c.from.isAPIServerPlaceholder()) {
+		if c := trace.path; c != nil && (c.from.isPlaceholder() || c.from.isAPIServerPlaceholder()) {
 			r.Families[0].Source = netip.Addr{}
 		}
 	}
 	return r
 }
 
-// WithOtherFamily adds the result of [Journey.OtherFamily] to r. A connection stops only if it stops in both families.
+// WithOtherFamily adds the result of [Trace.OtherFamily] to r. A connection stops only if it stops in both families.
 // Otherwise the outcome depends on the client, because some clients try only one IP.
 func (r Result) WithOtherFamily(other Result) Result {
 	r.Families = slices.Concat(r.Families, other.Families)
-	if r.Verdict == Stops && other.Verdict != Stops && len(r.Families) > 1 {
+	if r.Verdict == Blocked && other.Verdict != Blocked && len(r.Families) > 1 {
 		r.Verdict, r.Cause = Unclear, fmt.Sprintf("over %s: %s", r.Families[0].Family, r.Cause)
 	}
 	return r
@@ -187,17 +187,17 @@ func (r Result) FamiliesDiffer() bool {
 
 // explainMissingPodCIDR stops the connection at the first hop of the node that must send it into the tunnel, if that
 // node has no pod CIDR of its family. The node then has no mesh IP, and its peers accept no other source.
-func (c *connectionPath) explainMissingPodCIDR(hops []Station, h agentResponses) {
+func (c *connectionPath) explainMissingPodCIDR(hops []Hop, h agentResponses) {
 	family := familyOf(c.to.address)
 	lacksFamily := func(n policy.Node) bool {
 		return n.Name == c.sendingNode && len(n.PodCIDRs) == 1 && familyOf(n.PodCIDRs[0].Addr()) != family
 	}
-	if h.gaps.Addresses || !c.usesTunnel() || !slices.ContainsFunc(c.cluster.Nodes, lacksFamily) {
+	if h.gaps.IncompleteIPs || !c.usesTunnel() || !slices.ContainsFunc(c.cluster.Nodes, lacksFamily) {
 		return
 	}
-	i := slices.IndexFunc(hops, func(s Station) bool { return s.Node == c.sendingNode && s.Kind != Firewall })
+	i := slices.IndexFunc(hops, func(s Hop) bool { return s.Node == c.sendingNode && s.Kind != HopFirewall })
 	if i >= 0 && !hops[i].diverted {
-		hops[i].Verdict = Stops
+		hops[i].Verdict = Blocked
 		hops[i].cause = hops[i].addNote("node %s has no %s pod CIDR, so it cannot reach pods over %[2]s: see docs/install/dual-stack.md", c.sendingNode, family)
 	}
 }

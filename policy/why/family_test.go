@@ -15,13 +15,13 @@ import (
 
 // dualStackCluster has the pod web on n-1, the pod api on n-2, and a dual-stack LoadBalancer Service for api, whose
 // load balancer IPs are on n-1.
-func dualStackCluster() World {
+func dualStackCluster() Snapshot {
 	addrs := kithtest.Addrs
-	w := World{Cluster: policy.Cluster{
+	w := Snapshot{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Nodes: []policy.Node{
-			{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Addresses: addrs("192.0.2.1", "2001:db8::1"), Mesh: addrs("10.244.1.1", "fd00:1::1")},
-			{Name: "n-2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24", "fd00:2::/64"), Addresses: addrs("192.0.2.2", "2001:db8::2"), Mesh: addrs("10.244.2.1", "fd00:2::1")},
+			{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Addresses: addrs("192.0.2.1", "2001:db8::1"), MeshIPs: addrs("10.244.1.1", "fd00:1::1")},
+			{Name: "n-2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24", "fd00:2::/64"), Addresses: addrs("192.0.2.2", "2001:db8::2"), MeshIPs: addrs("10.244.2.1", "fd00:2::1")},
 		},
 	}}
 	w.Pods = []Pod{
@@ -32,10 +32,10 @@ func dualStackCluster() World {
 		w.Cluster.Pods = append(w.Cluster.Pods, identity.Pod{Namespace: p.Namespace, Name: p.Name, Labels: map[string]string{"app": p.Name}, Addresses: p.Addresses})
 	}
 	vips := addrs("192.0.2.100", "2001:db8::100")
-	w.Secondary = map[netip.Addr][]string{vips[0]: {"n-1"}, vips[1]: {"n-1"}}
+	w.SecondaryIPOwners = map[netip.Addr][]string{vips[0]: {"n-1"}, vips[1]: {"n-1"}}
 	s := Service{
-		PodKey: shopPodKey("api"), Addresses: addrs("10.96.0.7", "fd00:96::7"), IsLoadBalancer: true, Outer: vips, LoadBalancerVIPs: vips,
-		Ports: []ServicePort{{Protocol: identity.TCP, Number: 80, Target: "8080", Node: 30080}},
+		PodKey: shopPodKey("api"), ClusterIPs: addrs("10.96.0.7", "fd00:96::7"), IsLoadBalancer: true, ExternalIPs: vips, LoadBalancerVIPs: vips,
+		Ports: []ServicePort{{Protocol: identity.TCP, Number: 80, TargetPort: "8080", NodePort: 30080}},
 	}
 	for _, a := range w.Pods[1].Addresses {
 		s.Backends = append(s.Backends, Backend{Address: a, Number: 8080, Node: "n-2", Ready: true})
@@ -45,52 +45,52 @@ func dualStackCluster() World {
 }
 
 // admitOnly returns a change that isolates the pod api for ingress, except from one CIDR.
-func admitOnly(cidr string) func(*World) {
-	return func(w *World) {
+func admitOnly(cidr string) func(*Snapshot) {
+	return func(w *Snapshot) {
 		p := shopCluster().Cluster.Policies[0]
-		p.Ingress = &policy.Rules{{AllPorts: true, Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}}}}
+		p.Ingress = &policy.Rules{{AllPorts: true, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}}}}}
 		w.Cluster.Policies = []policy.Policy{p}
 	}
 }
 
-// arriveAtIPv4Listener completes j for a server that is bound to 0.0.0.0.
-func arriveAtIPv4Listener(j Journey) Result {
-	answers := healthyResponses(j)
-	if len(answers) > 0 && j.source.Is6() {
-		last := answers[len(answers)-1].Passage
+// completeAtIPv4Listener completes j for a server that is bound to 0.0.0.0.
+func completeAtIPv4Listener(trace Trace) Result {
+	responses := healthyResponses(trace)
+	if len(responses) > 0 && trace.source.Is6() {
+		last := responses[len(responses)-1].NodeTrace
 		last.Listening, last.ListensOn = new(false), kithtest.Addrs("0.0.0.0")
 	}
-	return j.Arrive(answers, time.Time{})
+	return trace.Complete(responses, time.Time{})
 }
 
-func arriveHealthy(j Journey) Result { return j.Arrive(healthyResponses(j), time.Time{}) }
+func completeHealthy(trace Trace) Result { return trace.Complete(healthyResponses(trace), time.Time{}) }
 
 func TestVerdictCoversBothFamilies(t *testing.T) {
-	unchanged := func(*World) {}
-	ipv6First := func(w *World) { slices.Reverse(w.Services[0].Addresses) }
-	ipv6Only := func(w *World) { w.Services[0].Addresses = w.Services[0].Addresses[1:] }
+	unchanged := func(*Snapshot) {}
+	ipv6First := func(w *Snapshot) { slices.Reverse(w.Services[0].ClusterIPs) }
+	ipv6Only := func(w *Snapshot) { w.Services[0].ClusterIPs = w.Services[0].ClusterIPs[1:] }
 	for _, tt := range []struct {
 		name, to       string
-		change         func(*World)
-		arrive         func(Journey) Result
+		change         func(*Snapshot)
+		arrive         func(Trace) Result
 		want           Verdict
 		families, text string
 	}{
-		{"healthy", "svc/api", unchanged, arriveHealthy, Passes, "IPv4 passes, IPv6 passes", ""},
-		{"an IP has one family", "[fd00:96::7]:80", unchanged, arriveHealthy, Passes, "IPv6 passes", ""},
-		{"IPv4 listener", "api:8080", unchanged, arriveAtIPv4Listener, Passes, "IPv4 passes, IPv6 stops", "only on 0.0.0.0, which is IPv4"},
-		{"IPv6 first", "svc/api", ipv6First, arriveAtIPv4Listener, Unclear, "IPv6 stops, IPv4 passes", "does not listen"},
-		{"IPv6 only", "svc/api", ipv6Only, arriveAtIPv4Listener, Stops, "IPv6 stops", "does not listen"},
-		{"IPv6-only NodePort", "node/n-2:30080", ipv6Only, arriveHealthy, Passes, "IPv6 passes, IPv4 stops", "ipFamilies are only IPv6"},
-		{"IPv4 denied", "api:8080", admitOnly("::/0"), arriveHealthy, Unclear, "IPv4 stops, IPv6 passes", "isolated"},
-		{"IPv6 denied", "api:8080", admitOnly("0.0.0.0/0"), arriveHealthy, Unclear, "IPv6 stops, IPv4 passes", "isolated"},
-		{"two causes", "api:8080", admitOnly("::/0"), arriveAtIPv4Listener, Stops, "IPv4 stops, IPv6 stops", "does not listen"},
+		{"healthy", "svc/api", unchanged, completeHealthy, Passes, "IPv4 passes, IPv6 passes", ""},
+		{"an IP has one family", "[fd00:96::7]:80", unchanged, completeHealthy, Passes, "IPv6 passes", ""},
+		{"IPv4 listener", "api:8080", unchanged, completeAtIPv4Listener, Passes, "IPv4 passes, IPv6 stops", "only on 0.0.0.0, which is IPv4"},
+		{"IPv6 first", "svc/api", ipv6First, completeAtIPv4Listener, Unclear, "IPv6 stops, IPv4 passes", "does not listen"},
+		{"IPv6 only", "svc/api", ipv6Only, completeAtIPv4Listener, Blocked, "IPv6 stops", "does not listen"},
+		{"IPv6-only NodePort", "node/n-2:30080", ipv6Only, completeHealthy, Passes, "IPv6 passes, IPv4 stops", "ipFamilies are only IPv6"},
+		{"IPv4 denied", "api:8080", admitOnly("::/0"), completeHealthy, Unclear, "IPv4 stops, IPv6 passes", "isolated"},
+		{"IPv6 denied", "api:8080", admitOnly("0.0.0.0/0"), completeHealthy, Unclear, "IPv6 stops, IPv4 passes", "isolated"},
+		{"two causes", "api:8080", admitOnly("::/0"), completeAtIPv4Listener, Blocked, "IPv4 stops, IPv6 stops", "does not listen"},
 	} {
 		w := dualStackCluster()
 		tt.change(&w)
-		j := mustPlan(t, w, "web", tt.to)
-		r := tt.arrive(j)
-		if other, exists := j.OtherFamily(); exists {
+		trace := mustPlan(t, w, "web", tt.to)
+		r := tt.arrive(trace)
+		if other, exists := trace.OtherFamily(); exists {
 			r = r.WithOtherFamily(tt.arrive(other))
 		}
 		var verdicts []string
@@ -108,14 +108,14 @@ func TestVerdictCoversBothFamilies(t *testing.T) {
 func TestProbeIsComparedWithItsOwnFamily(t *testing.T) {
 	w := dualStackCluster()
 	admitOnly("::/0")(&w)
-	j := mustPlan(t, w, "web", "api:8080")
-	other, _ := j.OtherFamily()
-	r := j.Probed(arriveHealthy(j).WithOtherFamily(arriveHealthy(other)), agentapi.Probe{Outcome: agentapi.ProbeFailed})
-	if r.Probe.Predicted != Stops || r.At != Ingress {
-		t.Errorf("got the prediction %s and the hop %s, want a confirmed denial at ingress", r.Probe.Predicted, r.At)
+	trace := mustPlan(t, w, "web", "api:8080")
+	other, _ := trace.OtherFamily()
+	r := trace.CompleteWithProbe(completeHealthy(trace).WithOtherFamily(completeHealthy(other)), agentapi.Probe{Outcome: agentapi.ProbeFailed})
+	if r.Probe.Predicted != Blocked || r.AtHop != HopIngress {
+		t.Errorf("got the prediction %s and the hop %s, want a confirmed denial at ingress", r.Probe.Predicted, r.AtHop)
 	}
-	for outcome, want := range map[agentapi.ProbeOutcome]Verdict{agentapi.ProbeConnected: Unclear, agentapi.ProbeFailed: Stops} {
-		both := r.WithOtherFamily(other.Probed(arriveHealthy(other), agentapi.Probe{Outcome: outcome}))
+	for outcome, want := range map[agentapi.ProbeOutcome]Verdict{agentapi.ProbeConnected: Unclear, agentapi.ProbeFailed: Blocked} {
+		both := r.WithOtherFamily(other.CompleteWithProbe(completeHealthy(other), agentapi.Probe{Outcome: outcome}))
 		if both.Verdict != want || !both.Families[1].Probe.Flow.Destination.Is6() {
 			t.Errorf("IPv6 %s: got %s after a probe of %s, want %s", outcome, both.Verdict, both.Families[1].Probe.Flow.Destination, want)
 		}
@@ -123,9 +123,9 @@ func TestProbeIsComparedWithItsOwnFamily(t *testing.T) {
 }
 
 func TestProbedTraceDoesNotRecommendAProbe(t *testing.T) {
-	j := mustPlan(t, dualStackCluster(), "web", "203.0.113.9:443")
-	before := arriveHealthy(j)
-	after := j.Probed(before, agentapi.Probe{Outcome: agentapi.ProbeFailed})
+	trace := mustPlan(t, dualStackCluster(), "web", "203.0.113.9:443")
+	before := completeHealthy(trace)
+	after := trace.CompleteWithProbe(before, agentapi.Probe{Outcome: agentapi.ProbeFailed})
 	if !strings.Contains(resultText(before), "--probe") || strings.Contains(resultText(after), "--probe") {
 		t.Errorf("want the advice only before the probe, got:\n%s\n\n%s", resultText(before), resultText(after))
 	}
@@ -140,13 +140,13 @@ func TestNodeMayConnectFromAnUnlistedIP(t *testing.T) {
 		{"node/n-1", "svc/api", 0, 2, Unclear},
 		{"node/n-1", "api:8080", 0, 2, Unclear},
 		{"node/n-1", "[fd00:96::7]:80", 1, 2, Unclear},
-		{"node/n-1", "[fd00:96::7]:80", 1, 1, Stops},
-		{"192.0.2.1", "[fd00:96::7]:80", 1, 2, Stops},
+		{"node/n-1", "[fd00:96::7]:80", 1, 1, Blocked},
+		{"192.0.2.1", "[fd00:96::7]:80", 1, 2, Blocked},
 	} {
 		w := dualStackCluster()
 		n := &w.Cluster.Nodes[0]
 		n.Addresses, n.PodCIDRs = n.Addresses[:tt.listedIPs], n.PodCIDRs[:tt.podCIDRs]
-		if r := arriveHealthy(mustPlan(t, w, tt.from, tt.to)); r.Verdict != tt.want {
+		if r := completeHealthy(mustPlan(t, w, tt.from, tt.to)); r.Verdict != tt.want {
 			t.Errorf("%+v: got %s", tt, resultText(r))
 		}
 	}
@@ -154,11 +154,11 @@ func TestNodeMayConnectFromAnUnlistedIP(t *testing.T) {
 
 func TestPlaceholderIsNotReportedAsTheSourceIP(t *testing.T) {
 	w, from := dualStackCluster().WithUnreadable(Target{Namespace: "den", Name: "thief"})
-	j, err := w.Plan(Question{From: from, To: Target{Namespace: "shop", Name: "api"}, Port: Port{Number: 8080}})
+	trace, err := w.Plan(Query{From: from, To: Target{Namespace: "shop", Name: "api"}, Port: Port{Number: 8080}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := j.Arrive(make([]Answer, len(j.Asks())), time.Time{}).Families[0].Source; got.IsValid() {
+	if got := trace.Complete(make([]Response, len(trace.Requests())), time.Time{}).Families[0].Source; got.IsValid() {
 		t.Errorf("got the source %s for an unreadable pod, want none", got)
 	}
 }

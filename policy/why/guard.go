@@ -9,29 +9,29 @@ import (
 )
 
 // guardCause returns why the node drops the flow whatever the policies say, or "".
-func (a Answer) guardCause() compile.Cause {
-	if a.Passage == nil {
+func (a Response) guardCause() compile.DropCause {
+	if a.NodeTrace == nil {
 		return ""
 	}
-	return compile.Cause(a.Passage.GuardCause)
+	return compile.DropCause(a.NodeTrace.GuardCause)
 }
 
 // explainGuard updates the hop s of a node that drops the connection whatever the policies say.
-func (c *connectionPath) explainGuard(s *Station, a Answer) {
+func (c *connectionPath) explainGuard(s *Hop, a Response) {
 	cause := a.guardCause()
 	e := guards.Explain(cause)
-	s.Kernel = &Kernel{DroppedBy: a.Passage.DroppedBy, GuardCause: string(cause)}
-	s.markStopped(s.addNote("Kith drops it on %s: %s", s.Node, e.Reason))
+	s.Kernel = &KernelVerdict{DroppedBy: a.NodeTrace.DroppedBy, GuardCause: string(cause)}
+	s.markBlocked(s.addNote("Kith drops it on %s: %s", s.Node, e.Reason))
 	s.addNote("remedy: %s", e.Remedy)
 }
 
 // isDroppedInPodRange reports whether the node drops the destination as a pod IP that no Node has.
-func (a Answer) isDroppedInPodRange() bool {
+func (a Response) isDroppedInPodRange() bool {
 	return a.guardCause() == compile.NodeDeleted || a.guardCause() == compile.NodeUnknown
 }
 
 // isFromDeletedNode reports whether the source pod has outlived its Node, as it does for about a minute.
-func (c *connectionPath) isFromDeletedNode(gaps Gaps) bool {
+func (c *connectionPath) isFromDeletedNode(gaps PermissionGaps) bool {
 	hasNode := slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return n.Name == c.from.node })
-	return !hasNode && !gaps.Addresses
+	return !hasNode && !gaps.IncompleteIPs
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/kithnet/kith/policy/why/guards"
 )
 
-func (a Answer) dropByGuard(cause compile.Cause) {
-	a.Passage.Passes, a.Passage.GuardCause = false, string(cause)
+func (a Response) dropByGuard(cause compile.DropCause) {
+	a.NodeTrace.Accepted, a.NodeTrace.GuardCause = false, string(cause)
 }
 
 func TestDropByAGuardHasAReasonAndARemedyButNoAlarm(t *testing.T) {
 	for _, to := range []string{"api-0:8080", "api-1:8080"} { // on another node, and on the same
-		j := mustPlan(t, shopCluster(), "deploy/web", to)
-		for _, cause := range compile.Causes() {
-			for i := range j.Asks() {
-				answers, want := healthyResponses(j), guards.Explain(cause)
-				answers[i].dropByGuard(cause)
-				r := j.Arrive(answers, time.Time{})
+		trace := mustPlan(t, shopCluster(), "deploy/web", to)
+		for _, cause := range compile.DropCauses() {
+			for i := range trace.Requests() {
+				responses, want := healthyResponses(trace), guards.Explain(cause)
+				responses[i].dropByGuard(cause)
+				r := trace.Complete(responses, time.Time{})
 				text := resultText(r)
-				if r.Verdict != Stops || !strings.Contains(r.Cause, want.Reason) || !strings.Contains(text, want.Remedy) || strings.Contains(text, "DIFFERS") {
+				if r.Verdict != Blocked || !strings.Contains(r.Cause, want.Reason) || !strings.Contains(text, want.Remedy) || strings.Contains(text, "DIFFERS") {
 					t.Errorf("%s in answer %d: want a stop with %q and no alarm, got:\n%s", cause, i, want, text)
 				}
 			}
@@ -35,11 +35,11 @@ func TestDropByAGuardHasAReasonAndARemedyButNoAlarm(t *testing.T) {
 }
 
 func TestIPInThePodRangeIsNotOutsideTheCluster(t *testing.T) {
-	j := mustPlan(t, shopCluster(), "deploy/web", "10.244.9.9:80")
-	for _, cause := range []compile.Cause{compile.NodeDeleted, compile.NodeUnknown} {
-		answers := healthyResponses(j)
-		answers[0].dropByGuard(cause)
-		if r := j.Arrive(answers, time.Time{}); r.Encryption != "" || strings.Contains(resultText(r), "outside the cluster") {
+	trace := mustPlan(t, shopCluster(), "deploy/web", "10.244.9.9:80")
+	for _, cause := range []compile.DropCause{compile.NodeDeleted, compile.NodeUnknown} {
+		responses := healthyResponses(trace)
+		responses[0].dropByGuard(cause)
+		if r := trace.Complete(responses, time.Time{}); r.Encryption != "" || strings.Contains(resultText(r), "outside the cluster") {
 			t.Errorf("%s: got the encryption %q and:\n%s", cause, r.Encryption, resultText(r))
 		}
 	}
@@ -49,15 +49,15 @@ func TestPodOfADeletedNodeHasNoTunnel(t *testing.T) {
 	w := clusterWithoutPolicies()
 	w.Cluster.Nodes = w.Cluster.Nodes[1:]
 	for _, to := range []string{"api-0:8080", "node/n-2:10250"} {
-		j := mustPlan(t, w, "deploy/web", to)
-		if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "the Node n-1 was deleted") {
+		trace := mustPlan(t, w, "deploy/web", to)
+		if r := trace.Complete(healthyResponses(trace), time.Time{}); r.Verdict != Blocked || !strings.Contains(r.Cause, "the Node n-1 was deleted") {
 			t.Error(resultText(r))
 		}
 	}
-	j := mustPlan(t, w, "10.244.9.9", "api-0:8080")
-	answers := healthyResponses(j)
-	answers[0].dropByGuard(compile.ComesInClear)
-	if r := j.Arrive(answers, time.Time{}); r.Verdict != Stops || strings.Contains(resultText(r), "is outside the cluster") {
+	trace := mustPlan(t, w, "10.244.9.9", "api-0:8080")
+	responses := healthyResponses(trace)
+	responses[0].dropByGuard(compile.CleartextIn)
+	if r := trace.Complete(responses, time.Time{}); r.Verdict != Blocked || strings.Contains(resultText(r), "is outside the cluster") {
 		t.Error(resultText(r))
 	}
 }
@@ -73,22 +73,22 @@ func TestIPThatTheSourcesNodeReceivesIsTracedToThatNode(t *testing.T) {
 		{"10.244.9.9:80", true, false, true},
 		{"node/n-1:80", true, false, false}, // already planned that way
 	} {
-		j := mustPlan(t, shopCluster(), "shy-0", tt.to)
-		source := healthyResponses(j)[0]
-		source.Passage.HasDialedIP = tt.hasIP
+		trace := mustPlan(t, shopCluster(), "shy-0", tt.to)
+		source := healthyResponses(trace)[0]
+		source.NodeTrace.HasDialedIP = tt.hasIP
 		if tt.isUntracked {
-			source.Passage.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}
+			source.NodeTrace.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}
 		}
-		local, isLocal := j.WithLocalDestination(source)
+		local, isLocal := trace.WithLocalDestination(source)
 		if isLocal != tt.wantIsLocal {
 			t.Errorf("%+v: got %t", tt, isLocal)
 		}
 		if !isLocal {
 			continue
 		}
-		want := Ask{"n-1", toAgentFlow(policy.Flow{Source: j.source, Destination: j.query.To.Address, Protocol: j.path.egressFlow.Protocol, Port: 80, Untracked: tt.isUntracked})}
-		if asks := local.Asks(); len(asks) != 1 || asks[0] != want {
-			t.Errorf("%+v: got the requests %v, want %v", tt, asks, want)
+		want := Request{"n-1", toAgentFlow(policy.Flow{Source: trace.source, Destination: trace.query.To.Address, Protocol: trace.path.egressFlow.Protocol, Port: 80, Untracked: tt.isUntracked})}
+		if requests := local.Requests(); len(requests) != 1 || requests[0] != want {
+			t.Errorf("%+v: got the requests %v, want %v", tt, requests, want)
 		}
 		if !local.IsDenied() {
 			t.Errorf("%+v: got no denial, but no rule allows the pod's own node", tt)
@@ -100,12 +100,12 @@ func TestServerOnOneNodeProvesNothingForDeniedPodsOnOtherNodes(t *testing.T) {
 	w := shopCluster()
 	w.Cluster.Policies[1].Subject = labels.SelectorFromSet(labels.Set{"app": "api"}) // it denies egress to the Service
 	for from, isAssumed := range map[string]bool{"api-0": false, "sts/api": true} {
-		j := mustPlan(t, w, from, "10.96.0.1:80")
-		source := healthyResponses(j)[0]
-		source.Passage.HasDialedIP = true
-		source.Passage.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}
-		local, _ := j.WithLocalDestination(source)
-		r := local.Arrive(healthyResponses(local), time.Time{})
+		trace := mustPlan(t, w, from, "10.96.0.1:80")
+		source := healthyResponses(trace)[0]
+		source.NodeTrace.HasDialedIP = true
+		source.NodeTrace.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}
+		local, _ := trace.WithLocalDestination(source)
+		r := local.Complete(healthyResponses(local), time.Time{})
 		if strings.Contains(r.Cause, "pods on other nodes") != isAssumed || isAssumed && r.Verdict != Unclear {
 			t.Errorf("from %s: want an unknown result for the other pods: %t, got\n%s", from, isAssumed, resultText(r))
 		}

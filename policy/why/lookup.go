@@ -23,21 +23,21 @@ type Lookup struct {
 }
 
 // Lookup returns the name that the caller must resolve, if there is one. The caller stores the result in the Target,
-// and calls [World.Plan] again.
-func (j Journey) Lookup() (l Lookup, needed bool) { return j.lookup, j.lookup.Name != "" }
+// and calls [Snapshot.Plan] again.
+func (trace Trace) Lookup() (l Lookup, needed bool) { return trace.lookup, trace.lookup.Name != "" }
 
-func (w World) isUnresolved(t Target) bool {
+func (w Snapshot) isUnresolved(t Target) bool {
 	_, isDomain := w.Domain(t)
 	return isDomain && len(t.Resolved) == 0
 }
 
 // planLookup completes j for a connection with an unresolved domain name at one end. The first running pod, or the
 // node, at the other end is the client.
-func (w World) planLookup(j Journey) (Journey, error) {
-	l := Lookup{OfSource: w.isUnresolved(j.query.From)}
-	domain, client, clientHop := j.query.To, j.query.From, Source
+func (w Snapshot) planLookup(trace Trace) (Trace, error) {
+	l := Lookup{OfSource: w.isUnresolved(trace.query.From)}
+	domain, client, clientHop := trace.query.To, trace.query.From, HopSource
 	if l.OfSource {
-		domain, client, clientHop = client, domain, Destination
+		domain, client, clientHop = client, domain, HopDestination
 	}
 	if l.Name, _ = w.Domain(domain); domain.Kind == kindService {
 		l.Service = identity.PodKey{Namespace: domain.Namespace, Name: domain.Name}
@@ -45,7 +45,7 @@ func (w World) planLookup(j Journey) (Journey, error) {
 	if !w.isUnresolved(client) {
 		all, reason, err := w.resolveTarget(client)
 		if err != nil || reason != "" {
-			return j.stoppedAt(clientHop, reason), err
+			return trace.blockedAt(clientHop, reason), err
 		}
 		for _, e := range all {
 			if e.pod == all[0].pod && e.node == all[0].node && e.unassignedKind == "" {
@@ -55,20 +55,20 @@ func (w World) planLookup(j Journey) (Journey, error) {
 		}
 	}
 	reason := l.Name + " was not resolved"
-	j.lookup, j.failedHops = l, []Station{{Kind: DNS, Verdict: Unclear, Says: reason, cause: reason}}
-	return j, nil
+	trace.lookup, trace.failedHops = l, []Hop{{Kind: HopDNS, Verdict: Unclear, Summary: reason, cause: reason}}
+	return trace, nil
 }
 
 // resolvedPaths returns the paths to all IPs of a domain name. Each IP may belong to a Service, a pod, a node or an
 // external host. If there is no path, it returns the hop at which the connection stops.
-func (w World) resolvedPaths(q Question, from []endpoint) (all []connectionPath, end Station, err error) {
+func (w Snapshot) resolvedPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	staysLocal := func(a netip.Addr) bool { return a.IsLoopback() || a.IsUnspecified() }
 	addresses := slices.DeleteFunc(slices.Clone(q.To.Resolved), staysLocal)
 	if len(addresses) == 0 {
 		return nil, end, fmt.Errorf("%s resolves to %s: traffic to it never leaves the pod or node", q.To.Name, q.To.Resolved[0])
 	}
 	for _, a := range addresses {
-		paths, hop, err := w.findPaths(Question{From: q.From, To: Target{Address: a}, Port: q.Port}, from)
+		paths, hop, err := w.findPaths(Query{From: q.From, To: Target{Address: a}, Port: q.Port}, from)
 		if err != nil {
 			return nil, hop, err
 		}

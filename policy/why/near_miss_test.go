@@ -18,18 +18,18 @@ func tcpRule(port uint16, peers ...policy.Peer) policy.Rule {
 }
 
 func cidrPeer(cidr string, except ...string) policy.Peer {
-	return policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr), Except: kithtest.Prefixes(except...)}}
+	return policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr), Except: kithtest.Prefixes(except...)}}
 }
 
 func domainPeer(name policy.Domain) policy.Peer { return policy.Peer{Domains: []policy.Domain{name}} }
 
 // shopWithRules returns the test cluster with an API server, and one policy that has the rules in both directions.
-func shopWithRules(rules policy.Rules) World {
+func shopWithRules(rules policy.Rules) Snapshot {
 	w := shopCluster()
 	w.Cluster.Policies = []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}}
 	w.Cluster.APIServer = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.2:6443")}
 	w = w.withAPIService()
-	w.Services[len(w.Services)-1].Addresses = kithtest.Addrs("10.96.7.1")
+	w.Services[len(w.Services)-1].ClusterIPs = kithtest.Addrs("10.96.7.1")
 	return w
 }
 
@@ -58,9 +58,9 @@ func TestDenialIsExplainedWithTheRuleThatWasMeant(t *testing.T) {
 		{"an IP without a name", "shy-0", "203.0.113.9:443", policy.Rules{tcpRule(443, domainPeer("a.example"), domainPeer("b.example"))},
 			"has not resolved a.example or b.example to 203.0.113.9"},
 	} {
-		j := mustPlan(t, shopWithRules(tt.rules), tt.from, tt.to)
-		r := j.Arrive(healthyResponses(j), time.Time{})
-		if got := resultText(r); r.Verdict != Stops || !strings.Contains(got, tt.want) {
+		trace := mustPlan(t, shopWithRules(tt.rules), tt.from, tt.to)
+		r := trace.Complete(healthyResponses(trace), time.Time{})
+		if got := resultText(r); r.Verdict != Blocked || !strings.Contains(got, tt.want) {
 			t.Errorf("%s: got %s\nwant a denial with %q", tt.name, got, tt.want)
 		}
 	}

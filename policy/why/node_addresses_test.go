@@ -13,10 +13,10 @@ func TestSharedAndFloatingAddresses(t *testing.T) {
 	floating, duplicate := netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("192.0.2.101")
 	w := clusterWithoutPolicies()
 	nodeIP := w.nodeAddress("n-1", floating)
-	w.Secondary = map[netip.Addr][]string{floating: {"n-2"}, duplicate: {"n-1", "n-2"}}
+	w.SecondaryIPOwners = map[netip.Addr][]string{floating: {"n-2"}, duplicate: {"n-1", "n-2"}}
 	for i, s := range w.Services {
-		if len(s.Outer) > 0 { // as on k3s
-			w.Services[i].Outer = append(s.Outer, nodeIP)
+		if len(s.ExternalIPs) > 0 { // as on k3s
+			w.Services[i].ExternalIPs = append(s.ExternalIPs, nodeIP)
 		}
 	}
 	for _, tt := range []struct {
@@ -32,19 +32,19 @@ func TestSharedAndFloatingAddresses(t *testing.T) {
 		{floating.String() + ":30080", Passes, "shop/api"},
 		{duplicate.String() + ":22", Unclear, "is on several nodes"},
 	} {
-		j := mustPlan(t, w, "203.0.113.7", tt.to)
-		if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
+		trace := mustPlan(t, w, "203.0.113.7", tt.to)
+		if r := trace.Complete(healthyResponses(trace), time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
 			t.Errorf("%+v: got:\n%s", tt, resultText(r))
 		}
 	}
 }
 
 func TestEncryptedPathToANodePortChecksItsTunnel(t *testing.T) {
-	j := mustPlan(t, clusterWithoutPolicies(), "node/n-1", "node/n-2:30080")
-	answers := healthyResponses(j)
-	answers[0].Passage.Encrypted = new(true)
-	answers[0].addCheck(agentapi.CheckTunnel, agentapi.CheckFailed)
-	if r := j.Arrive(answers, time.Time{}); r.Verdict == Passes || r.At != Tunnel {
+	trace := mustPlan(t, clusterWithoutPolicies(), "node/n-1", "node/n-2:30080")
+	responses := healthyResponses(trace)
+	responses[0].NodeTrace.Encrypted = new(true)
+	responses[0].addCheck(agentapi.CheckTunnel, agentapi.CheckFailed)
+	if r := trace.Complete(responses, time.Time{}); r.Verdict == Passes || r.AtHop != HopTunnel {
 		t.Errorf("want a doubt about the tunnel, got:\n%s", resultText(r))
 	}
 }
@@ -54,8 +54,8 @@ func TestDNSQueryToOwnNodeNamesDnsmasq(t *testing.T) {
 	pod := w.Pods[0]
 	for _, node := range []string{"n-1", "n-2"} {
 		for _, port := range []string{"53/UDP", "22"} {
-			j := mustPlan(t, w, pod.Namespace+"/"+pod.Name, "node/"+node+":"+port)
-			text := resultText(j.Arrive(healthyResponses(j), time.Time{}))
+			trace := mustPlan(t, w, pod.Namespace+"/"+pod.Name, "node/"+node+":"+port)
+			text := resultText(trace.Complete(healthyResponses(trace), time.Time{}))
 			want := node == pod.Node && port == "53/UDP"
 			if strings.Contains(text, "dnsmasq") != want {
 				t.Errorf("%s:%s: want a note about dnsmasq: %t, got:\n%s", node, port, want, text)

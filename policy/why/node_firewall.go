@@ -12,21 +12,21 @@ func (c *connectionPath) entryIndex() int {
 
 // firewallHop returns the hop for the firewall of the node at which the connection arrives. It returns false if that
 // node has none, or knows the source as one of the cluster's addresses.
-func (c *connectionPath) firewallHop(h agentResponses) (Station, bool) {
+func (c *connectionPath) firewallHop(h agentResponses) (Hop, bool) {
 	checks := h.byIndex(c.entryIndex()).checksOfKind(agentapi.CheckNodeFirewall)
 	if len(checks) == 0 {
-		return Station{}, false
+		return Hop{}, false
 	}
 	node := h.requests[c.entryIndex()].Node
-	s := Station{Kind: Firewall, Node: node, Verdict: Passes, Says: node + ": " + checks[0].Detail, Checks: checks}
+	s := Hop{Kind: HopFirewall, Node: node, Verdict: Passes, Summary: node + ": " + checks[0].Detail, Checks: checks}
 	switch {
 	case c.hasUnknownEntryNode():
 		s.markUnclear("")
 		s.addNote("this holds if the load balancer chooses %s, and keeps the client's IP and the port", node)
 	case checks[0].Result == agentapi.CheckFailed:
-		s.markStopped(s.Says)
+		s.markBlocked(s.Summary)
 	case checks[0].Result != agentapi.CheckPassed:
-		s.markUnclear(s.Says)
+		s.markUnclear(s.Summary)
 	}
 	if c.sentFrom.IsValid() && s.Verdict != Passes {
 		s.addNote("%s sends from %s, and has not proved that address to %s", c.from.node, c.sentFrom, node)

@@ -16,15 +16,15 @@ func TestNodeFirewallDecidesBeforeTheService(t *testing.T) {
 		text  string
 	}{
 		{"node/n-1:30080", agentapi.CheckPassed, Passes, "firewall"},
-		{"node/n-1:30080", agentapi.CheckFailed, Stops, "at firewall"},
+		{"node/n-1:30080", agentapi.CheckFailed, Blocked, "at firewall"},
 		{"node/n-1:30080", agentapi.CheckUnknown, Unclear, "at firewall"},
 		{"198.51.100.1:80", agentapi.CheckFailed, Unclear, "this holds if the load balancer chooses n-2"},
 		{"198.51.100.1:80", agentapi.CheckPassed, Unclear, "trace a NodePort, such as node/NAME:30080"},
 	} {
-		j := mustPlan(t, clusterWithoutPolicies(), "203.0.113.7", tt.to)
-		answers := healthyResponses(j)
-		answers[0].addCheck(agentapi.CheckNodeFirewall, tt.check)
-		if r := j.Arrive(answers, time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
+		trace := mustPlan(t, clusterWithoutPolicies(), "203.0.113.7", tt.to)
+		responses := healthyResponses(trace)
+		responses[0].addCheck(agentapi.CheckNodeFirewall, tt.check)
+		if r := trace.Complete(responses, time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
 			t.Errorf("%+v: got:\n%s", tt, resultText(r))
 		}
 	}

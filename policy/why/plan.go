@@ -34,23 +34,23 @@ type connectionPath struct {
 	isToTerminatingBackend bool
 }
 
-// Journey is a planned trace: the path of a connection as far as it is known without querying the agents.
-type Journey struct {
-	query             Question
+// Trace is a planned trace: the path of a connection as far as it is known without querying the agents.
+type Trace struct {
+	query             Query
 	path              *connectionPath // nil if the connection fails before a packet is sent
-	failedHops        []Station
+	failedHops        []Hop
 	otherPathsSummary string
 	isDeniedElsewhere bool              // the policies deny a path that starts on another node
 	nodeConditions    map[string]string // unhealthy Node conditions, by node name
-	gaps              Gaps
+	gaps              PermissionGaps
 	alternatives      []connectionPath // paths from the same source to other destination pods or external IPs
-	fallbackProbe     *Ask             // the real connection to attempt with --probe if path is nil
+	fallbackProbe     *Request         // the real connection to attempt with --probe if path is nil
 	lookup            Lookup           // set if a domain name must be resolved first
-	otherOwner        *Journey         // the trace through a Service, if a hostPort has the same IP and port
+	otherOwner        *Trace           // the trace through a Service, if a hostPort has the same IP and port
 	source            netip.Addr       // the source's IP; unset if the ends have no known IP family in common
-	otherFamily       *Journey         // the trace in the second IP family of dual-stack ends
+	otherFamily       *Trace           // the trace in the second IP family of dual-stack ends
 	entryNodes        []string         // the nodes that may receive the connection, if that is not known
-	entries           []Journey        // the traces through the first of entryNodes
+	entryTraces       []Trace          // the traces through the first of entryNodes
 }
 
 // maxPaths limits the number of paths that are evaluated. The source and destination can each match many pods, and
@@ -58,65 +58,65 @@ type Journey struct {
 const maxPaths = 200
 
 // Plan finds the path of the connection in q. It returns an error if a target or port does not exist or is ambiguous.
-func (w World) Plan(q Question) (Journey, error) {
+func (w Snapshot) Plan(q Query) (Trace, error) {
 	q.From, q.To = w.inferKind(q.From), w.inferKind(q.To)
 	for _, t := range []Target{q.From, q.To} {
 		if t.Address.IsLoopback() {
-			return Journey{}, fmt.Errorf("%s is a loopback address, which Kith does not trace. For a NodePort, use node/NAME:PORT: "+
+			return Trace{}, fmt.Errorf("%s is a loopback address, which Kith does not trace. For a NodePort, use node/NAME:PORT: "+
 				"kube-proxy serves none on ::1, and serves them on 127.0.0.1 only in iptables mode", t.Address)
 		}
 	}
-	j := Journey{query: q, nodeConditions: w.Unfit, gaps: w.Gaps}
+	trace := Trace{query: q, nodeConditions: w.NodeConditions, gaps: w.Gaps}
 	if w.isUnresolved(q.From) || w.isUnresolved(q.To) {
-		return w.planLookup(j)
+		return w.planLookup(trace)
 	}
 	from, reason, err := w.resolveTarget(q.From)
 	if err != nil {
-		return j, err
+		return trace, err
 	}
 	if reason != "" {
-		return j.stoppedAt(Source, reason), nil
+		return trace.blockedAt(HopSource, reason), nil
 	}
 	if isGroupAddress(q.To.Address) && slices.ContainsFunc(from, func(p endpoint) bool { return p.pod != nil && !p.pod.HostNetwork }) {
-		return j.stoppedAt(Destination, fmt.Sprintf("Kith does not forward multicast or broadcast packets, such as those to %s", q.To.Address)), nil
+		return trace.blockedAt(HopDestination, fmt.Sprintf("Kith does not forward multicast or broadcast packets, such as those to %s", q.To.Address)), nil
 	}
-	return w.planEachFamily(j, from)
+	return w.planEachFamily(trace, from)
 }
 
 // planFrom completes j with the paths from the given endpoints.
-func (w World) planFrom(j Journey, from []endpoint) (Journey, error) {
-	q := j.query
+func (w Snapshot) planFrom(trace Trace, from []endpoint) (Trace, error) {
+	q := trace.query
 	all, end, err := w.findPaths(q, from)
 	if err != nil {
-		return j, err
+		return trace, err
 	}
 	switch {
 	case len(all) == 0:
-		j.fallbackProbe = w.serviceProbe(q, from)
+		trace.fallbackProbe = w.serviceProbe(q, from)
 		if w.isOtherPortOfLoadBalancer(q) {
-			end.Verdict, end.cause = Unclear, end.Says+", and the host that has this IP was not checked"
+			end.Verdict, end.cause = Unclear, end.Summary+", and the host that has this IP was not checked"
 		}
-		j.failedHops = []Station{end}
-		return j, nil
+		trace.failedHops = []Hop{end}
+		return trace, nil
 	case all[0].from.node == "" && all[0].dnatNode == "" && all[0].to.node == "":
-		return j, fmt.Errorf("%s and %s are both outside the cluster", all[0].from, all[0].to)
+		return trace, fmt.Errorf("%s and %s are both outside the cluster", all[0].from, all[0].to)
 	}
 	if s := all[0].service; s != nil && s.frontendType == viaHostPort {
 		q.To = Target{Address: all[0].dialedAddr.Addr()}
 		if others, _, _ := w.pathsWithoutHostPorts(q, from); len(others) > 0 && others[0].service != nil {
-			j.otherOwner = new(w.choosePath(j, others))
+			trace.otherOwner = new(w.choosePath(trace, others))
 		}
 	}
-	return w.planEntryNodes(w.choosePath(j, all), all), nil
+	return w.planEntryNodes(w.choosePath(trace, all), all), nil
 }
 
 // OtherOwner returns another trace to try, if a hostPort and a Service have the destination's IP and port. The order of
 // the node's NAT rules decides between them. [Result.IsTranslatedAsPlanned] tells which trace is right.
-func (j Journey) OtherOwner() (Journey, bool) {
-	if j.otherOwner == nil {
-		return j, false
+func (trace Trace) OtherOwner() (Trace, bool) {
+	if trace.otherOwner == nil {
+		return trace, false
 	}
-	return *j.otherOwner, true
+	return *trace.otherOwner, true
 }
 
 func isGroupAddress(a netip.Addr) bool {
@@ -125,7 +125,7 @@ func isGroupAddress(a netip.Addr) bool {
 
 // findPaths returns every path from the given endpoints to the target of q. If there is none, it returns the hop at
 // which the connection stops.
-func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, end Station, err error) {
+func (w Snapshot) findPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	if len(q.To.Resolved) > 0 {
 		return w.resolvedPaths(q, from)
 	}
@@ -139,7 +139,7 @@ func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, end
 	return w.pathsWithoutHostPorts(q, from)
 }
 
-func (w World) pathsWithoutHostPorts(q Question, from []endpoint) (all []connectionPath, end Station, err error) {
+func (w Snapshot) pathsWithoutHostPorts(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	a, reason, err := w.findServiceAccess(q.To, q.Port)
 	switch {
 	case err != nil:
@@ -147,7 +147,7 @@ func (w World) pathsWithoutHostPorts(q Question, from []endpoint) (all []connect
 	case a == nil:
 		return w.directPaths(q, from)
 	case reason != "":
-		return nil, a.stops("%s", reason), nil
+		return nil, a.blockedHop("%s", reason), nil
 	}
 	for i, f := range from {
 		paths, hop := w.servicePaths(*a, f)
@@ -158,21 +158,21 @@ func (w World) pathsWithoutHostPorts(q Question, from []endpoint) (all []connect
 	return all, end, nil
 }
 
-func stoppedHop(at Kind, reason string) Station {
-	return Station{Kind: at, Verdict: Stops, Says: reason}
+func blockedHop(at HopKind, reason string) Hop {
+	return Hop{Kind: at, Verdict: Blocked, Summary: reason}
 }
 
-// stoppedAt returns a copy of j whose only hop is of kind at and stops the connection for the given reason.
-func (j Journey) stoppedAt(at Kind, reason string) Journey {
-	j.failedHops = []Station{stoppedHop(at, reason)}
-	return j
+// blockedAt returns a copy of j whose only hop is of kind at and stops the connection for the given reason.
+func (trace Trace) blockedAt(at HopKind, reason string) Trace {
+	trace.failedHops = []Hop{blockedHop(at, reason)}
+	return trace
 }
 
 // directPaths returns every path to a target that is not a Service.
-func (w World) directPaths(q Question, from []endpoint) (all []connectionPath, end Station, err error) {
+func (w Snapshot) directPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	to, reason, err := w.resolveTarget(q.To)
 	if err != nil || reason != "" {
-		return nil, stoppedHop(Destination, reason), err
+		return nil, blockedHop(HopDestination, reason), err
 	}
 	for _, t := range to {
 		port, err := q.Port.resolveFor(t)
@@ -187,7 +187,7 @@ func (w World) directPaths(q Question, from []endpoint) (all []connectionPath, e
 			all = append(all, connectionPath{from: f, to: t.asSeenFrom(f.node), egressFlow: flow, ingressFlow: flow, sendingNode: f.node, dialedAddr: netip.AddrPortFrom(t.address, port.Number)})
 		}
 	}
-	return all, stoppedHop(Destination, "the source and destination have no IP family in common"), nil
+	return all, blockedHop(HopDestination, "the source and destination have no IP family in common"), nil
 }
 
 // resolveFor returns the port's number and protocol at an endpoint. If no port is specified, it uses the only one that
@@ -213,49 +213,49 @@ func (p Port) resolveFor(t endpoint) (Port, error) {
 
 // choosePath evaluates the policies on each path in all, and returns j with the first denied path selected. If no path
 // is denied, it selects the first path.
-func (w World) choosePath(j Journey, all []connectionPath) Journey {
+func (w Snapshot) choosePath(trace Trace, all []connectionPath) Trace {
 	countText, deniedCount := fmt.Sprint(len(all)), 0
 	if len(all) > maxPaths {
 		all, countText = all[:maxPaths], fmt.Sprint("the first ", maxPaths)
 	}
 	for i := range all {
 		c := &all[i]
-		c.invalidPolicies = w.Refused
-		c.evaluatePolicies(w.withSecondaryAddresses(c), j.query.To)
+		c.invalidPolicies = w.InvalidPolicies
+		c.evaluatePolicies(w.withSecondaryAddresses(c), trace.query.To)
 		if c.Allowed {
 			continue
 		}
 		if deniedCount++; deniedCount == 1 {
-			j.path = c
+			trace.path = c
 		}
 	}
-	if j.path == nil {
-		j.path = &all[0]
+	if trace.path == nil {
+		trace.path = &all[0]
 	}
-	j.source = j.path.from.address
+	trace.source = trace.path.from.address
 	for _, c := range all {
-		j.isDeniedElsewhere = j.isDeniedElsewhere || !c.Allowed && c.from.node != j.path.from.node
-		entersElsewhere := c.from.node == "" && c.dialedAddr != j.path.dialedAddr
-		isOtherPath := c.to.address != j.path.to.address || entersElsewhere
-		if c.from.address == j.path.from.address && isOtherPath && c.to.node != "" {
-			j.alternatives = append(j.alternatives, c)
+		trace.isDeniedElsewhere = trace.isDeniedElsewhere || !c.Allowed && c.from.node != trace.path.from.node
+		entersElsewhere := c.from.node == "" && c.dialedAddr != trace.path.dialedAddr
+		isOtherPath := c.to.address != trace.path.to.address || entersElsewhere
+		if c.from.address == trace.path.from.address && isOtherPath && c.to.node != "" {
+			trace.alternatives = append(trace.alternatives, c)
 		}
 	}
 	if len(all) > 1 {
-		j.otherPathsSummary = fmt.Sprintf("one of %s paths, of which the policies deny %d", countText, deniedCount)
+		trace.otherPathsSummary = fmt.Sprintf("one of %s paths, of which the policies deny %d", countText, deniedCount)
 	}
-	return j
+	return trace
 }
 
 // IsDenied reports whether the policies deny the planned path.
-func (j Journey) IsDenied() bool { return j.path != nil && !j.path.Allowed }
+func (trace Trace) IsDenied() bool { return trace.path != nil && !trace.path.Allowed }
 
 // Alternatives returns the traces from the same source to the destination's other pods and external IPs.
-func (j Journey) Alternatives() []Journey {
-	all := make([]Journey, len(j.alternatives))
+func (trace Trace) Alternatives() []Trace {
+	all := make([]Trace, len(trace.alternatives))
 	for i := range all {
-		all[i] = j
-		all[i].path = &j.alternatives[i]
+		all[i] = trace
+		all[i].path = &trace.alternatives[i]
 	}
 	return all
 }
@@ -269,7 +269,7 @@ func (c *connectionPath) evaluatePolicies(cluster policy.Cluster, to Target) {
 		}
 	}
 	for _, name := range c.destinationDomains(to) {
-		cluster = c.withDNSAnswer(cluster, policy.MakeDomain(name))
+		cluster = c.withDNSAnswer(cluster, policy.NormalizeDomain(name))
 	}
 	c.cluster = cluster
 	c.Verdict = policy.Decide(cluster, c.egressFlow)
@@ -279,33 +279,33 @@ func (c *connectionPath) evaluatePolicies(cluster policy.Cluster, to Target) {
 	}
 }
 
-// Ask is a request to the agent of a node to trace a flow.
-type Ask struct {
+// Request is a request to the agent of a node to trace a flow.
+type Request struct {
 	Node string
 	Flow agentapi.Flow
 }
 
-// Answer is an agent's response to an Ask.
-type Answer struct {
+// Response is an agent's response to an Request.
+type Response struct {
 	// Error is the reason why the agent did not respond.
-	Error   string
-	Report  *agentapi.Report
-	Passage *agentapi.Passage
+	Error     string
+	Report    *agentapi.Report
+	NodeTrace *agentapi.NodeTrace
 	// Flows holds the node's latest flow records for the connection.
 	Flows []flow.Record
-	// Gateway is the response to [Journey.GatewayAsk], if there was such a request.
-	Gateway *Answer
+	// Gateway is the response to [Trace.GatewayRequest], if there was such a request.
+	Gateway *Response
 }
 
-// Asks returns the requests for the agents: one for each node on the path, in order.
-func (j Journey) Asks() []Ask {
-	c := j.path
+// Requests returns the requests for the agents: one for each node on the path, in order.
+func (trace Trace) Requests() []Request {
+	c := trace.path
 	if c == nil {
 		return nil
 	}
-	var all []Ask
-	ask := func(node string, f policy.Flow) {
-		a := Ask{node, toAgentFlow(f)}
+	var all []Request
+	addRequest := func(node string, f policy.Flow) {
+		a := Request{node, toAgentFlow(f)}
 		if node == c.dnatNode {
 			a.Flow.Via = c.dialedAddr
 		} else {
@@ -314,15 +314,15 @@ func (j Journey) Asks() []Ask {
 		all = append(all, a)
 	}
 	if c.from.node != "" {
-		ask(c.from.node, c.egressFlow)
+		addRequest(c.from.node, c.egressFlow)
 	}
 	if c.isRelayed() {
 		f := c.ingressFlow
 		f.Source = cmp.Or(c.sentFrom, c.from.address)
-		ask(c.dnatNode, f)
+		addRequest(c.dnatNode, f)
 	}
 	if c.to.node != "" && (c.to.node != c.from.node || c.ingressFlow != c.egressFlow) {
-		ask(c.to.node, c.ingressFlow)
+		addRequest(c.to.node, c.ingressFlow)
 	}
 	return all
 }
@@ -344,7 +344,7 @@ func toAgentFlow(f policy.Flow) agentapi.Flow {
 }
 
 // Flow converts q to a request for an agent. It returns false unless q specifies two IPs and a port number or ICMP.
-func (q Question) Flow() (f agentapi.Flow, ok bool) {
+func (q Query) Flow() (f agentapi.Flow, ok bool) {
 	port, err := q.Port.resolveFor(endpoint{address: q.To.Address})
 	ok = q.From.Address.IsValid() && q.To.Address.IsValid() && err == nil
 	if port.Protocol == icmp && q.To.Address.Is6() {

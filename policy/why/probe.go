@@ -10,43 +10,43 @@ import (
 	"github.com/kithnet/kith/internal/agentapi"
 )
 
-// Probing is the value of Result.At if the trace predicted no failure, but the real connection attempt failed.
-const Probing Kind = "probe"
+// HopProbe is the value of Result.AtHop if the trace predicted no failure, but the real connection attempt failed.
+const HopProbe HopKind = "probe"
 
 // Probe is a real connection attempt, compared with the prediction.
 type Probe struct {
 	agentapi.Probe
 	// Flow is the connection that was attempted, if any.
 	Flow agentapi.Flow `json:"flow,omitzero"`
-	// Predicted, PredictedAt and PredictedCause are the result's Verdict, At and Cause without the probe.
+	// Predicted, PredictedHop and PredictedCause are the result's Verdict, At and Cause without the probe.
 	Predicted      Verdict `json:"predicted"`
-	PredictedAt    Kind    `json:"predictedAt,omitempty"`
+	PredictedHop   HopKind `json:"predictedAt,omitempty"`
 	PredictedCause string  `json:"predictedCause,omitempty"`
 	// Differs is true if the outcome contradicts the prediction.
 	Differs bool `json:"differs"`
 }
 
 // ProbeRequest returns the connection that the source's agent should attempt, or an error if no probe is possible.
-func (j Journey) ProbeRequest() (Ask, error) {
-	switch c := j.path; {
-	case j.fallbackProbe != nil:
-		return *j.fallbackProbe, nil
+func (trace Trace) ProbeRequest() (Request, error) {
+	switch c := trace.path; {
+	case trace.fallbackProbe != nil:
+		return *trace.fallbackProbe, nil
 	case c == nil || c.from.isPlaceholder() || c.to.isPlaceholder() || c.hasAPIServerPlaceholder():
-		return Ask{}, errors.New("the source or destination has no known IP address")
+		return Request{}, errors.New("the source or destination has no known IP address")
 	case c.from.node == "":
-		return Ask{}, errors.New("the source is outside the cluster")
+		return Request{}, errors.New("the source is outside the cluster")
 	default:
 		return newProbeRequest(c.from, c.egressFlow.Protocol, c.dialedAddr), nil
 	}
 }
 
-func newProbeRequest(from endpoint, protocol identity.Protocol, to netip.AddrPort) Ask {
-	return Ask{from.node, agentapi.Flow{Source: from.address, Destination: to.Addr(), Protocol: uint8(protocol), Port: to.Port()}}
+func newProbeRequest(from endpoint, protocol identity.Protocol, to netip.AddrPort) Request {
+	return Request{from.node, agentapi.Flow{Source: from.address, Destination: to.Addr(), Protocol: uint8(protocol), Port: to.Port()}}
 }
 
 // serviceProbe returns the request for a real connection attempt to a Service for which the trace found no path. It
 // returns nil if no attempt is possible.
-func (w World) serviceProbe(q Question, from []endpoint) *Ask {
+func (w Snapshot) serviceProbe(q Query, from []endpoint) *Request {
 	a, _, err := w.findServiceAccess(q.To, q.Port)
 	if a == nil || err != nil {
 		return nil
@@ -60,44 +60,44 @@ func (w World) serviceProbe(q Question, from []endpoint) *Ask {
 	return nil
 }
 
-// Probed returns r with the outcome of the real connection attempt (see ProbeRequest) added. A conclusive outcome
+// CompleteWithProbe returns r with the outcome of the real connection attempt (see ProbeRequest) added. A conclusive outcome
 // replaces the predicted verdict. The result covers only the IP family of j.
-func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
+func (trace Trace) CompleteWithProbe(r Result, outcome agentapi.Probe) Result {
 	r = r.withoutOtherFamily()
-	r.Stations = slices.Clone(r.Stations)
-	for i, s := range r.Stations {
-		r.Stations[i].Says = cmp.Or(s.saysAfterProbe, s.Says)
+	r.Hops = slices.Clone(r.Hops)
+	for i, s := range r.Hops {
+		r.Hops[i].Summary = cmp.Or(s.summaryAfterProbe, s.Summary)
 	}
-	request, _ := j.ProbeRequest()
-	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedAt: r.At, PredictedCause: r.Cause}
+	request, _ := trace.ProbeRequest()
+	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedHop: r.AtHop, PredictedCause: r.Cause}
 	r.Probe = p
-	unresolved := slices.ContainsFunc(r.Stations, func(s Station) bool { return s.Kernel != nil && !s.Kernel.Passes }) && j.path.allowedOnlyByDomain()
+	unresolved := slices.ContainsFunc(r.Hops, func(s Hop) bool { return s.Kernel != nil && !s.Kernel.Passes }) && trace.path.allowedOnlyByDomain()
 	switch {
-	case p.Outcome == agentapi.ProbeConnected && slices.ContainsFunc(r.Stations, Station.redirectsToProxy):
+	case p.Outcome == agentapi.ProbeConnected && slices.ContainsFunc(r.Hops, Hop.redirectsToProxy):
 		p.Outcome = agentapi.ProbeInconclusive
 		p.Detail += ", but from a proxy, which accepts a connection before it reaches the server"
-	case p.Outcome == agentapi.ProbeConnected && r.Verdict == Stops && len(j.alternatives) > 0 && j.path.dnatNode != "":
+	case p.Outcome == agentapi.ProbeConnected && r.Verdict == Blocked && len(trace.alternatives) > 0 && trace.path.dnatNode != "":
 		p.Outcome = agentapi.ProbeInconclusive
 		p.Detail += ", but possibly from another endpoint of the Service"
 	case p.Outcome == agentapi.ProbeConnected:
-		p.Differs = r.Verdict == Stops
+		p.Differs = r.Verdict == Blocked
 		r.Verdict = Passes
-		r.At = ""
+		r.AtHop = ""
 		r.Cause = ""
-	case p.Outcome != agentapi.ProbeFailed || r.Verdict == Stops:
+	case p.Outcome != agentapi.ProbeFailed || r.Verdict == Blocked:
 	case unresolved:
 		p.Outcome = agentapi.ProbeInconclusive
 		p.Detail += ", but the policy requires a DNS lookup first, which only the pod itself can make"
 	default:
 		p.Differs = r.Verdict == Passes
-		r.Verdict = Stops
-		r.At = Probing
+		r.Verdict = Blocked
+		r.AtHop = HopProbe
 		r.Cause = "a real connection failed: " + p.Detail
 	}
-	r.Partial = r.Partial && r.Verdict == Stops
-	return j.withOwnFamily(r)
+	r.Partial = r.Partial && r.Verdict == Blocked
+	return trace.withOwnFamily(r)
 }
 
-func (s Station) redirectsToProxy() bool {
+func (s Hop) redirectsToProxy() bool {
 	return slices.ContainsFunc(s.Checks, func(c agentapi.Check) bool { return c.Proxy })
 }

@@ -21,7 +21,7 @@ func TestLocalIsAdvisedOnlyWithoutAProxy(t *testing.T) {
 		w := dualStackCluster()
 		w.Services[0].IsLoadBalancer, w.Services[0].IsProxied = tt.isLoadBalancer, tt.isProxied
 		admitOnly("203.0.113.0/24")(&w)
-		got := arriveHealthy(mustPlan(t, w, "203.0.113.7", "node/n-1:30080")).Cause
+		got := completeHealthy(mustPlan(t, w, "203.0.113.7", "node/n-1:30080")).Cause
 		if !strings.Contains(got, tt.want) || strings.Contains(got, tt.unwanted) {
 			t.Errorf("%s: got %q, want %q without %q", name, got, tt.want, tt.unwanted)
 		}
@@ -30,8 +30,8 @@ func TestLocalIsAdvisedOnlyWithoutAProxy(t *testing.T) {
 
 func TestNoRuleIsSuggestedForAClientBehindAProxy(t *testing.T) {
 	w := dualStackCluster()
-	w.Secondary = nil
-	w.Services[0].IsProxied, w.Services[0].OuterNearOnly = true, true
+	w.SecondaryIPOwners = nil
+	w.Services[0].IsProxied, w.Services[0].ExternalTrafficLocal = true, true
 	admitOnly("198.51.100.0/24")(&w)
 	got, err := mustPlan(t, w, "203.0.113.7", "192.0.2.100:80").Suggest()
 	if err == nil || !strings.Contains(err.Error(), "indicates a proxy") {
@@ -42,12 +42,12 @@ func TestNoRuleIsSuggestedForAClientBehindAProxy(t *testing.T) {
 func TestSourceRangesAreNotSaidToBindAProxy(t *testing.T) {
 	w := dualStackCluster()
 	w.Services[0].SourceRanges = kithtest.Prefixes("198.51.100.0/24")
-	j := mustPlan(t, w, "203.0.113.7", "svc/api")
-	answers := healthyResponses(j)
-	answers[0].Passage.Checks = nil
-	answers[0].addCheck(agentapi.CheckNAT, agentapi.CheckFailed)
+	trace := mustPlan(t, w, "203.0.113.7", "svc/api")
+	responses := healthyResponses(trace)
+	responses[0].NodeTrace.Checks = nil
+	responses[0].addCheck(agentapi.CheckNAT, agentapi.CheckFailed)
 	const want = "unless it enforces the ranges itself"
-	if got := resultText(j.Arrive(answers, time.Time{})); !strings.Contains(got, want) {
+	if got := resultText(trace.Complete(responses, time.Time{})); !strings.Contains(got, want) {
 		t.Errorf("got %s\nwant %q", got, want)
 	}
 }

@@ -15,24 +15,24 @@ type Verdict string
 // The verdicts. Unclear means that the outcome could not be determined.
 const (
 	Passes  Verdict = "passes"
-	Stops   Verdict = "stops"
+	Blocked Verdict = "stops"
 	Unclear Verdict = "unclear"
 )
 
-// Kind is the type of a hop (Station).
-type Kind string
+// HopKind is the type of a hop (Station).
+type HopKind string
 
 // The kinds of hops, in the order in which a connection traverses them.
 const (
-	DNS         Kind = "dns"
-	Source      Kind = "from"
-	Firewall    Kind = "firewall"
-	Balancing   Kind = "service"
-	Egress      Kind = "egress"
-	Gateway     Kind = "gateway"
-	Tunnel      Kind = "tunnel"
-	Ingress     Kind = "ingress"
-	Destination Kind = "to"
+	HopDNS         HopKind = "dns"
+	HopSource      HopKind = "from"
+	HopFirewall    HopKind = "firewall"
+	HopService     HopKind = "service"
+	HopEgress      HopKind = "egress"
+	HopGateway     HopKind = "gateway"
+	HopTunnel      HopKind = "tunnel"
+	HopIngress     HopKind = "ingress"
+	HopDestination HopKind = "to"
 )
 
 // Result is a completed trace.
@@ -43,10 +43,10 @@ type Result struct {
 	Protocol string  `json:"protocol,omitempty"`
 	Port     uint16  `json:"port,omitempty"`
 	Verdict  Verdict `json:"verdict"`
-	// At and Cause are the hop that stops the connection or is unclear, and a one-sentence reason. They are empty if it
+	// AtHop and Cause are the hop that stops the connection or is unclear, and a one-sentence reason. They are empty if it
 	// passes.
-	At    Kind   `json:"at,omitempty"`
-	Cause string `json:"cause,omitempty"`
+	AtHop HopKind `json:"at,omitempty"`
+	Cause string  `json:"cause,omitempty"`
 	// Partial is true if the connection stops, but gets through to another pod or IP of the same destination.
 	Partial bool `json:"partial,omitempty"`
 	// Families has the verdict in each IP family that was traced. Stations describes the first.
@@ -55,11 +55,11 @@ type Result struct {
 	EntryNodes []EntryResult `json:"entryNodes,omitempty"`
 	Encryption Encryption    `json:"encryption,omitempty"`
 	// EgressGateway is set if an EgressGateway selects the connection.
-	EgressGateway *agentapi.GatewayUse `json:"egressGateway,omitempty"`
-	Others        string               `json:"others,omitempty"`
-	Stations      []Station            `json:"stations"`
-	// Seen holds the nodes' latest flow records for the connection, as "kith flows" shows them.
-	Seen []flow.Record `json:"seen,omitempty"`
+	EgressGateway *agentapi.EgressPath `json:"egressGateway,omitempty"`
+	OtherPaths    string               `json:"others,omitempty"`
+	Hops          []Hop                `json:"stations"`
+	// RecentFlows holds the nodes' latest flow records for the connection, as "kith flows" shows them.
+	RecentFlows []flow.Record `json:"seen,omitempty"`
 	// Unchecked lists what the user may not read, each entry with the missing permission.
 	Unchecked []string `json:"unchecked,omitempty"`
 	// Probe is the real connection attempt, if one was requested.
@@ -68,32 +68,32 @@ type Result struct {
 
 // IsTranslatedAsPlanned reports whether a node's NAT rules were found to lead to the traced Service or hostPort.
 func (r Result) IsTranslatedAsPlanned() bool {
-	return slices.ContainsFunc(r.Stations, func(s Station) bool { return s.Kind == Balancing && s.hasVerifiedDNAT() })
+	return slices.ContainsFunc(r.Hops, func(s Hop) bool { return s.Kind == HopService && s.hasVerifiedDNAT() })
 }
 
-// Station is one hop of a trace.
-type Station struct {
-	Kind    Kind    `json:"station"`
+// Hop is one hop of a trace.
+type Hop struct {
+	Kind    HopKind `json:"station"`
 	Node    string  `json:"node,omitempty"`
 	Verdict Verdict `json:"verdict"`
-	// Says is a human-readable summary of the hop.
-	Says  string   `json:"says"`
-	Notes []string `json:"notes,omitempty"`
+	// Summary is a human-readable summary of the hop.
+	Summary string   `json:"says"`
+	Notes   []string `json:"notes,omitempty"`
 	// Policy is the policies' decision, and Kernel is the verdict of the node's rules. Only egress and ingress hops
 	// have them.
-	Policy *Decision `json:"policy,omitempty"`
-	Kernel *Kernel   `json:"kernel,omitempty"`
+	Policy *Decision      `json:"policy,omitempty"`
+	Kernel *KernelVerdict `json:"kernel,omitempty"`
 	// Checks holds the findings of the node's agent. Notes includes them as text.
 	Checks []agentapi.Check `json:"checks,omitempty"`
 
-	// cause explains why the hop is Unclear. For a hop that stops the connection, it is set only if Says does not
+	// cause explains why the hop is Unclear. For a hop that stops the connection, it is set only if Summary does not
 	// already give the reason. An Unclear hop with an empty cause does not affect the overall verdict: either the hop
 	// is outside the cluster, or another hop reports the cause.
 	cause string
 	// diverted is true if the connection may leave the predicted path at this hop.
 	diverted bool
-	// saysAfterProbe replaces Says after a probe, if Says recommends one.
-	saysAfterProbe string
+	// summaryAfterProbe replaces Summary after a probe, if Summary recommends one.
+	summaryAfterProbe string
 }
 
 // Decision is the policies' decision for one direction.
@@ -106,53 +106,53 @@ type Decision struct {
 	// Isolating lists the policies that isolate the pod, if none of their rules allows the connection.
 	Isolating []string `json:"isolating,omitempty"`
 	// Nearest is the rule that came closest to allowing a denied connection.
-	Nearest *Nearest `json:"nearest,omitempty"`
+	Nearest *NearestRule `json:"nearest,omitempty"`
 }
 
-// Nearest is a rule that nearly allowed the connection. Differs describes each condition of the rule that did not
+// NearestRule is a rule that nearly allowed the connection. Mismatches describes each condition of the rule that did not
 // match.
-type Nearest struct {
-	Policy  string   `json:"policy"`
-	Rule    int      `json:"rule"`
-	Name    string   `json:"name,omitempty"`
-	Differs []string `json:"differs"`
+type NearestRule struct {
+	Policy     string   `json:"policy"`
+	Rule       int      `json:"rule"`
+	Name       string   `json:"name,omitempty"`
+	Mismatches []string `json:"differs"`
 }
 
-// Kernel is the verdict of a node's current nftables rules for the connection.
-type Kernel struct {
+// KernelVerdict is the verdict of a node's current nftables rules for the connection.
+type KernelVerdict struct {
 	Passes    bool   `json:"passes"`
 	DroppedBy string `json:"droppedBy,omitempty"`
-	// GuardCause is set if a rule outside the policies drops the connection; see agentapi.Passage.
+	// GuardCause is set if a rule outside the policies drops the connection; see agentapi.NodeTrace.
 	GuardCause string `json:"guardCause,omitempty"`
 	// Differs is true if the verdict contradicts the policies. A drop by a guard never does.
 	Differs bool `json:"differs"`
 }
 
-// Arrive completes the trace with the agents' responses, which must be in the order of [Journey.Asks].
-func (j Journey) Arrive(answers []Answer, now time.Time) Result {
-	r := Result{From: j.query.From.Text, To: j.query.To.Text, Others: j.otherPathsSummary, Stations: j.failedHops, Unchecked: j.gaps.Unchecked}
-	if c := j.path; c != nil {
+// Complete completes the trace with the agents' responses, which must be in the order of [Trace.Requests].
+func (trace Trace) Complete(responses []Response, now time.Time) Result {
+	r := Result{From: trace.query.From.Text, To: trace.query.To.Text, OtherPaths: trace.otherPathsSummary, Hops: trace.failedHops, Unchecked: trace.gaps.Unchecked}
+	if c := trace.path; c != nil {
 		r.Protocol, r.Port = Port{Protocol: c.ingressFlow.Protocol}.protocolName(), c.ingressFlow.Port
 		if c.from.node != "" {
-			c = c.withInferredDNSAnswer(answers[0].Passage).withLinkLocalDestination(answers[0].Passage)
+			c = c.withInferredDNSAnswer(responses[0].NodeTrace).withLinkLocalDestination(responses[0].NodeTrace)
 		}
-		h := agentResponses{requests: j.Asks(), responses: answers, now: now, nodeConditions: j.nodeConditions, gaps: j.gaps}
-		r.Stations, r.Encryption = c.buildHops(h), c.encryption(h)
+		h := agentResponses{requests: trace.Requests(), responses: responses, now: now, nodeConditions: trace.nodeConditions, gaps: trace.gaps}
+		r.Hops, r.Encryption = c.buildHops(h), c.encryption(h)
 		if c.gatewayUse(h.first()) != nil && !h.first().isDivertedInSourcePod() {
 			_, use := c.gatewayHop(h)
 			r.EgressGateway = &use
 		}
-		if hop, _ := c.firewallHop(h); hop.Verdict == Stops {
-			answers = answers[:c.entryIndex()+1] // the records of later nodes are those of other connections
+		if hop, _ := c.firewallHop(h); hop.Verdict == Blocked {
+			responses = responses[:c.entryIndex()+1] // the records of later nodes are those of other connections
 		}
-		r.Seen = c.recentFlows(answers)
+		r.RecentFlows = c.recentFlows(responses)
 	}
-	r.Verdict, r.At, r.Cause = overallVerdict(r.Stations)
-	return j.withOwnFamily(r)
+	r.Verdict, r.AtHop, r.Cause = overallVerdict(r.Hops)
+	return trace.withOwnFamily(r)
 }
 
-func (c *connectionPath) buildHops(h agentResponses) []Station {
-	all := []Station{c.sourceHop(h)}
+func (c *connectionPath) buildHops(h agentResponses) []Hop {
+	all := []Hop{c.sourceHop(h)}
 	firewall, hasFirewall := c.firewallHop(h)
 	if hasFirewall && c.from.node == "" {
 		all = append(all, firewall)
@@ -161,7 +161,7 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 		all = append(all, c.serviceHop(h))
 	}
 	if c.from.node != "" {
-		all = append(all, c.policyHop(Egress, h))
+		all = append(all, c.policyHop(HopEgress, h))
 	}
 	if c.gatewayUse(h.first()) != nil {
 		hop, _ := c.gatewayHop(h)
@@ -172,12 +172,12 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 	}
 	all = append(all, c.tunnelHops(h)...)
 	if c.to.node != "" {
-		all = append(all, c.policyHop(Ingress, h))
+		all = append(all, c.policyHop(HopIngress, h))
 	}
 	all = append(all, c.destinationHop(h))
 	c.explainMissingPodCIDR(all, h)
-	if first := slices.IndexFunc(all, func(s Station) bool { return s.diverted }); first >= 0 {
-		if v, _, cause := overallVerdict(all[first:]); v == Stops && c.hasUnknownEntryNode() {
+	if first := slices.IndexFunc(all, func(s Hop) bool { return s.diverted }); first >= 0 {
+		if v, _, cause := overallVerdict(all[first:]); v == Blocked && c.hasUnknownEntryNode() {
 			all[first].cause += fmt.Sprintf("; through %s, it would fail: %s", c.dnatNode, cause)
 		}
 		for i := first; i < len(all); i++ {
@@ -187,31 +187,31 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 	return all
 }
 
-// markStopped records that the connection stops at this hop. It does nothing if the hop is already marked as stopped or
+// markBlocked records that the connection stops at this hop. It does nothing if the hop is already marked as stopped or
 // diverted, so the first reason is kept.
-func (s *Station) markStopped(reason string) {
-	if s.Verdict != Stops && !s.diverted {
-		s.Verdict, s.cause = Stops, reason
+func (s *Hop) markBlocked(reason string) {
+	if s.Verdict != Blocked && !s.diverted {
+		s.Verdict, s.cause = Blocked, reason
 	}
 }
 
 // markUnclear records that the hop could not be verified, and why. It does nothing if the hop stops the connection or
 // already has a cause.
-func (s *Station) markUnclear(reason string) {
+func (s *Hop) markUnclear(reason string) {
 	if s.Verdict == Passes || s.Verdict == Unclear && s.cause == "" {
 		s.Verdict, s.cause = Unclear, reason
 	}
 }
 
 // markDiverted records that the connection may take another path from this hop on, which makes all later hops unclear.
-func (s *Station) markDiverted(reason string) {
+func (s *Hop) markDiverted(reason string) {
 	s.Verdict = Unclear
 	s.cause = reason
 	s.diverted = true
 }
 
 // addNote appends a line to the hop's notes, and returns it.
-func (s *Station) addNote(format string, args ...any) string {
+func (s *Hop) addNote(format string, args ...any) string {
 	text := fmt.Sprintf(format, args...)
 	s.Notes = append(s.Notes, text)
 	return text

@@ -37,7 +37,7 @@ type serviceAccess struct {
 
 // inferKind returns t with its Kind filled in, if the user gave a bare name. A pod of that name takes precedence over a
 // Service. Kind becomes Service for a Service, and stays empty for a pod or a domain name.
-func (w World) inferKind(t Target) Target {
+func (w Snapshot) inferKind(t Target) Target {
 	if t.Kind != "" || t.Address.IsValid() || len(t.Resolved) > 0 || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
 	}
@@ -57,16 +57,16 @@ func (w World) inferKind(t Target) Target {
 }
 
 // Domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
-func (w World) Domain(t Target) (name string, ask bool) {
+func (w Snapshot) Domain(t Target) (name string, needsLookup bool) {
 	t = w.inferKind(t)
 	if s, err := w.findService(t); t.Kind == kindService && err == nil {
-		return s.External, s.External != ""
+		return s.ExternalName, s.ExternalName != ""
 	}
 	isPod := slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name })
 	return t.Name, t.Kind == "" && !isPod && strings.Contains(t.Name, ".")
 }
 
-func (w World) findService(t Target) (*Service, error) {
+func (w Snapshot) findService(t Target) (*Service, error) {
 	for i, s := range w.Services {
 		if s.Namespace == t.Namespace && s.Name == t.Name {
 			return &w.Services[i], nil
@@ -74,14 +74,14 @@ func (w World) findService(t Target) (*Service, error) {
 	}
 	for _, s := range w.Services {
 		if s.Name == t.Name {
-			return nil, fmt.Errorf("service %s/%s: %w: is it in namespace %s?", t.Namespace, t.Name, ErrNobody, s.Namespace)
+			return nil, fmt.Errorf("service %s/%s: %w: is it in namespace %s?", t.Namespace, t.Name, ErrNotFound, s.Namespace)
 		}
 	}
-	return nil, fmt.Errorf("service %s/%s: %w", t.Namespace, t.Name, ErrNobody)
+	return nil, fmt.Errorf("service %s/%s: %w", t.Namespace, t.Name, ErrNotFound)
 }
 
 // selectedPods returns the pods that a Service selects.
-func (w World) selectedPods(s *Service) []Pod {
+func (w Snapshot) selectedPods(s *Service) []Pod {
 	var out []Pod
 	for _, p := range w.Pods {
 		if len(s.Selector) > 0 && p.Namespace == s.Namespace && labels.SelectorFromSet(s.Selector).Matches(labels.Set(p.Labels)) {
@@ -93,7 +93,7 @@ func (w World) selectedPods(s *Service) []Pod {
 
 // findServiceAccess returns the Service, frontend and port that t refers to, or nil if t is not a Service. reason is
 // set if the Service does not accept the requested port.
-func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
+func (w Snapshot) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
 	if t.Kind == kindService {
 		s, err := w.findService(t)
 		if err != nil {
@@ -124,11 +124,11 @@ func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, re
 }
 
 // servicesAt returns the Services that have an IP. Several may share an external IP, on different ports.
-func (w World) servicesAt(address netip.Addr) (all []serviceAccess) {
+func (w Snapshot) servicesAt(address netip.Addr) (all []serviceAccess) {
 	for i, s := range w.Services {
-		if slices.Contains(s.Addresses, address) {
+		if slices.Contains(s.ClusterIPs, address) {
 			all = append(all, serviceAccess{Service: &w.Services[i], address: address})
-		} else if slices.Contains(s.Outer, address) {
+		} else if slices.Contains(s.ExternalIPs, address) {
 			all = append(all, serviceAccess{Service: &w.Services[i], address: address, frontendType: viaExternalIP, node: w.nodeWithInterface(address)})
 		}
 	}
@@ -136,7 +136,7 @@ func (w World) servicesAt(address netip.Addr) (all []serviceAccess) {
 }
 
 // serviceAt returns the Service that has an IP and a port, or nil.
-func (w World) serviceAt(address netip.Addr, requested Port) *serviceAccess {
+func (w Snapshot) serviceAt(address netip.Addr, requested Port) *serviceAccess {
 	if requested.Number > 0 && w.endpointAt(address).node != "" {
 		requested.Protocol = max(requested.Protocol, identity.TCP) // as for the node's own ports
 	}
@@ -149,7 +149,7 @@ func (w World) serviceAt(address netip.Addr, requested Port) *serviceAccess {
 }
 
 // isOtherPortOfLoadBalancer reports whether q names a Service's external IP, but a port that no Service has there.
-func (w World) isOtherPortOfLoadBalancer(q Question) bool {
+func (w Snapshot) isOtherPortOfLoadBalancer(q Query) bool {
 	owners := w.servicesAt(q.To.Address)
 	return len(owners) > 0 && owners[0].frontendType == viaExternalIP && q.Port.isSet() && w.serviceAt(q.To.Address, q.Port) == nil && w.endpointAt(q.To.Address).node == ""
 }
@@ -179,14 +179,14 @@ func (a *serviceAccess) selectPort(requested Port) (reason string, err error) {
 }
 
 // findNodePort returns the Service that has the requested NodePort, if t is a node. Otherwise it returns nil.
-func (w World) findNodePort(t Target, requested Port) *serviceAccess {
+func (w Snapshot) findNodePort(t Target, requested Port) *serviceAccess {
 	for _, n := range w.Cluster.Nodes {
-		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.KnownBy(policy.Deny), t.Address) && !slices.Contains(w.Secondary[t.Address], n.Name) {
+		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.IPsForAction(policy.Deny), t.Address) && !slices.Contains(w.SecondaryIPOwners[t.Address], n.Name) {
 			continue
 		}
 		for i, s := range w.Services {
 			for _, p := range s.Ports {
-				if p.Node > 0 && p.Node == requested.Number && p.Protocol == max(requested.Protocol, identity.TCP) {
+				if p.NodePort > 0 && p.NodePort == requested.Number && p.Protocol == max(requested.Protocol, identity.TCP) {
 					return &serviceAccess{Service: &w.Services[i], frontendType: viaNodePort, port: p, address: t.Address, node: n.Name}
 				}
 			}
@@ -197,7 +197,7 @@ func (w World) findNodePort(t Target, requested Port) *serviceAccess {
 
 // backendPath returns the path to one backend. A node that forwards NodePort traffic to a pod on another node
 // masquerades it with its own IP.
-func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
+func (w Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
 	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: a.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
 	if a.frontendType == viaHeadless {
 		f.Hairpin = false
@@ -230,11 +230,11 @@ func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entryNode 
 }
 
 // frontendAddr returns the IP and port that a client connects to.
-func (w World) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
+func (w Snapshot) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
 	if a.frontendType == viaNodePort || a.frontendType == viaHostPort {
-		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.Node)
+		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.NodePort)
 	}
-	for _, address := range a.Addresses {
+	for _, address := range a.ClusterIPs {
 		if address.Is4() == client.Is4() {
 			a.address = cmp.Or(a.address, address)
 		}
@@ -243,7 +243,7 @@ func (w World) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
 }
 
 // hostPortPaths returns the paths to the pod, if any, that exposes the destination's node IP and port as a hostPort.
-func (w World) hostPortPaths(q Question, from []endpoint) (all []connectionPath) {
+func (w Snapshot) hostPortPaths(q Query, from []endpoint) (all []connectionPath) {
 	node := w.endpointAt(q.To.Address)
 	if q.To.Kind == kindNode {
 		node = endpoint{node: q.To.Name}
@@ -257,11 +257,11 @@ func (w World) hostPortPaths(q Question, from []endpoint) (all []connectionPath)
 			if to.node != node.node || to.pod.HostNetwork || p.Number != q.Port.Number || p.Protocol != max(q.Port.Protocol, identity.TCP) {
 				continue
 			}
-			a := serviceAccess{frontendType: viaHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, Node: p.Number}}
+			a := serviceAccess{frontendType: viaHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, NodePort: p.Number}}
 			for _, f := range from {
 				dialed := w.frontendAddr(a, f.address).Addr()
 				if f.address.Is4() == to.address.Is4() && dialed.Is4() == to.address.Is4() && cmp.Or(p.Address, dialed) == dialed {
-					all = append(all, w.backendPath(a, f, Backend{Address: to.address, Number: p.Target, Ready: true}, to.node))
+					all = append(all, w.backendPath(a, f, Backend{Address: to.address, Number: p.ContainerPort, Ready: true}, to.node))
 				}
 			}
 		}

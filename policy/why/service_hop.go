@@ -13,26 +13,26 @@ import (
 )
 
 // serviceHop returns the hop for a Service or hostPort.
-func (c *connectionPath) serviceHop(h agentResponses) Station {
-	s := Station{Kind: Balancing, Verdict: Passes}
+func (c *connectionPath) serviceHop(h agentResponses) Hop {
+	s := Hop{Kind: HopService, Verdict: Passes}
 	backend := fmt.Sprintf("%s port %s", c.to, Port{Number: c.ingressFlow.Port, Protocol: c.ingressFlow.Protocol})
 	switch p := c.service.port; c.service.frontendType {
 	case viaHeadless:
-		s.Says = fmt.Sprintf("%s is headless: its name resolves to %s", c.service.Service, c.to)
+		s.Summary = fmt.Sprintf("%s is headless: its name resolves to %s", c.service.Service, c.to)
 		i := slices.IndexFunc(c.service.Ports, func(other ServicePort) bool {
-			return other.Number == p.Number && other.Target != strconv.Itoa(int(p.Number))
+			return other.Number == p.Number && other.TargetPort != strconv.Itoa(int(p.Number))
 		})
 		if c.service.usesPodPort && i >= 0 {
-			s.Notes = append(s.Notes, fmt.Sprintf("clients connect to port %d of the pod: a headless Service does not apply its targetPort, %s", p.Number, c.service.Ports[i].Target))
+			s.Notes = append(s.Notes, fmt.Sprintf("clients connect to port %d of the pod: a headless Service does not apply its targetPort, %s", p.Number, c.service.Ports[i].TargetPort))
 		}
 	case viaHostPort:
-		s.Says = fmt.Sprintf("hostPort %d of node %s → %s", p.Node, c.service.node, backend)
+		s.Summary = fmt.Sprintf("hostPort %d of node %s → %s", p.NodePort, c.service.node, backend)
 	case viaNodePort:
-		s.Says = fmt.Sprintf("NodePort %d of node %s → %s port %s → %s", p.Node, c.service.node, c.service.Service, p, backend)
+		s.Summary = fmt.Sprintf("NodePort %d of node %s → %s port %s → %s", p.NodePort, c.service.node, c.service.Service, p, backend)
 	case viaExternalIP:
-		s.Says = fmt.Sprintf("%s → %s port %s → %s", c.dialedAddr.Addr(), c.service.Service, p, backend)
+		s.Summary = fmt.Sprintf("%s → %s port %s → %s", c.dialedAddr.Addr(), c.service.Service, p, backend)
 	default:
-		s.Says = fmt.Sprintf("%s port %s → %s", c.service.Service, p, backend)
+		s.Summary = fmt.Sprintf("%s port %s → %s", c.service.Service, p, backend)
 	}
 	if c.service.isNodeAssumed {
 		s.addNote("these hops assume that %s receives the connection; whether the load balancer delivers it was not checked", c.dnatNode)
@@ -46,9 +46,9 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 	if c.dnatNode != "" {
 		c.verifyDNATNode(&s, h)
 	}
-	if c.hasUnknownEntryNode() && s.Verdict != Stops {
+	if c.hasUnknownEntryNode() && s.Verdict != Blocked {
 		effect := "a pod's policies see the client's IP on that node, but the node's IP elsewhere"
-		if c.service.OuterNearOnly || c.service.IsProxied {
+		if c.service.ExternalTrafficLocal || c.service.IsProxied {
 			effect = "may change the client's IP and the port"
 		}
 		s.markDiverted(s.addNote("the load balancer of Service %s chooses a node, and %s", c.service.Service, effect))
@@ -61,7 +61,7 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 }
 
 // verifyDNATNode adds to the hop s the agent's checks from the node that performs the Service's DNAT.
-func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
+func (c *connectionPath) verifyDNATNode(s *Hop, h agentResponses) {
 	a := h.byNode(c.dnatNode)
 	s.Node = c.dnatNode
 	s.applyChecks(a, agentapi.CheckNAT)
@@ -69,14 +69,14 @@ func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 	case c.explainUnverifiedDNAT(s):
 	case len(s.Checks) == 0: // the agent stopped before it checked NAT
 		s.markUnclear("")
-	case s.Verdict != Stops:
+	case s.Verdict != Blocked:
 	case c.service.frontendType == viaExternalIP:
 		s.markDiverted(s.addNote("the node does not translate %s itself, and the load balancer was not checked", c.dialedAddr))
 	case c.dialsAddressBehindNAT():
 		s.markDiverted(s.addNote("%s is on no interface, so a NAT may translate it: trace node/%s", c.dialedAddr.Addr(), c.dnatNode))
 	case c.service.frontendType == viaHostPort:
 		s.addNote("recreate the pod if its hostPort rules are not restored")
-	case !slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.All(), c.dialedAddr.Addr()) }) && c.service.frontendType == viaNodePort:
+	case !slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.AllIPs(), c.dialedAddr.Addr()) }) && c.service.frontendType == viaNodePort:
 		s.addNote("kube-proxy serves NodePorts on a secondary address only if its nodePortAddresses contain it")
 	default:
 		s.addNote("check kube-proxy on %s", c.dnatNode)
@@ -87,7 +87,7 @@ func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 	}
 }
 
-func (s Station) hasVerifiedDNAT() bool {
+func (s Hop) hasVerifiedDNAT() bool {
 	return slices.ContainsFunc(s.Checks, func(c agentapi.Check) bool { return c.Kind == agentapi.CheckNAT && c.Result == agentapi.CheckPassed })
 }
 
@@ -111,17 +111,17 @@ func (c *connectionPath) excludingSourceRanges() []netip.Prefix {
 
 // explainUnverifiedDNAT updates the hop s if a setting of the Service explains why the node does not translate the
 // connection as planned. It reports whether it has found such a setting.
-func (c *connectionPath) explainUnverifiedDNAT(s *Station) bool {
+func (c *connectionPath) explainUnverifiedDNAT(s *Hop) bool {
 	const maxListed = 4
 	switch ranges := c.excludingSourceRanges(); {
 	case c.service.frontendType == viaHostPort || s.hasVerifiedDNAT():
 		return false
-	case c.service.Proxy != "":
+	case c.service.ProxyName != "":
 		s.markDiverted(s.addNote("Service %s %s", c.service.Service, c.service.otherProxyReason()))
 	case len(ranges) > 0 && !s.diverted:
-		s.Verdict = Stops
+		s.Verdict = Blocked
 		s.cause = s.addNote("%s is not in the loadBalancerSourceRanges of Service %s: %s", c.from.address, c.service.Service, phrase.List(ranges, maxListed))
-		if c.from.node == "" && c.service.port.Node != 0 {
+		if c.from.node == "" && c.service.port.NodePort != 0 {
 			s.addNote("a load balancer that is a proxy uses the NodePort instead, and passes this client unless it enforces the ranges itself")
 		}
 	case c.service.HasTopologyHints && s.diverted:
@@ -137,7 +137,7 @@ func (c *connectionPath) explainUnverifiedDNAT(s *Station) bool {
 // snatRemedy returns advice if the destination's policies admit an external client, but not a node that forwards the
 // client's connection with its own IP. Otherwise it returns "".
 func (c *connectionPath) snatRemedy() string {
-	if c.from.node != "" || c.service == nil || c.service.frontendType == viaHostPort || c.service.OuterNearOnly {
+	if c.from.node != "" || c.service == nil || c.service.frontendType == viaHostPort || c.service.ExternalTrafficLocal {
 		return ""
 	}
 	isAdmitted := func(source netip.Addr) bool {
@@ -150,7 +150,7 @@ func (c *connectionPath) snatRemedy() string {
 	}
 	for _, n := range c.cluster.Nodes {
 		mayForward := n.Name != c.to.node && (n.Name == c.dnatNode || c.hasUnknownEntryNode())
-		if mayForward && !isAdmitted(World{Cluster: c.cluster}.nodeAddress(n.Name, c.from.address)) {
+		if mayForward && !isAdmitted(Snapshot{Cluster: c.cluster}.nodeAddress(n.Name, c.from.address)) {
 			return fmt.Sprintf("the policies admit %s, but node %s replaces that IP with its own: %s", c.from.address, n.Name, c.service.snatAdvice())
 		}
 	}
@@ -160,7 +160,7 @@ func (c *connectionPath) snatRemedy() string {
 // snatAdvice says how to admit a client whose IP a node replaces.
 func (s *Service) snatAdvice() string {
 	if s.IsProxied {
-		return frontend.ProxyRemedy
+		return frontend.ProxyFix
 	}
 	advice := fmt.Sprintf("set externalTrafficPolicy: Local on Service %s", s)
 	if s.IsLoadBalancer {

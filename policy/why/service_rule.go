@@ -10,7 +10,7 @@ import (
 
 // ruleForServiceIP returns the egress rule that was written for the IP of the path's Service, or nil if there is none.
 // Such a rule cannot prevent the denial d, because policies apply after DNAT.
-func (c *connectionPath) ruleForServiceIP(d policy.Decision, f policy.Flow) *Nearest {
+func (c *connectionPath) ruleForServiceIP(d policy.Decision, f policy.Flow) *NearestRule {
 	if d.Direction != policy.Egress || c.service == nil {
 		return nil
 	}
@@ -18,13 +18,13 @@ func (c *connectionPath) ruleForServiceIP(d policy.Decision, f policy.Flow) *Nea
 		return nil
 	}
 	for _, tier := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
-		for _, p := range policy.Isolating(c.cluster, f, policy.Egress, tier) {
+		for _, p := range policy.ApplicablePolicies(c.cluster, f, policy.Egress, tier) {
 			for n, r := range *p.Egress {
 				if p.Key() == d.Policy && n == d.Rule {
 					return nil // later rules are not evaluated
 				}
 				if r.Action != policy.Deny && c.namesServiceIP(r, f) {
-					return &Nearest{p.Key().String(), n, r.Name, []string{c.serviceIPMismatch(tier, f)}}
+					return &NearestRule{p.Key().String(), n, r.Name, []string{c.serviceIPMismatch(tier, f)}}
 				}
 			}
 		}
@@ -64,7 +64,7 @@ func (c *connectionPath) serviceIPMismatch(tier policy.Tier, f policy.Flow) stri
 }
 
 // noteServicePort adds a note to the hop s if a rule would allow the denied flow f on the port that the client dials.
-func (c *connectionPath) noteServicePort(s *Station, direction policy.Direction, f policy.Flow) {
+func (c *connectionPath) noteServicePort(s *Hop, direction policy.Direction, f policy.Flow) {
 	dialed := f
 	dialed.Port = c.dialedAddr.Port()
 	v := policy.Decide(c.cluster, dialed)

@@ -28,17 +28,17 @@ type Suggestion struct {
 }
 
 // Suggest returns a policy for each direction that denies the connection, or an error if no NetworkPolicy can allow it.
-func (j Journey) Suggest() ([]Suggestion, error) {
-	c := j.path
+func (trace Trace) Suggest() ([]Suggestion, error) {
+	c := trace.path
 	if c == nil || c.Allowed {
 		return nil, nil
 	}
 	mayEnterAnywhere := c.hasUnknownEntryNode() || c.service != nil && c.service.isNodeAssumed
 	if mayEnterAnywhere && c.service.IsProxied {
-		return nil, errors.New(frontend.ProxyRemedy)
+		return nil, errors.New(frontend.ProxyFix)
 	}
-	if mayEnterAnywhere && !c.service.OuterNearOnly {
-		return nil, errors.New("the source that the pod sees depends on the load balancer: " + frontend.Remedy)
+	if mayEnterAnywhere && !c.service.ExternalTrafficLocal {
+		return nil, errors.New("the source that the pod sees depends on the load balancer: " + frontend.NodeDependenceFix)
 	}
 	var all []Suggestion
 	for _, end := range []struct {
@@ -65,8 +65,8 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 			other = end.Destination
 		}
 		for _, n := range c.cluster.Nodes {
-			if slices.Contains(n.Mesh, other) {
-				other = n.Behind(other, policy.Accept) // an ipBlock does not match a mesh IP
+			if slices.Contains(n.MeshIPs, other) {
+				other = n.NodeIPForMeshIP(other, policy.Accept) // an ipBlock does not match a mesh IP
 			}
 		}
 		s.Block = netip.PrefixFrom(other, other.BitLen())
@@ -76,9 +76,9 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 			s.PeerLabels = selectorLabels(end.peer)
 			s.Block = netip.Prefix{}
 		}
-		s.APIServer = j.peerIsAPIServer(end.Direction, end.Flow)
-		if end.Direction == policy.Egress && len(j.query.To.Resolved) > 0 && len(c.destinationDomains(j.query.To)) > 0 && c.to.node == "" && c.to.pod == nil {
-			s.Domain = policy.MakeDomain(j.query.To.Name)
+		s.APIServer = trace.peerIsAPIServer(end.Direction, end.Flow)
+		if end.Direction == policy.Egress && len(trace.query.To.Resolved) > 0 && len(c.destinationDomains(trace.query.To)) > 0 && c.to.node == "" && c.to.pod == nil {
+			s.Domain = policy.NormalizeDomain(trace.query.To.Name)
 		}
 		all = append(all, s)
 	}
@@ -94,11 +94,11 @@ func selectorLabels(p *Pod) map[string]string {
 }
 
 // AllowedIn reports whether the policies of c allow the connection. Callers use it to verify the policies from Suggest.
-func (j Journey) AllowedIn(c policy.Cluster) bool {
-	if j.path == nil {
+func (trace Trace) AllowedIn(c policy.Cluster) bool {
+	if trace.path == nil {
 		return false
 	}
-	again := *j.path
-	again.evaluatePolicies(c, j.query.To)
+	again := *trace.path
+	again.evaluatePolicies(c, trace.query.To)
 	return again.Allowed
 }

@@ -36,7 +36,7 @@ const (
 
 // ParseTarget parses NS/POD, KIND/NAME, NS/KIND/NAME, an IP or a bare name. namespace is the default namespace.
 func ParseTarget(text, namespace string) (Target, error) {
-	n, err := names.Parse(text, names.Syntax{Word: names.Host})
+	n, err := names.Parse(text, names.Syntax{Unqualified: names.Host})
 	t := Target{Text: text, Address: n.Addr, Namespace: cmp.Or(n.Namespace, namespace), Name: n.Name}
 	switch {
 	case err != nil:

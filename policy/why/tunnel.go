@@ -11,15 +11,15 @@ import (
 
 // usesTunnel reports whether the destination is in another node's pod CIDR, which is always reached through the mesh.
 func (c *connectionPath) usesTunnel() bool {
-	meshAddress := slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, c.to.address) })
+	meshAddress := slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.MeshIPs, c.to.address) })
 	return c.sendingNode != "" && c.to.node != "" && c.sendingNode != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
 }
 
 // tunnelHops returns a hop for each tunnel on the path. With node encryption, a NodePort of a third node needs two.
-func (c *connectionPath) tunnelHops(h agentResponses) (all []Station) {
+func (c *connectionPath) tunnelHops(h agentResponses) (all []Hop) {
 	for i := 1; i < len(h.requests); i++ {
 		from, to, sender, isLast := h.requests[i-1].Node, h.requests[i].Node, h.byIndex(i-1), i == len(h.requests)-1
-		encrypted := sender.Passage != nil && sender.Passage.Encrypted != nil && *sender.Passage.Encrypted
+		encrypted := sender.NodeTrace != nil && sender.NodeTrace.Encrypted != nil && *sender.NodeTrace.Encrypted
 		if from == to || !encrypted && !(isLast && c.usesTunnel()) {
 			continue
 		}
@@ -38,8 +38,8 @@ func (c *connectionPath) tunnelHops(h agentResponses) (all []Station) {
 // It combines two signals, each unreliable alone. The agents' periodic probes lag by seconds, and also fail when the
 // tunnel works but the other agent is down. A ping that the sender makes for this trace is current, but may be lost.
 // The tunnel is therefore reported as down only if both fail.
-func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Station {
-	s := Station{Kind: Tunnel, Node: from, Verdict: Passes}
+func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Hop {
+	s := Hop{Kind: HopTunnel, Node: from, Verdict: Passes}
 	if ping.Result != "" {
 		s.Checks = []agentapi.Check{ping}
 	}
@@ -48,16 +48,16 @@ func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Station 
 		from, to, report = to, from, r.byNode(to).Report
 	}
 	if report == nil {
-		s.Says = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
-		s.markUnclear(s.Says)
+		s.Summary = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
+		s.markUnclear(s.Summary)
 		return s
 	}
 	if slices.ContainsFunc(report.Diagnostics, func(p agentapi.Problem) bool {
 		about, isNode := p.NodeName()
 		return p.Code == agentapi.CodeMigrationUnencrypted && isNode && about == to
 	}) {
-		s.Says = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
-		s.markUnclear(s.Says)
+		s.Summary = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
+		s.markUnclear(s.Summary)
 		return s
 	}
 	probes, configured := s.describeTunnel(report, from+" → "+to, to, r.now)
@@ -68,9 +68,9 @@ func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Station 
 		s.addNote("verified: %s", ping.Detail)
 		return s
 	case !configured:
-		s.markStopped(fmt.Sprintf("%s has no tunnel to %s", from, to))
+		s.markBlocked(fmt.Sprintf("%s has no tunnel to %s", from, to))
 	case silent && ping.Result == agentapi.CheckFailed:
-		s.markStopped(silence)
+		s.markBlocked(silence)
 	case silent:
 		s.markUnclear(silence)
 	case ping.Result == agentapi.CheckFailed:
@@ -102,27 +102,27 @@ func choosePing(checks []agentapi.Check) (result agentapi.Check) {
 
 // describeTunnel sets the hop's summary from what the report r says about a WireGuard peer. It returns the statistics
 // of the periodic probes to the peer, and whether the peer is configured.
-func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.Time) (w agentapi.Way, configured bool) {
+func (s *Hop) describeTunnel(r *agentapi.Report, hop, peer string, now time.Time) (w agentapi.TunnelPath, configured bool) {
 	i := slices.IndexFunc(r.Peers, func(p agentapi.Peer) bool { return p.Node == peer })
 	if i < 0 {
-		s.Says = hop + ": the agent reports no WireGuard peer"
+		s.Summary = hop + ": the agent reports no WireGuard peer"
 		return w, false
 	}
-	s.Says = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, describeHandshake(r.Peers[i].LastHandshake, now))
+	s.Summary = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, describeHandshake(r.Peers[i].LastHandshake, now))
 	relayed := r.Peers[i].Via != ""
 	if relayed {
-		s.Says += ", relayed by " + r.Peers[i].Via
+		s.Summary += ", relayed by " + r.Peers[i].Via
 	}
-	if i = slices.IndexFunc(r.Ways, func(w agentapi.Way) bool { return w.Node == peer }); i < 0 {
+	if i = slices.IndexFunc(r.TunnelPaths, func(w agentapi.TunnelPath) bool { return w.Node == peer }); i < 0 {
 		return w, true
 	}
-	if w = r.Ways[i]; !w.SilentSince.IsZero() {
-		s.Says += fmt.Sprintf(", no probe response for %s", now.Sub(w.SilentSince).Round(time.Second))
+	if w = r.TunnelPaths[i]; !w.SilentSince.IsZero() {
+		s.Summary += fmt.Sprintf(", no probe response for %s", now.Sub(w.SilentSince).Round(time.Second))
 		return w, true
 	}
-	s.Says += fmt.Sprintf(", round trip %s, loss %.0f%%", w.RoundTrip.Round(10*time.Microsecond), 100*w.Loss)
+	s.Summary += fmt.Sprintf(", round trip %s, loss %.0f%%", w.RoundTrip.Round(10*time.Microsecond), 100*w.Loss)
 	if w.MTU > 0 {
-		s.Says += fmt.Sprintf(", MTU %d", w.MTU)
+		s.Summary += fmt.Sprintf(", MTU %d", w.MTU)
 	}
 	if w.MTU > 0 && w.MTU < r.Device.MTU && !relayed {
 		s.addNote("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets, or did in the last five minutes", r.Device.MTU)

@@ -15,7 +15,7 @@ import (
 // indirectTests maps each test file that another test compiles and starts to that test's package, and to the text with
 // which the package refers to it.
 var indirectTests = map[string]struct{ pkg, reference string }{
-	"overlay/gossip/liar_e2e_test.go":      {"e2e", "TestMaliciousMemberSendsForgedRecordsToCluster"},
+	"overlay/gossip/malicious_member_e2e_test.go":      {"e2e", "TestMaliciousMemberSendsForgedRecordsToCluster"},
 	"e2e/upstream/cnp/cnp_test.go":         {"e2e/internal/conformance", "cnp.test"},
 	"e2e/upstream/netpol/netpol_test.go":   {"e2e/internal/netpol", "netpol.test"},
 	"e2e/upstream/network/network_test.go": {"e2e/internal/signetwork", "network.test"},
@@ -34,7 +34,7 @@ func TestTestWithoutStageIsFound(t *testing.T) {
 	orphans := fstest.MapFS{
 		"e2e/internal/new/a_e2e_test.go":  file("e2e", ""),
 		"e2e/internal/k3s/a_e2e_test.go":  file("e2e", "fixture.SkipUnlessFull(t)"),
-		"overlay/gossip/liar_e2e_test.go": file("e2e", ""),
+		"overlay/gossip/malicious_member_e2e_test.go": file("e2e", ""),
 		"policy/misnamed_test.go":         file("kernel", ""),
 		"policy/tagged_test.go":           file("slow", ""),
 		"module/a_test.go":                file("", ""),

@@ -10,8 +10,8 @@ func apiOutageMutants() []mutant {
 		},
 		{
 			name: "a pod IP announcement expires during an API outage", file: "policy/enforce/announcing_gate.go",
-			right: "for _, at := range c.Unstated() {", wrong: "for _, at := range c.Unstated()[:0] {",
-			pkg: "./policy/enforce", test: "TestAnnouncementIsRenewedUntilStatusHasIPs", says: "without IPs in the status",
+			right: "for _, at := range c.WithoutStatusIP() {", wrong: "for _, at := range c.WithoutStatusIP()[:0] {",
+			pkg: "./policy/enforce", test: "TestAnnouncementIsRenewedUntilStatusHasIPs", wantOutput: "without IPs in the status",
 		},
 	}
 }

@@ -18,22 +18,22 @@ func claimForgeryMutants() []mutant {
 		{
 			name: "claim signatures do not cover the Node UID", file: "overlay/claim/claim.go",
 			right: "{purpose, c.Node, c.UID}", wrong: "{purpose, c.Node}",
-			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a claim for the previous Node UID",
+			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", wantOutput: "a claim for the previous Node UID",
 		},
 		{
 			name: "a WireGuard key is accepted without proof of possession", file: "overlay/claim/claim.go",
-			right: "if !held.IsZero() &&", wrong: "if false &&",
+			right: "if !laneKey.IsZero() &&", wrong: "if false &&",
 			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/claim_with_the_victim's_WireGuard_key",
 		},
 		{
 			name: "a proof of possession is not bound to its node", file: "overlay/claim/claim.go",
 			right: `append(append(c.signedMessagePrefix("kith lane key 1"), byte(lane))`, wrong: "append(append([]byte(\"kith lane key 1\"), byte(lane))",
-			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a stolen WireGuard key with its proof",
+			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", wantOutput: "a stolen WireGuard key with its proof",
 		},
 		{
 			name: "a forged proof of possession is accepted", file: "overlay/claim/possession.go",
 			right: "return ed25519.Verify(public[:], message, proof[:])", wrong: "return len(message) > 0",
-			pkg: pkg, test: "TestWireGuardKeysMatchX25519", says: "proof of another message",
+			pkg: pkg, test: "TestWireGuardKeysMatchX25519", wantOutput: "proof of another message",
 		},
 	}
 }
@@ -45,7 +45,7 @@ func claimReplayMutants() []mutant {
 	return []mutant{
 		{
 			name: "a claim with an old epoch is accepted from gossip", file: "overlay/claim/store.go",
-			right: "if signed.Epoch() < a.claim.Epoch {\n\t\treturn oldEpochRejection(h.Name", wrong: "if false {\n\t\treturn oldEpochRejection(h.Name",
+			right: "if signed.Epoch() < state.claim.Epoch {\n\t\treturn oldEpochRejection(h.Name", wrong: "if false {\n\t\treturn oldEpochRejection(h.Name",
 			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/old_epoch",
 		},
 		{
@@ -55,12 +55,12 @@ func claimReplayMutants() []mutant {
 		},
 		{
 			name: "a claim is accepted from a gossip address that it does not list", file: "overlay/claim/store.go",
-			right: "if !s.permitsGossipAddress(a.claim, h.Address) {", wrong: "if false {",
+			right: "if !s.permitsGossipAddress(state.claim, h.Address) {", wrong: "if false {",
 			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/victim's_claim_from_the_attacker's_address",
 		},
 		{
 			name: "claim verification has no per-node rate limit", file: "overlay/claim/store.go",
-			right: "if !a.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {", wrong: "if !s.verifyRateLimiter.Take(now) {",
+			right: "if !state.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {", wrong: "if !s.verifyRateLimiter.Take(now) {",
 			pkg: pkg, test: "TestClaimFloodUsesBoundedResources",
 		},
 		{
@@ -70,7 +70,7 @@ func claimReplayMutants() []mutant {
 		},
 		{
 			name: "a claim is advertised before it is saved", file: "overlay/engine/own_claim.go",
-			right: "if err == nil {\n\t\terr = o.store.SaveOwn", wrong: "o.claim, o.signedBytes = next, sealed\n\tif err == nil {\n\t\terr = o.store.SaveOwn",
+			right: "if err == nil {\n\t\terr = o.store.SaveClaim", wrong: "o.claim, o.signedBytes = next, signed\n\tif err == nil {\n\t\terr = o.store.SaveClaim",
 			pkg: engine, test: "TestUnsavedClaimIsNotAdvertised",
 		},
 	}
@@ -82,12 +82,12 @@ func signingKeyMutants() []mutant {
 	return []mutant{
 		{
 			name: "a pinned signing key is replaced under the same Node UID", file: file,
-			right: "a.uid == n.UID && a.pinned && (", wrong: "a.uid == n.UID && false && (",
+			right: "state.uid == n.UID && state.pinned && (", wrong: "state.uid == n.UID && false && (",
 			pkg: pkg, test: "TestPinnedKeyIgnoresAnnotationChanges",
 		},
 		{
 			name: "a signing key's pin is lost on restart", file: file,
-			right: "(n.KeyHeld || s.isKeyAccepted(n))", wrong: "s.isKeyAccepted(n)",
+			right: "(n.KeyPinned || s.isKeyAccepted(n))", wrong: "s.isKeyAccepted(n)",
 			pkg: "./overlay/engine", test: "TestPinnedSigningKeySurvivesRestart",
 		},
 		{
@@ -97,12 +97,12 @@ func signingKeyMutants() []mutant {
 		},
 		{
 			name: "an unconfirmed signing key is pinned", file: file,
-			right: "a.pinned = !s.pinningDisabled && (n.KeyHeld", wrong: "a.pinned = !s.pinningDisabled && (true",
+			right: "state.pinned = !s.pinningDisabled && (n.KeyPinned", wrong: "state.pinned = !s.pinningDisabled && (true",
 			pkg: pkg, test: "TestUnpinnedKeyFollowsAnnotation",
 		},
 		{
 			name: "preshared key negotiation trusts the annotation over the pinned key", file: "overlay/engine/peer_view.go",
-			right: "out = append(out, o)", wrong: "o.presharedPeer.Signing, _ = claim.ParseSigningKey(n.SigningKey)\n\t\tout = append(out, o)",
+			right: "out = append(out, o)", wrong: "o.presharedPeer.SigningKey, _ = claim.ParseSigningKey(n.SigningKey)\n\t\tout = append(out, o)",
 			pkg: "./overlay/engine", test: "TestPresharedKeysUsePinnedSigningKey",
 		},
 		{
@@ -150,13 +150,13 @@ func untrustedInputMutants() []mutant {
 			pkg: "./overlay/gossip", test: "TestPacketFloodIsCountedAndDoesNotAffectOtherMembers",
 		},
 		{
-			name: "a gossip member with a rejected claim is admitted", file: "overlay/gossip/roster.go",
-			right: "return r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})",
-			wrong: "_ = r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})\n\treturn nil",
+			name: "a gossip member with a rejected claim is admitted", file: "overlay/gossip/member_table.go",
+			right: "return r.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})",
+			wrong: "_ = r.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})\n\treturn nil",
 			pkg:   "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
 		{
-			name: "a gossip member with unsupported protocol versions is admitted", file: "overlay/gossip/roster.go",
+			name: "a gossip member with unsupported protocol versions is admitted", file: "overlay/gossip/member_table.go",
 			right: "if !hasCompatibleProtocol(n) {", wrong: "if false && !hasCompatibleProtocol(n) {",
 			pkg: "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
@@ -189,37 +189,37 @@ func presharedKeyMutants() []mutant {
 	return []mutant{
 		{
 			name: "preshared key messages are accepted without a valid signature", file: "overlay/preshared/message.go",
-			right: "if !from.Signing.Verify(", wrong: "if false && !from.Signing.Verify(",
+			right: "if !from.SigningKey.Verify(", wrong: "if false && !from.SigningKey.Verify(",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "a replayed preshared key request is accepted", file: file,
-			right: "case m.sequence <= a.secrets[pair].Number:", wrong: "case false:",
+			right: "case m.sequence <= a.secrets[pair].Sequence:", wrong: "case false:",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "the preshared key of a lane in use is replaced", file: file,
-			right: "case o.InUse[m.lane]:", wrong: "case false:",
+			right: "case peer.InUse[m.lane]:", wrong: "case false:",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "an unsolicited preshared key response is not rejected", file: file,
-			right: "q.observeLateResponse(m)\n\t\treturn ErrUnasked", wrong: "return nil",
+			right: "pending.observeLateResponse(m)\n\t\treturn ErrUnsolicited", wrong: "return nil",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "a preshared key request for other WireGuard keys is accepted", file: file,
-			right: "if m.senderKey != o.Keys[m.lane] || m.receiverKey != o.Own[m.lane] {", wrong: "if false {",
+			right: "if m.senderKey != peer.RemoteKeys[m.lane] || m.receiverKey != peer.LocalKeys[m.lane] {", wrong: "if false {",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "a new peer gets no preshared key", file: "overlay/diff.go",
-			right: "if step.New {\n\t\tstep.Preshared = want.Preshared\n\t}\n", wrong: "",
+			right: "if step.New {\n\t\tstep.PresharedKey = want.PresharedKey\n\t}\n", wrong: "",
 			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
 			name: "lane selection ignores preshared keys", file: "overlay/rotation/rotation.go",
-			right: "case !in.hasSession(p, other) || p.Agreed[best] || !p.Agreed[other]:", wrong: "case true:",
+			right: "case !in.hasSession(p, other) || p.PresharedKeyReady[best] || !p.PresharedKeyReady[other]:", wrong: "case true:",
 			pkg: "./overlay/rotation", test: "TestDeviceSelectionPrefersSessionThenPresharedKey",
 		},
 	}

@@ -13,7 +13,7 @@ func conntrackLimitMutants() []mutant {
 		{
 			name: "the limiter leaves a deleted pod's conntrack entries in the kernel", file: limiterFile, tags: kernelTag,
 			right: "l.deletions.delete(l.table, addresses)", wrong: "l.deletions.delete(l.table, nil)",
-			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", says: "the next pod inherited a connection",
+			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", wantOutput: "the next pod inherited a connection",
 		},
 		{
 			name: "conntrack deletion skips IPv6 entries", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
@@ -22,7 +22,7 @@ func conntrackLimitMutants() []mutant {
 		},
 		{
 			name: "conntrack deletion also removes the entries of other IPs", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
-			right: "toDelete[c.Opener] || toDelete[c.Answerer]", wrong: "true",
+			right: "toDelete[c.ClientIP] || toDelete[c.ServerIP]", wrong: "true",
 			pkg: "./policy/conntrack/kernel", test: "TestDeleteByIPRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
@@ -37,23 +37,23 @@ func conntrackLimitMutants() []mutant {
 		},
 		{
 			name: "conntrack rate limits are never installed", file: limiterFile, tags: kernelTag,
-			right: "l.rules.SetLimits(rateLimits(j.Limited, l.capacity))", wrong: "",
-			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", says: "connections in a table for",
+			right: "l.rules.SetLimits(rateLimits(result.Limited, l.capacity))", wrong: "",
+			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", wantOutput: "connections in a table for",
 		},
 		{
 			name: "every unanswered packet counts as a new connection", file: "policy/compile/internal/base/hooks.go", tags: kernelTag,
 			right: "rule.Jump(ChainRateLimits, ruleset.Unconfirmed{}),\n\t\t\trule.Jump(chainMeshPortsForward", wrong: "rule.Jump(ChainRateLimits, ruleset.State{States: ruleset.StateNew}),\n\t\t\trule.Jump(chainMeshPortsForward",
-			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", failsByTimeout: true, says: "unanswered stream",
+			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", failsByTimeout: true, wantOutput: "unanswered stream",
 		},
 		{
 			name: "connections from pods to their node are not rate limited", file: "policy/compile/internal/base/hooks.go", tags: kernelTag,
 			right: "rule.Jump(ChainRateLimits, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
-			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", says: "connections opened",
+			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", wantOutput: "connections opened",
 		},
 		{
 			name: "connections from pods count against the server's rate limit", file: "policy/compile/internal/base/rate_limits.go", tags: kernelTag,
-			right: "rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.IPSource), rule.NotInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
-			pkg: agent, test: "TestInboundRateLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, says: "a pod's connection",
+			right: "rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.IPSource), rule.NotInSet(ruleset.IPSource, ruleset.SetAllMeshIPs4)),", wrong: "",
+			pkg: agent, test: "TestInboundRateLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, wantOutput: "a pod's connection",
 		},
 	}
 }
@@ -65,7 +65,7 @@ func conntrackFairShareMutants() []mutant {
 	return []mutant{
 		{
 			name: "the node's own connections are attributed to a pod", file: "policy/conntrack/conntrack.go",
-			right: "own := a.localIPs[c.Opener]; own ||", wrong: "own := a.localIPs[c.Opener]; own && false ||",
+			right: "own := a.localIPs[c.ClientIP]; own ||", wrong: "own := a.localIPs[c.ClientIP]; own && false ||",
 			pkg: "./policy/conntrack", test: "TestConnectionIsChargedToClientPodElseServerPod",
 		},
 		{
@@ -80,13 +80,13 @@ func conntrackFairShareMutants() []mutant {
 		},
 		{
 			name: "a rate limit is lifted without hysteresis", file: fairShareFile,
-			right: "held <= share && 2*held >= was.Share", wrong: "held <= share && held > was.Share",
+			right: "entries <= share && 2*entries >= was.Share", wrong: "entries <= share && entries > was.Share",
 			pkg: "./policy/conntrack", test: "TestPodAboveFairShareIsRateLimitedAndLosesExcess",
 		},
 		{
 			name: "the number of evictions per round is unbounded", file: fairShareFile,
-			right: "if sum <= MostEnds {", wrong: "if true {",
-			pkg: "./policy/conntrack", test: "TestEvictionKeepsMinimumShareAndReachesTarget", says: "evictions at once",
+			right: "if sum <= MaxEvictions {", wrong: "if true {",
+			pkg: "./policy/conntrack", test: "TestEvictionKeepsMinimumShareAndReachesTarget", wantOutput: "evictions at once",
 		},
 		{
 			name: "open connections are evicted before closing ones", file: "policy/conntrack/eviction.go",
@@ -95,7 +95,7 @@ func conntrackFairShareMutants() []mutant {
 		},
 		{
 			name: "the number of tracked connection owners is unbounded", file: fairShareFile,
-			right: "if !known && len(c.counts) == maxHolders {", wrong: "if !known && false {",
+			right: "if !known && len(c.counts) == maxOwners {", wrong: "if !known && false {",
 			pkg: "./policy/conntrack", test: "TestCountingAndEvictionUseBoundedMemory",
 		},
 	}

@@ -8,17 +8,17 @@ func directDigestMutants() []mutant {
 		{
 			name: "an outdated report confirms a restored digest", file: file,
 			right: "reported.Policies == previous", wrong: "reported.Policies == previous && false",
-			pkg: pkg, test: "TestUnconfirmedNodeIsNotCountedAsEnforcing", says: "with the earlier digest again",
+			pkg: pkg, test: "TestUnconfirmedNodeIsNotCountedAsEnforcing", wantOutput: "with the earlier digest again",
 		},
 		{
 			name: "an older writer gets no digests", file: file,
 			right: `writerAnnotation != "" && !isMarker(writerAnnotation)`, wrong: `writerAnnotation != "" && !isMarker(writerAnnotation) && false`,
-			pkg: pkg, test: "TestConditionsStayCorrectWhileTheModeChanges", says: "older writer",
+			pkg: pkg, test: "TestConditionsStayCorrectWhileTheModeChanges", wantOutput: "older writer",
 		},
 		{
 			name: "an isolated agent keeps overwriting conditions", file: "policy/conditions/conditions.go",
 			right: "2*live > len(nodes)", wrong: "live > 0",
-			pkg: pkg, test: "TestIsolatedAgentDoesNotKeepOverwritingConditions", says: "is isolated",
+			pkg: pkg, test: "TestIsolatedAgentDoesNotKeepOverwritingConditions", wantOutput: "is isolated",
 		},
 	}
 }

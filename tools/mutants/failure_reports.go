@@ -22,7 +22,7 @@ func falseReportMutants() []mutant {
 	return []mutant{
 		{
 			name: "an agent reports a refused pod CIDR as missing", file: "overlay/compute.go",
-			right: " && len(self.Requested) == 0", wrong: "",
+			right: " && len(self.RequestedPodCIDRs) == 0", wrong: "",
 			pkg: "./overlay", test: "TestComputeReportsIncompleteOrConflictingNodes",
 		},
 		{

@@ -7,43 +7,43 @@ func antiSpoofingMutants() []mutant {
 	return []mutant{
 		{
 			name: "a pod can spoof any source IP", file: file, tags: kernelTag,
-			right: "rule.Accept(rule.InSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface)),",
-			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", says: "another pod's: passes true",
+			right: "rule.Accept(rule.InSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface)),",
+			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", wantOutput: "another pod's: passes true",
 		},
 		{
 			name: "a pod can spoof its source MAC", file: file, tags: kernelTag,
-			right: "rule.Accept(rule.InSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetOwn6, ruleset.IP6Source)),",
-			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", says: "its own, another MAC: passes true",
+			right: "rule.Accept(rule.InSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Source)),",
+			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", wantOutput: "its own, another MAC: passes true",
 		},
 		{
 			name: "a pod reaches its node's loopback addresses", file: file, tags: kernelTag,
 			right: "rule.Goto(chainFromPod, ruleset.ToLoopback{}, rule.InInterface(veths)),", wrong: "",
-			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", says: "127.0.0.1: arrives true",
+			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", wantOutput: "127.0.0.1: arrives true",
 		},
 		{
 			name: "pod traffic to other nodes is not masqueraded", file: file, tags: kernelTag,
-			right: "rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
-			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", says: "a node sees 10.244.1.10",
+			right: "rule.New(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
+			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", wantOutput: "a node sees 10.244.1.10",
 		},
 		{
 			name: "a pod can send router advertisements from its own IP", file: file, tags: kernelTag,
 			right: "rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6RouterAdvertisement}),", wrong: "",
-			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
+			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", wantOutput: "ICMPv6 type 134",
 		},
 		{
 			name: "a pod can send ICMPv6 redirects", file: file, tags: kernelTag,
 			right: "rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6Redirect}),", wrong: "",
-			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
+			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", wantOutput: "ICMPv6 type 137",
 		},
 		{
 			name: "a pod can send neighbor solicitations from another pod's IP", file: file, tags: kernelTag,
-			right: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
-			wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
-			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 135",
+			right: "rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
+			wrong: "rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
+			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", wantOutput: "ICMPv6 type 135",
 		},
 		{
 			name: "packets to a closed veth are accepted", file: file,
-			right: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(NotOpen)})", wrong: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Accept()})",
+			right: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(InterfaceBlocked)})", wrong: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Accept()})",
 			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
@@ -61,7 +61,7 @@ func icmpErrorMutants() []mutant {
 		{
 			name: "a pod can send ICMP errors about any connection", file: file, tags: kernelTag,
 			right: "rule.Goto(chainPodICMPErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(ChainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
-			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
+			pkg: pkg, test: test, wantOutput: "a pod to an isolated pod: passes true",
 		},
 		{
 			name: "an external host can send ICMP errors about pod-to-pod connections", file: file,
@@ -71,12 +71,12 @@ func icmpErrorMutants() []mutant {
 		{
 			name: "a pod can send ICMP errors that match no connection", file: file, tags: kernelTag,
 			right: "unknown = append(unknown, rule.Drop(ICMPError, t))", wrong: "unknown = append(unknown, rule.Accept(t))",
-			pkg: pkg, test: test, says: "a pod to an unisolated pod about an unknown connection: passes true",
+			pkg: pkg, test: test, wantOutput: "a pod to an unisolated pod about an unknown connection: passes true",
 		},
 		{
 			name: "ICMP errors about a denied connection are accepted", file: file, tags: kernelTag,
 			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "rule.Accept(t)",
-			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", says: "passes true, want false",
+			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", wantOutput: "passes true, want false",
 		},
 		{
 			name: "ICMP errors are not matched by their connection's port", file: "policy/compile/policy_rules.go", tags: kernelTag,
@@ -85,7 +85,7 @@ func icmpErrorMutants() []mutant {
 		},
 		{
 			name: "a node can send ICMP errors about other nodes' connections", file: file,
-			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(ChainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(ChainMeshICMPErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(ChainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
 			pkg: "./policy/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 	}
@@ -98,22 +98,22 @@ func meshPortMutants() []mutant {
 		{
 			name: "pods reach other nodes' mesh ports", file: "policy/compile/internal/base/ingress_hooks.go", tags: kernelTag,
 			right: "rule.Jump(chainMeshPortsForward, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
-			pkg: pkg, test: test, says: "pod to another node, UDP port 7946: arrives true",
+			pkg: pkg, test: test, wantOutput: "pod to another node, UDP port 7946: arrives true",
 		},
 		{
 			name: "pods reach their node's mesh ports", file: file, tags: kernelTag,
 			right: "rule.Jump(chainMeshPortsInput, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
-			pkg: pkg, test: test, says: "pod to its node, UDP port 7946: arrives true",
+			pkg: pkg, test: test, wantOutput: "pod to its node, UDP port 7946: arrives true",
 		},
 		{
 			name: "a NodePort reaches the mesh ports", file: file, tags: kernelTag,
-			right: "rule.Jump(chainMeshPortsInput, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
-			pkg: pkg, test: test, says: "external host by a node port, UDP port 8001: arrives true",
+			right: "rule.Jump(chainMeshPortsInput, ruleset.HasDNAT{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			pkg: pkg, test: test, wantOutput: "external host by a node port, UDP port 8001: arrives true",
 		},
 		{
 			name: "remote pods reach the mesh's ports", file: file, tags: kernelTag,
 			right: "return rule.Jump(ChainMeshOnly, rule.InInterface(device),", wrong: `return rule.Jump(ChainMeshOnly, rule.InInterface(device+"x"),`,
-			pkg: pkg, test: test, says: "remote pod, UDP port 7947: arrives true",
+			pkg: pkg, test: test, wantOutput: "remote pod, UDP port 7947: arrives true",
 		},
 	}
 }
@@ -125,53 +125,53 @@ func underlayLeakMutants() []mutant {
 	return []mutant{
 		{
 			name: "unencrypted pod packets from the underlay are accepted", file: file,
-			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
+			right: "rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
 			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
 		},
 		{
 			name: "unencrypted IPv6 pod packets from the underlay are accepted", file: file,
-			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
+			right: "rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
 			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
 			name: "IPv6 packets to remote pods leave unencrypted", file: file, tags: kernelTag,
-			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
-			pkg: pkg, test: "TestPodIPsNeverCrossTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
+			right: "rule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
+			pkg: pkg, test: "TestPodIPsNeverCrossTheUnderlay/IPv6", wantOutput: "packet to a remote pod left by the underlay",
 		},
 		{
 			name: "pod packets leave unencrypted when the tunnel route is missing", file: file, tags: kernelTag,
-			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\trule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\trule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
-			wrong: "", pkg: knownBugsPkg, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
+			right: "rule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\trule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\trule.Drop(Untranslated, rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			wrong: "", pkg: knownBugsPkg, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", wantOutput: "with pod addresses on the underlay",
 		},
 		{
 			name: "unmasqueraded pod packets leave the cluster", file: file, tags: kernelTag,
-			right: "rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
-			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
+			right: "rule.Drop(Untranslated, rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
+			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", wantOutput: "a packet of the connection left by the underlay",
 		},
 		{
 			name: "hosts on the underlay reach pod IPs directly", file: file, tags: kernelTag,
-			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
-			pkg: pkg, test: "TestUnderlayTrafficCannotReachPodsDirectly/IPv4", says: "an external host: reaches a pod true",
+			right: "rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
+			pkg: pkg, test: "TestUnderlayTrafficCannotReachPodsDirectly/IPv4", wantOutput: "an external host: reaches a pod true",
 		},
 		{
 			name: "a NodePort hides a pod's source IP", file: "policy/compile/shortcuts.go", tags: kernelTag,
 			right: "rule.New(append(exprs, ruleset.KeepSource{Field: f.source})...)", wrong: "rule.Accept(exprs...)",
-			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "a pod is seen as",
+			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", wantOutput: "a pod is seen as",
 		},
 		{
 			name: "a NodePort hides a pod's source IP because of equal NAT priorities", file: "policy/compile/internal/base/base.go", tags: kernelTag,
 			right: "prioritySourceNAT       = 99", wrong: "prioritySourceNAT  = 100",
-			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
+			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", wantOutput: "first: a pod is seen as",
 		},
 		{
 			name: "a local process can spoof another node's mesh IP over loopback", file: file, tags: kernelTag,
-			right: "rule.Accept(rule.InInterface(\"lo\"), rule.InSet(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\trule.Accept(rule.InInterface(\"lo\"), rule.InSet(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: `rule.Accept(rule.InInterface("lo")),`,
-			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", says: "as another node's: arrives true",
+			right: "rule.Accept(rule.InInterface(\"lo\"), rule.InSet(ruleset.SetLocalMeshIPs4, ruleset.IPSource)),\n\t\t\t\trule.Accept(rule.InInterface(\"lo\"), rule.InSet(ruleset.SetLocalMeshIPs6, ruleset.IP6Source)),", wrong: `rule.Accept(rule.InInterface("lo")),`,
+			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", wantOutput: "as another node's: arrives true",
 		},
 		{
 			name: "tunnel traffic reaches destinations other than local pods", file: file, tags: kernelTag,
-			right: "rule.Accept(rule.InSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\trule.Drop(NotHere),", wrong: "rule.Accept(rule.InSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
-			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
+			right: "rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Destination)),\n\t\t\trule.Drop(NotLocal),", wrong: "rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Destination)),",
+			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", wantOutput: "the node's address: reached true",
 		},
 	}
 }
@@ -193,22 +193,22 @@ func nodeHardeningMutants() []mutant {
 		{
 			name: "source routing stays enabled on pod veths", file: "cni/hostside.go", tags: kernelTag,
 			right: "\t\t{Family: v4, Name: \"accept_source_route\", Value: \"0\"},\n", wrong: "",
-			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", says: "ipv4: the pod's interface has accept_source_route=1",
+			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", wantOutput: "ipv4: the pod's interface has accept_source_route=1",
 		},
 		{
 			name: "a pod can fill the node's neighbor table with forged ARP requests", file: "cni/veth/restore.go", tags: kernelTag,
 			right: "if err := netlink.LinkSetARPOff(link)", wrong: "if err := error(nil)",
-			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests from unused IPs: got 200 neighbor entries on the node",
+			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", wantOutput: "ARP requests from unused IPs: got 200 neighbor entries on the node",
 		},
 		{
 			name: "a pod with a legacy veth can fill the node's neighbor table", file: "cni/veth/sysctl.go", tags: kernelTag,
 			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
-			pkg: "./cni/veth", test: "TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored", says: "got 200 neighbor entries on the node",
+			pkg: "./cni/veth", test: "TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored", wantOutput: "got 200 neighbor entries on the node",
 		},
 		{
 			name: "a pod can fill the neighbor table from its own namespace", file: "cni/veth/veth.go", tags: kernelTag,
 			right: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
-			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", says: "got 400 neighbor entries in the pod",
+			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", wantOutput: "got 400 neighbor entries in the pod",
 		},
 		{
 			name: "neighbor entries for pods are not permanent", file: "cni/veth/netlink_objects.go", tags: kernelTag,

@@ -5,7 +5,7 @@ func hostFirewallMutants() []mutant {
 	const check, keeper = "agent/firewallcheck", "cni/firewall"
 	return []mutant{
 		{
-			name: "a firewall is checked against the local pod CIDR only", file: check + "/needs.go",
+			name: "a firewall is checked against the local pod CIDR only", file: check + "/requirements.go",
 			right: "endpoint{peer.pod, device}, p.pod", wrong: "endpoint{p.self.pod, device}, p.pod",
 			pkg: "./" + check, test: "TestNewNodeOutsideAllowedCIDRsIsReported", tags: "kernel",
 		},
@@ -36,7 +36,7 @@ func hostFirewallMutants() []mutant {
 		},
 		{
 			name: "honorForwardRules has no effect", file: keeper + "/accept_rules.go",
-			right: "yields: k.Options.HonorForwardRules", wrong: "yields: false",
+			right: "afterDrops: k.Options.HonorForwardRules", wrong: "afterDrops: false",
 			pkg: "./" + keeper, test: "TestHonorForwardRulesAppliesDropRulesToPods", tags: "kernel",
 		},
 	}

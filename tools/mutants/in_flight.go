@@ -53,8 +53,8 @@ func inFlightPacketMutants() []mutant {
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWaitForPacketsInFlight"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{
-			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",
-			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: kernelTag, says: "at most two",
+			name: "each failed update leaves more copies", file: copies, right: "OriginalName(name) != name && ", wrong: "false && ",
+			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: kernelTag, wantOutput: "at most two",
 		},
 	}
 }

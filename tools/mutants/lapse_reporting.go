@@ -11,7 +11,7 @@ func lapseReportingMutants() []mutant {
 		{
 			name: "status omits the DaemonSet's Event", file: "cli/internal/cluster/daemonset_events.go",
 			right: "last = e", wrong: "",
-			pkg: "./cli", test: "TestStatusQuotesWhyAgentPodWasRejected", says: "webhook",
+			pkg: "./cli", test: "TestStatusQuotesWhyAgentPodWasRejected", wantOutput: "webhook",
 		},
 		{
 			name: "status skips checks silently", file: "cli/status.go",

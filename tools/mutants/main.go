@@ -44,7 +44,7 @@ type mutant struct {
 	right, wrong   string
 	pkg            string // package of the test that must fail
 	test           string // test name, or Test/subtest
-	says           string // text that the failure output must contain, if the test checks several things
+	wantOutput     string // text that the failure output must contain, if the test checks several things
 	tags           string
 	failsByTimeout bool // the test catches the mutant only by timing out, so it runs in the background
 }

@@ -16,7 +16,7 @@ func manifestAndCNIConfigMutants() []mutant {
 		},
 		{
 			name: "a missing document separator silently drops a policy", file: "cli/manifest/duplicate_keys.go",
-			right: "twice && key.Kind == yaml.ScalarNode {", wrong: "twice && key.Kind == yaml.ScalarNode && parent != nil {",
+			right: "isDuplicate && key.Kind == yaml.ScalarNode {", wrong: "isDuplicate && key.Kind == yaml.ScalarNode && parent != nil {",
 			pkg: "./cli/manifest", test: "TestExactlyTheExpectedErrorsAreReported",
 		},
 		{

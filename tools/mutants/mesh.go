@@ -7,12 +7,12 @@ func addressConflictMutants() []mutant {
 	return []mutant{
 		{
 			name: "grants ignore the IPs in a node's claim", file: file,
-			right: "for _, addr := range n.Reached {", wrong: "for _, addr := range n.Reached[:0] {",
+			right: "for _, addr := range n.EndpointIPs {", wrong: "for _, addr := range n.EndpointIPs[:0] {",
 			pkg: "./overlay/engine", test: "TestAdvertisedIPOverridesNodeStatusForIPBlocks",
 		},
 		{
 			name: "an IP in a Node's status is trusted without the agent's confirmation", file: "overlay/address.go",
-			right: "noAgent := len(n.Reached) == 0 && len(n.Own) == 0", wrong: "noAgent := true",
+			right: "noAgent := len(n.EndpointIPs) == 0 && len(n.InterfaceIPs) == 0", wrong: "noAgent := true",
 			pkg: pkg, test: "TestOnlyAgentConfirmedIPsAreTrusted",
 		},
 		{
@@ -22,7 +22,7 @@ func addressConflictMutants() []mutant {
 		},
 		{
 			name: "an IP listed only in a claim is not protected", file: file,
-			right: "for _, addr := range g.nodes[i].Underlay() {", wrong: "for _, addr := range g.nodes[i].limitedInternalIPs() {",
+			right: "for _, addr := range g.nodes[i].UnderlayIPs() {", wrong: "for _, addr := range g.nodes[i].limitedInternalIPs() {",
 			pkg: pkg, test: "TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode",
 		},
 		{
@@ -32,7 +32,7 @@ func addressConflictMutants() []mutant {
 		},
 		{
 			name: "a node is granted another node's pod CIDR", file: file,
-			right: "holder, taken := g.granted.findOverlap(cidr); taken", wrong: "holder, taken := g.granted.findOverlap(cidr); taken && false",
+			right: "owner, taken := g.granted.findOverlap(cidr); taken", wrong: "owner, taken := g.granted.findOverlap(cidr); taken && false",
 			pkg: pkg, test: "TestAllowedIPsNeverOverlap",
 		},
 		{
@@ -70,7 +70,7 @@ func reservedRangeMutants() []mutant {
 		},
 		{
 			name: "a pod CIDR outside the cluster's pod ranges is granted", file: file,
-			right: "len(b.Within) > 0 &&", wrong: "false &&",
+			right: "len(b.PodRanges) > 0 &&", wrong: "false &&",
 			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/8.8.8.0/24",
 		},
 		{
@@ -80,7 +80,7 @@ func reservedRangeMutants() []mutant {
 		},
 		{
 			name: "a pod CIDR that overlaps the Service CIDR is granted", file: file,
-			right: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0", wrong: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 && false",
+			right: "i := slices.IndexFunc(b.ServiceCIDRs, cidr.Overlaps); i >= 0", wrong: "i := slices.IndexFunc(b.ServiceCIDRs, cidr.Overlaps); i >= 0 && false",
 			pkg: "./agent", test: "TestConflictingPodCIDRIsRejected/10.96.0.10/32",
 		},
 		{
@@ -90,17 +90,17 @@ func reservedRangeMutants() []mutant {
 		},
 		{
 			name: "the guard and IPAM use requested instead of granted pod CIDRs", file: "overlay/engine/nodes.go",
-			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].Requested }; return nodes }",
+			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].RequestedGeneration }; return nodes }",
 			pkg: "./agent", test: "TestConflictingPodCIDRIsRejected",
 		},
 		{
-			name: "a pod IP outside its node's pod CIDRs is accepted", file: "identity/screen.go",
+			name: "a pod IP outside its node's pod CIDRs is accepted", file: "identity/ip_filter.go",
 			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node]", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node]",
 			pkg: "./identity", test: "TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs",
 		},
 		{
 			name: "a restarted agent forgets released pod CIDRs", file: "policy/enforce/input.go",
-			right: "n.Unassigned(in.enforcer.startupRuleset)", wrong: "nil",
+			right: "n.UnassignedCIDRs(in.enforcer.startupRuleset)", wrong: "nil",
 			pkg: "./policy/enforce", test: "TestReleasedCIDRsSurviveRestart",
 		},
 		{
@@ -118,12 +118,12 @@ func meshComputeMutants() []mutant {
 	return []mutant{
 		{
 			name: "a WireGuard endpoint inside a pod CIDR is accepted", file: "overlay/endpoint.go",
-			right: "holder, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR", wrong: "holder, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR && false",
+			right: "owner, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR", wrong: "owner, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR && false",
 			pkg: pkg, test: "TestComputeRejectsUnusableEndpoints/in_a_pod_CIDR",
 		},
 		{
 			name: "a peer can use another peer's WireGuard key", file: file,
-			right: "holder, taken := b.keyOwners[key]; taken", wrong: "holder, taken := b.keyOwners[key]; taken && false",
+			right: "owner, taken := b.keyOwners[key]; taken", wrong: "owner, taken := b.keyOwners[key]; taken && false",
 			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/key_of_another_node",
 		},
 		{
@@ -138,7 +138,7 @@ func meshComputeMutants() []mutant {
 		},
 		{
 			name: "unused local pod IPs follow the default route", file: file,
-			right: "b.mesh.Unreachable = slices.Clone(own)", wrong: "",
+			right: "b.mesh.LocalPodCIDRs = slices.Clone(own)", wrong: "",
 			pkg: pkg, test: "TestComputeBuildsDualStackMesh",
 		},
 		{
@@ -156,12 +156,12 @@ func forgedICMPMTUMutants() []mutant {
 		{
 			name: "an MTU reported by ICMP limits the wireguard-go tunnel", file: "overlay/wireguard/underlay.go", tags: kernelTag,
 			right: "d.mode == Kernel && cachedMTU >= minTrustedPathMTU", wrong: "cachedMTU >= minTrustedPathMTU || d.mode != Kernel",
-			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", says: "got path MTU",
+			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", wantOutput: "got path MTU",
 		},
 		{
 			name: "wireguard-go's sockets use ICMP path MTU discovery", file: "overlay/wireguard/userspace/serve.go",
 			right: "all.Go(func() { keepFragmentationOff(ctx, log) })", wrong: "",
-			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU", says: "udp4: got MTU discovery mode",
+			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU", wantOutput: "udp4: got MTU discovery mode",
 		},
 		{
 			name: "wireguard-go's IPv6 sockets fragment packets", file: "overlay/wireguard/userspace/sockets.go",
@@ -170,13 +170,13 @@ func forgedICMPMTUMutants() []mutant {
 		},
 		{
 			name: "an unconfirmed MTU hint lowers the path MTU", file: "overlay/path/path_state.go",
-			right: "ps.search.setLimit(now, target.Limit)", wrong: "ps.search.setLimit(now, min(target.Limit, max(minMTU, target.Hint)))",
+			right: "ps.search.setLimit(now, target.MaxMTU)", wrong: "ps.search.setLimit(now, min(target.MaxMTU, max(minMTU, target.CachedMTU)))",
 			pkg: "./overlay/path", test: "TestForgedKernelPathMTUDoesNotLowerMTU",
 		},
 		{
 			name: "probes triggered by MTU hints are not rate limited", file: "overlay/path/mtu_search.go",
-			right: "if hint == s.lastHint || s.isBusy() || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.isBusy() {",
-			pkg: "./overlay/path", test: "TestForgedKernelPathMTUDoesNotLowerMTU", says: "probes, at most",
+			right: "if cachedMTU == s.lastCachedMTU || s.isBusy() || now.Before(s.recheckAllowedAt) {", wrong: "if cachedMTU == s.lastCachedMTU || s.isBusy() {",
+			pkg: "./overlay/path", test: "TestForgedKernelPathMTUDoesNotLowerMTU", wantOutput: "probes, at most",
 		},
 		{
 			name: "MTU hints postpone the periodic check for a larger MTU", file: "overlay/path/mtu_search.go",
@@ -193,7 +193,7 @@ func meshPlanMutants() []mutant {
 	return []mutant{
 		{
 			name: "a peer is removed before its CIDR moves to the new peer", file: diff,
-			right: "d.setPeers(On{i})\n\t\td.removePeers(On{i})", wrong: "d.removePeers(On{i})\n\t\td.setPeers(On{i})",
+			right: "d.setPeers(LaneRef{i})\n\t\td.removePeers(LaneRef{i})", wrong: "d.removePeers(LaneRef{i})\n\t\td.setPeers(LaneRef{i})",
 			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
@@ -203,7 +203,7 @@ func meshPlanMutants() []mutant {
 		},
 		{
 			name: "a peer is not recreated when its preshared key changes", file: diff,
-			right: "exists && p.Preshared != want.Preshared {", wrong: "false && exists && p.Preshared != want.Preshared {",
+			right: "exists && p.PresharedKey != want.PresharedKey {", wrong: "false && exists && p.PresharedKey != want.PresharedKey {",
 			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
@@ -213,7 +213,7 @@ func meshPlanMutants() []mutant {
 		},
 		{
 			name: "key rotation does not wait for lagging peers", file: rotation,
-			right: "if r.holdElapsed(in, d.HeldBy) {", wrong: "if r.holdElapsed(in, nil) {",
+			right: "if r.holdElapsed(in, d.BlockedBy) {", wrong: "if r.holdElapsed(in, nil) {",
 			pkg: "./overlay/rotation", test: "TestRotationsLoseNoPackets",
 		},
 		{
@@ -228,7 +228,7 @@ func meshPlanMutants() []mutant {
 		},
 		{
 			name: "an unresponsive path is treated as an MTU black hole", file: "overlay/path/path_state.go",
-			right: "ps.target.Limit > 0 && ps.unresponsiveSince.IsZero()", wrong: "ps.target.Limit > 0",
+			right: "ps.target.MaxMTU > 0 && ps.unresponsiveSince.IsZero()", wrong: "ps.target.MaxMTU > 0",
 			pkg: "./overlay/path", test: "TestUnresponsivePathKeepsItsMTU",
 		},
 	}
@@ -249,7 +249,7 @@ func meshEngineMutants() []mutant {
 		},
 		{
 			name: "route MTUs ignore the probed path MTU", file: "overlay/engine/engine.go",
-			right: "want.Within(e.Paths.MTUs(), have.Routes))", wrong: "want)",
+			right: "want.ClampRouteMTUs(e.Paths.MTUs(), have.Routes))", wrong: "want)",
 			pkg: "./overlay/engine", test: "TestPlanAppliesProbeResults",
 		},
 		{
@@ -259,7 +259,7 @@ func meshEngineMutants() []mutant {
 		},
 		{
 			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/network.go",
-			right: "slices.Concat(w.current.Vacated, nodes)", wrong: "slices.Concat(nodes)",
+			right: "slices.Concat(w.current.ReleasedCIDRs, nodes)", wrong: "slices.Concat(nodes)",
 			pkg: "./policy/sim", test: "TestTrafficToDeletedNodeIsDropped",
 		},
 	}

@@ -6,7 +6,7 @@ func meshJoinMutants() []mutant {
 	return []mutant{
 		{
 			name: "a joining node starts at the first key generation", file: join,
-			right: "return keys.Adopt(generation)", wrong: "return nil",
+			right: "return keys.SetInitialGeneration(generation)", wrong: "return nil",
 			pkg: pkg, test: "TestJoinChangesNoOtherClaim",
 		},
 		{
@@ -16,17 +16,17 @@ func meshJoinMutants() []mutant {
 		},
 		{
 			name: "a joining node's routes stay on the first lane", file: newPeers,
-			right: "o.routeLane = -1", wrong: "",
+			right: "peer.routeLane = -1", wrong: "",
 			pkg: pkg, test: "TestJoinOfLargeClusterChangesFewClaims",
 		},
 		{
 			name: "a joining node starts pods without tunnels", file: join,
-			right: "return o.history.reached", wrong: "return true",
+			right: "return peer.history.hadTunnel", wrong: "return true",
 			pkg: pkg, test: "TestFirstPodOfNewNodeLosesNoPacket",
 		},
 		{
 			name: "a joining node's readiness ignores the second lane", file: join,
-			right: " && o.hasSession[1-sending]", wrong: "",
+			right: " && peer.hasSession[1-sending]", wrong: "",
 			pkg: pkg, test: "TestNewNodeIsNotReadyUntilBothLanesHaveASession",
 		},
 		{

@@ -7,27 +7,27 @@ func meshOutageMutants() []mutant {
 	return []mutant{
 		{
 			name: "silence between sites discards preshared keys", file: keys,
-			right: "reachable = o.probe.Silent.IsZero() || h.observedAt.Sub(h.lastInitiation) < pathDeadAfter", wrong: "reachable = h != nil",
+			right: "reachable = peer.probe.UnresponsiveSince.IsZero() || h.observedAt.Sub(h.lastInitiation) < pathDeadAfter", wrong: "reachable = h != nil",
 			pkg: pkg, test: "TestTrafficResumesAfterSiteOutage/300",
 		},
 		{
 			name: "a preshared key is discarded 30 seconds after its peer was recreated", file: keys,
-			right: "if failed && k.mayDiscard(o, lane, now) {", wrong: "if failed {",
+			right: "if failed && k.mayDiscard(peer, lane, now) {", wrong: "if failed {",
 			pkg: pkg, test: "TestLongPartitionWithinSiteKeepsPresharedKeys",
 		},
 		{
 			name: "an outage diverts traffic to a lane without a preshared key", file: sessions,
-			right: "if l.preshared.isOnlyProtectedLane(o, lane) {", wrong: "if false {",
+			right: "if l.preshared.isOnlyProtectedLane(peer, lane) {", wrong: "if false {",
 			pkg: pkg, test: "TestOutageDuringRotationKeepsPresharedKeyProtection",
 		},
 		{
 			name: "both lanes are negotiated at once before sites are advertised", file: "overlay/engine/peer_view.go",
-			right: "if seen.sites.InOtherSite(n.Name) {", wrong: "if o.remoteSite {",
+			right: "if observed.sites.InOtherSite(n.Name) {", wrong: "if o.remoteSite {",
 			pkg: pkg, test: "TestFirstInstallationConvergesAcrossSites",
 		},
 		{
 			name: "a lost first response is not requested again", file: keys,
-			right: "return o.probe.Lanes[lane].Stalled() && !k.isNegotiatedAndSaved(o, 1-lane)", wrong: "return false",
+			right: "return peer.probe.Lanes[lane].Stalled() && !k.isNegotiatedAndSaved(peer, 1-lane)", wrong: "return false",
 			pkg: pkg, test: "TestRebuiltNodeReconnectsIfItsPeerCannotInstallTheFirstKey",
 		},
 		{
@@ -52,12 +52,12 @@ func meshOutageMutants() []mutant {
 		},
 		{
 			name: "a rotation removes a stalled peer", file: "overlay/rotation/rotation.go",
-			right: "return p.Keep[", wrong: "return false && p.Keep[",
-			pkg: pkg, test: "TestTrafficLeavesStalledLaneDuringRotation", says: "hang",
+			right: "return p.KeepPeer[", wrong: "return false && p.KeepPeer[",
+			pkg: pkg, test: "TestTrafficLeavesStalledLaneDuringRotation", wantOutput: "hang",
 		},
 		{
 			name: "a stall blocks the key negotiation between sites", file: keys,
-			right: "if k.detour != nil &&", wrong: "if false &&",
+			right: "if k.laneMessenger != nil &&", wrong: "if false &&",
 			pkg: pkg, test: "TestTrafficLeavesStalledLaneDuringRotation",
 		},
 	}
@@ -75,12 +75,12 @@ func keyRecoveryMutants() []mutant {
 		},
 		{
 			name: "both nodes try the same lane without its preshared key", file: recovery,
-			right: "if l.self < o.Name {", wrong: "if l.self != o.Name {",
+			right: "if l.self < peer.Name {", wrong: "if l.self != peer.Name {",
 			pkg: pkg, test: "TestDroppedHandshakeResponsesDoNotDiscardPresharedKeys",
 		},
 		{
 			name: "a replaced preshared key is replaced again at once", file: keys,
-			right: "installed && k.isNegotiatedAndSaved(o, lane) &&", wrong: "installed &&",
+			right: "installed && k.isNegotiatedAndSaved(peer, lane) &&", wrong: "installed &&",
 			pkg: pkg, test: "TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked",
 		},
 		{
@@ -95,12 +95,12 @@ func keyRecoveryMutants() []mutant {
 		},
 		{
 			name: "the last-resort key discard considers only one lane's handshakes", file: keys,
-			right: "for lane, h := range o.history.lanes {", wrong: "for _, h := range o.history.lanes[lane : lane+1] {",
+			right: "for lane, h := range peer.history.lanes {", wrong: "for _, h := range peer.history.lanes[lane : lane+1] {",
 			pkg: pkg, test: "TestLastResortDiscardNeedsTwoSitesAndTwoDeadLanes",
 		},
 		{
 			name: "a trial discards the other lane's working key", file: recovery,
-			right: "&& !o.lastHandshake[1-lane].After(trial.started) {", wrong: "{",
+			right: "&& !peer.lastHandshake[1-lane].After(trial.started) {", wrong: "{",
 			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
@@ -116,7 +116,7 @@ func keyRecoveryMutants() []mutant {
 		},
 		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
-			right: "ok && q.message.sequence <= request.sequence {", wrong: "ok && q.message != nil {",
+			right: "ok && pending.message.sequence <= request.sequence {", wrong: "ok && pending.message != nil {",
 			pkg: "./overlay/preshared", test: "TestCrossedRequestsConvergeOnOneKey",
 		},
 	}

@@ -6,7 +6,7 @@ func nodeFirewallMutants() []mutant {
 	return []mutant{
 		{
 			name: "an edit of a confirmed list opens the ports", file: "policy/nodefirewall/management.go",
-			right: " || listInTrial || m.Kept != nil", wrong: " || listInTrial",
+			right: " || listInTrial || m.LastConfirmed != nil", wrong: " || listInTrial",
 			pkg: "./policy/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
 		},
 		{

@@ -7,13 +7,13 @@ func pathMTUMutants() []mutant {
 	return []mutant{
 		{
 			name: "IPv4 ICMP errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
-			right: "rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
-			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
+			right: "rule.Jump(ruleset.ChainConfirmedMTU4, ruleset.FragmentationNeeded{}),", wrong: "",
+			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv4", wantOutput: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "ICMPv6 errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
-			right: "rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
-			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
+			right: "rule.Jump(ruleset.ChainConfirmedMTU6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
+			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv6", wantOutput: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "an ICMP error that reports exactly the confirmed path MTU is dropped", file: "policy/nft/path_mtu.go", tags: kernelTag,
@@ -29,12 +29,12 @@ func pathMTUMutants() []mutant {
 			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,
 			right: "rule.Jump(chainDontFragment, ruleset.ECT1{}),", wrong: "",
 			// Use a unit test, because a kernel test would catch this mutant only on some kernel versions.
-			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "jump set_df",
+			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", wantOutput: "jump set_df",
 		},
 		{
 			name: "a fragmented probe is reassembled and accepted", file: "policy/compile/internal/base/probes.go", tags: kernelTag,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
-			pkg: datapath, test: "TestFragmentedMTUProbesAreDropped", says: "a fragmented probe arrives",
+			pkg: datapath, test: "TestFragmentedMTUProbesAreDropped", wantOutput: "a fragmented probe arrives",
 		},
 	}
 }
@@ -46,7 +46,7 @@ func mtuConfirmationMutants() []mutant {
 	return []mutant{
 		{
 			name: "a probe that may be fragmented confirms its size", file: pathState,
-			right: "return size > 0 && size <= ps.target.Hint", wrong: "return size > 0",
+			right: "return size > 0 && size <= ps.target.CachedMTU", wrong: "return size > 0",
 			pkg: "./overlay/path", test: "TestFragmentableProbesDoNotConfirmPathMTU",
 		},
 		{
@@ -56,18 +56,18 @@ func mtuConfirmationMutants() []mutant {
 		},
 		{
 			name: "a confirmed MTU never expires", file: "overlay/engine/pmtu_evidence.go",
-			right: "case now.Sub(p.ProvedAt) < confirmationTTL:", wrong: "case p.Proved > 0:",
+			right: "case now.Sub(p.ConfirmedAt) < confirmationTTL:", wrong: "case p.ConfirmedMTU > 0:",
 			pkg: "./overlay/engine", test: "TestConfirmedMTUExpiresUnlessRenewed",
 		},
 		{
 			name: "a peer confirms the MTU of an IP that is not its node's", file: "overlay/engine/peer_index.go",
 			right: " || at.Unmap() != l.configured.Addr().Unmap())", wrong: ")",
-			pkg: "./overlay/engine", test: "TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize", says: "endpoint is another host",
+			pkg: "./overlay/engine", test: "TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize", wantOutput: "endpoint is another host",
 		},
 		{
 			name: "probes triggered by ICMP errors are not rate limited", file: "overlay/path/mtu_search.go",
 			right: "if s.mtu == 0 || s.isBusy() || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.isBusy() {",
-			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", says: "probes, at most",
+			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", wantOutput: "probes, at most",
 		},
 		{
 			name: "a disputed path MTU is not probed again", file: pathState,
@@ -80,9 +80,9 @@ func mtuConfirmationMutants() []mutant {
 			pkg: "./overlay/engine", test: "TestDroppedICMPErrorTriggersReprobe",
 		},
 		{
-			name: "next-hop neighbor entries are not protected from garbage collection", file: "overlay/wireguard/neighbours.go", tags: kernelTag,
+			name: "next-hop neighbor entries are not protected from garbage collection", file: "overlay/wireguard/neighbors.go", tags: kernelTag,
 			right: "return setNeighborFlags(hop, entry, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, entry, 0)",
-			pkg: "./overlay/wireguard", test: "TestNextHopNeighborsArePinnedAndFollowMACChanges", says: "is not pinned:",
+			pkg: "./overlay/wireguard", test: "TestNextHopNeighborsArePinnedAndFollowMACChanges", wantOutput: "is not pinned:",
 		},
 	}
 }

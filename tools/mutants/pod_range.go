@@ -10,15 +10,15 @@ func podRangeMutants() []mutant {
 	return []mutant{
 		{
 			name: "the agent does not guard the pod range", file: "agent/nodes.go",
-			right: "= guard.Ranges, guard.NextBlocks", wrong: "= nil, guard.NextBlocks", pkg: agent, test: dropTest, says: "pod with IPv6",
+			right: "= guard.Ranges, guard.NextBlocks", wrong: "= nil, guard.NextBlocks", pkg: agent, test: dropTest, wantOutput: "pod with IPv6",
 		},
 		{
 			name: "the guard of the pod range drops replies", file: "policy/compile/pod_range.go",
-			right: "[]ruleset.Expr{ruleset.Direction{Of: ruleset.Original}}, ", wrong: "", pkg: agent, test: dropTest, says: "reply to a host",
+			right: "[]ruleset.Expr{ruleset.Direction{Of: ruleset.Original}}, ", wrong: "", pkg: agent, test: dropTest, wantOutput: "reply to a host",
 		},
 		{
 			name: "the guard of the pod range cuts home networks", file: "agent/podrange/podrange.go", tags: kernelTag,
-			right: "!isConfigured && r.Overlaps(homeNetworks)", wrong: "!isConfigured && false", pkg: podRange, test: rangeTest, says: "home network",
+			right: "!isConfigured && r.Overlaps(homeNetworks)", wrong: "!isConfigured && false", pkg: podRange, test: rangeTest, wantOutput: "home network",
 		},
 		{
 			name: "the routes to an egress gateway end the guard of the pod range", file: "agent/podrange/tracker.go", tags: kernelTag,
@@ -26,15 +26,15 @@ func podRangeMutants() []mutant {
 		},
 		{
 			name: "a route for the whole pod range ends its guard", file: "agent/podrange/podrange.go", tags: kernelTag,
-			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, says: "whole range",
+			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, wantOutput: "whole range",
 		},
 		{
 			name: "the agent does not renew the node lease", file: "agent/pod_range_lease.go", tags: kernelTag,
-			right: "due = task.Beat(nodeLeaseRenewInterval)", wrong: "due = task.Beat(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
+			right: "due = task.AfterAligned(nodeLeaseRenewInterval)", wrong: "due = task.AfterAligned(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
 		},
 		{
 			name: "an agent that has missed a Node renews the node lease", file: "agent/pod_range_lease.go", tags: kernelTag,
-			right: " || a.mesh.claims.HearsUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
+			right: " || a.mesh.claims.SeesUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
 		},
 		{
 			name: "a restarted agent forgets the API server's load balancer", file: "agent/mesh.go", tags: kernelTag,
@@ -43,7 +43,7 @@ func podRangeMutants() []mutant {
 		},
 		{
 			name: "a refused pod CIDR cuts off any network", file: "agent/podrange/podrange.go", tags: kernelTag,
-			right: "if isPlausible {", wrong: "if isPlausible || true {", pkg: podRange, test: "TestGuardFollowsTheAllocator", says: "refused CIDR elsewhere",
+			right: "if isPlausible {", wrong: "if isPlausible || true {", pkg: podRange, test: "TestGuardFollowsTheAllocator", wantOutput: "refused CIDR elsewhere",
 		},
 	}
 }

@@ -80,22 +80,22 @@ func podProblemReportingMutants() []mutant {
 		{
 			name: "an ADD is refused while the agent starts", file: "cni/server/operations.go",
 			right: "if s.Started != nil {", wrong: "if false {",
-			pkg: "./cni/server", test: "TestOnlyAddWaitsForTheAgentToStart", says: "ADD during startup",
+			pkg: "./cni/server", test: "TestOnlyAddWaitsForTheAgentToStart", wantOutput: "ADD during startup",
 		},
 		{
 			name: "failing pod starts are not reported", file: starts,
 			right: "err != nil && !reportedElsewhere(err)", wrong: "false",
-			pkg: "./agent/localpod", test: test, says: "persistent",
+			pkg: "./agent/localpod", test: test, wantOutput: "persistent",
 		},
 		{
 			name: "a failed pod start is reported forever", file: starts,
 			right: "!wanted || !a.runningOrRecentlyFailed(now)", wrong: "!wanted",
-			pkg: "./agent/localpod", test: test, says: "no further attempt",
+			pkg: "./agent/localpod", test: test, wantOutput: "no further attempt",
 		},
 		{
 			name: "a static pod without a mirror pod is not explained", file: starts,
 			right: "if !inAPI {", wrong: "if false {",
-			pkg: "./agent/localpod", test: test, says: "static pod",
+			pkg: "./agent/localpod", test: test, wantOutput: "static pod",
 		},
 		{
 			name: "a static pod loses its mirror pod unnoticed", file: "agent/localpod/localpod.go",

@@ -13,7 +13,7 @@ func policySemanticsMutants() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2023-27595, rules are removed on restart", file: "policy/enforce/enforcer.go",
-			right: "if !e.Completed() {\n\t\t\tif err := e.restoreStartupTable(ctx)", wrong: "if false {\n\t\t\tif err := e.restoreStartupTable(ctx)",
+			right: "if !e.HasSynced() {\n\t\t\tif err := e.restoreStartupTable(ctx)", wrong: "if false {\n\t\t\tif err := e.restoreStartupTable(ctx)",
 			pkg: enforcePkg, test: "TestNothingIsWrittenBeforeWatchesHaveSynced",
 		},
 		{
@@ -86,7 +86,7 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "ICMP echo replies bypass policy", file: "policy/compile/internal/base/ingress_hooks.go",
-			right: "rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),",
+			right: "rule.Jump(ChainICMPErrors, ruleset.State{States: ruleset.StateRelated}),", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),",
 			pkg: knownBugsPkg, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{
@@ -96,7 +96,7 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/internal/base/hooks.go",
-			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\trule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\trule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			right: "rule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\trule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\trule.Drop(Untranslated, rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestTerminatingPodSendsNoCleartext",
 		},
 		{
@@ -106,13 +106,13 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/internal/base/ingress_hooks.go",
-			right: "rule.Drop(NotOpen, rule.OutInterface(veths)),", wrong: "",
+			right: "rule.Drop(InterfaceBlocked, rule.OutInterface(veths)),", wrong: "",
 			pkg: "./policy/sim", test: "TestForwardHookDropsPacketsToBlockedVeth",
 		},
 		{
 			name: "CVE-2020-10749, a pod can send router advertisements", file: "policy/compile/internal/base/hooks.go",
-			right: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
-			wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
+			right: "rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
+			wrong: "rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
 			pkg:   "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
 		},
 		{

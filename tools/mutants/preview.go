@@ -5,7 +5,7 @@ func recordedNameMutants() []mutant {
 	return []mutant{
 		{
 			name: "the next agent forgets DNS answers", file: "policy/fqdn/recent_answers.go",
-			right: "if saved, found := t.takeSavedPod(listener, now); found {", wrong: "if saved, found := (compile.Listener{}), false; found {",
+			right: "if saved, found := t.takeSavedPod(client, now); found {", wrong: "if saved, found := (compile.DNSClient{}), false; found {",
 			pkg: "./policy/fqdn", test: "TestSavedAnswersApplyToDomainsGainedAcrossRestart",
 		},
 		{
@@ -15,7 +15,7 @@ func recordedNameMutants() []mutant {
 		},
 		{
 			name: "DNS responses to pods without rules are delayed", file: "policy/fqdn/tracker.go",
-			right: "\t\tif l.OnlyRecorded {", wrong: "\t\tif false {",
+			right: "\t\tif l.RecordOnly {", wrong: "\t\tif false {",
 			pkg: "./policy/fqdn", test: "TestPodWithoutRulesIsNeitherDelayedNorReported",
 		},
 		{
@@ -45,7 +45,7 @@ func recordedNameMutants() []mutant {
 		},
 		{
 			name: "an open connection gets a name that the kernel does not know", file: "cli/internal/cluster/merge_records.go",
-			right: "r.End != flow.Egress || r.IsLongLived() ||", wrong: "r.End != flow.Egress ||",
+			right: "r.Direction != flow.Egress || r.IsLongLived() ||", wrong: "r.Direction != flow.Egress ||",
 			pkg: "./cli", test: "TestOpenConnectionNeedsAnIPRuleOnlyWithoutAName",
 		},
 	}
@@ -62,12 +62,12 @@ func historyMutants() []mutant {
 		},
 		{
 			name: "the history samples connections", file: "policy/flow/capture/connections.go", tags: kernelTag,
-			right: "return readEvents(ctx, 0, take)", wrong: "return readEvents(ctx, samplingPause, take)",
+			right: "return readEvents(ctx, 0, handle)", wrong: "return readEvents(ctx, samplingPause, handle)",
 			pkg: "./policy/flow/capture", test: "TestAllConnectionsReportsALastingFloodInFull",
 		},
 		{
 			name: "every client on a pod's node is taken for the kubelet", file: "policy/flow/observe/observe.go",
-			right: " && o.localPods.takeForProbe(e):", wrong: ":",
+			right: " && o.localPods.countAsProbe(e):", wrong: ":",
 			pkg: "./policy/flow/observe", test: "TestNodesClientsAreRecordedButProbesAreNot",
 		},
 		{
@@ -108,7 +108,7 @@ func suggestionMutants() []mutant {
 			pkg: "./cli", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
 		},
 		{
-			name: "members get only their recorded ports", file: "policy/suggest/members.go",
+			name: "members get only their recorded ports", file: "policy/suggest/statefulset_members.go",
 			right: "if !s.hasStatefulSet() {", wrong: "if s != nil {",
 			pkg: "./cli", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
 		},
@@ -124,7 +124,7 @@ func suggestionMutants() []mutant {
 		},
 		{
 			name: "a public port gets a rule for each client", file: "policy/suggest/rules.go",
-			right: "kind == publicClients && public.probably[t.portText()]", wrong: "false",
+			right: "kind == publicClients && public.likely[t.portText()]", wrong: "false",
 			pkg: "./policy/suggest", test: "TestPortWithClientsInManyNetworksIsPublic",
 		},
 		{
@@ -139,7 +139,7 @@ func suggestionMutants() []mutant {
 		},
 		{
 			name: "a declined trial keeps its policies", file: "cli/trial/undo.go",
-			right: "writes = append(writes, t.deletion(o.resource, o.tried))", wrong: "_ = writes",
+			right: "writes = append(writes, t.deletion(o.resource, o.trialObject))", wrong: "_ = writes",
 			pkg: "./cli/trial", test: "TestTrialExpiresNewVersionAndRestoresOld",
 		},
 		{

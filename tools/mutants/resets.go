@@ -21,7 +21,7 @@ func resetMutants() []mutant {
 		},
 		{
 			name: "a reset does not wait for deferred labels", file: "agent/policy_resets.go",
-			right: "pc.input.LabelsWait", wrong: "func(identity.PodKey) bool { return false }",
+			right: "pc.input.HasDeferredLabels", wrong: "func(identity.PodKey) bool { return false }",
 			pkg: agent, test: "TestResetWaitsForDeferredLabels",
 		},
 		{
@@ -31,7 +31,7 @@ func resetMutants() []mutant {
 		},
 		{
 			name: "DEL deletes conntrack entries while the pod can still send", file: "agent/socket.go",
-			right: " && a.policy.enforcer.Completed()", wrong: "",
+			right: " && a.policy.enforcer.HasSynced()", wrong: "",
 			pkg: agent, test: "TestDelDeletesTheVethFirstUntilTheWatchesHaveSynced",
 		},
 		{
@@ -68,17 +68,17 @@ func lostIPMutants() []mutant {
 	return []mutant{
 		{
 			name: "an announced IP is vacant", file: lostIPs,
-			right: "c.Announced(a), withheld[a]", wrong: "withheld[a]",
+			right: "c.IsAnnounced(a), withheld[a]", wrong: "withheld[a]",
 			pkg: controller, test: "TestConnectionToIPThatMayBeInUseIsNotReset",
 		},
 		{
 			name: "the IP of a deferred pod is vacant", file: lostIPs,
-			right: "c.Announced(a), withheld[a]", wrong: "c.Announced(a)",
+			right: "c.IsAnnounced(a), withheld[a]", wrong: "c.IsAnnounced(a)",
 			pkg: controller, test: "TestConnectionToIPThatMayBeInUseIsNotReset",
 		},
 		{
 			name: "a pod that outlives its Node is forgotten", file: lostIPs,
-			right: "case c.Stranded(a):", wrong: "case false:",
+			right: "case c.IsOutsidePodCIDRs(a):", wrong: "case false:",
 			pkg: controller, test: "TestPeerOfDeletedNodeIsResetAfterItsPodIsRemoved",
 		},
 		{

@@ -8,7 +8,7 @@ func setSizeAndHashMutants() []mutant {
 		{
 			name: "CIDRs and ports are expanded to their cross product", file: "policy/compile/port_classes.go",
 			right: "countPorts(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedElementsPerClass || total+g.expandedSize > maxExpandedElementsPerGroup", wrong: "false",
-			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "networks and ports",
+			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", wantOutput: "networks and ports",
 		},
 		{
 			name: "a port range follows an IP range in a set's key", file: "policy/compile/port_classes.go",
@@ -18,7 +18,7 @@ func setSizeAndHashMutants() []mutant {
 		{
 			name: "identities and ports are expanded to their cross product", file: "policy/compile/port_classes.go",
 			right: "len(wide) == 0 && len(single) <= maxExpandedPorts", wrong: "len(wide) == 0",
-			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "identities and ports",
+			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", wantOutput: "identities and ports",
 		},
 		{
 			name: "an ipBlock matches nodes that its except list covers", file: "policy/compile/ip_ranges.go",
@@ -55,7 +55,7 @@ func portDispatchAndPolicyLimitMutants() []mutant {
 		{
 			name: "port classes are always matched sequentially", file: "policy/compile/port_dispatch.go",
 			right: "if len(b.portClasses) > maxSequentialClasses {", wrong: "if false {",
-			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", says: "a port class per rule: chain",
+			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", wantOutput: "a port class per rule: chain",
 		},
 		{
 			name: "a Pass rule returns only from its port dispatch chain", file: "policy/compile/port_dispatch.go",
@@ -65,22 +65,22 @@ func portDispatchAndPolicyLimitMutants() []mutant {
 		{
 			name: "an oversized Deny rule denies nothing", file: "policy/size_limit.go",
 			right: "if r.Action == Accept {", wrong: "if true {",
-			pkg: "./policy", test: "TestRulesOverSizeLimitFailClosed", says: "a denial",
+			pkg: "./policy", test: "TestRulesOverSizeLimitFailClosed", wantOutput: "a denial",
 		},
 		{
 			name: "empty rules do not count toward the size limit", file: "policy/size_limit.go",
 			right: "n = max(n, 1)", wrong: "",
-			pkg: "./policy", test: "TestRulesOverSizeLimitFailClosed", says: "empty rules",
+			pkg: "./policy", test: "TestRulesOverSizeLimitFailClosed", wantOutput: "empty rules",
 		},
 		{
 			name: "the number of rules in a policy is unbounded", file: "policy/kube/kube.go",
 			right: "spec.Ingress, spec.Egress = truncateRules(spec.Ingress), truncateRules(spec.Egress)", wrong: "",
-			pkg: "./policy/kube", test: "TestRulesBeyondMaxRulesAreDropped", says: "rules are kept",
+			pkg: "./policy/kube", test: "TestRulesBeyondMaxRulesAreDropped", wantOutput: "rules are kept",
 		},
 		{
 			name: "superseded changes stay in the queue", file: "policy/enforce/pending_changes.go",
 			right: "if len(q.changes) > 2*len(q.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
-			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", says: "entries for one object",
+			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", wantOutput: "entries for one object",
 		},
 		{
 			name: "an update runs before earlier queued changes are applied", file: "policy/enforce/enforcer.go",
@@ -89,7 +89,7 @@ func portDispatchAndPolicyLimitMutants() []mutant {
 		},
 		{
 			name: "the agent does not apply the policy size limit", file: "agent/policy.go",
-			right: "c = c.Bounded(pc.cfg.Policy.MaxElements)", wrong: "",
+			right: "c = c.WithinSizeLimit(pc.cfg.Policy.MaxElements)", wrong: "",
 			pkg: "./agent", test: "TestOversizedPolicyRuleFailsClosed",
 		},
 	}

@@ -114,7 +114,7 @@ func (b *testBinary) checkCaught(ctx context.Context, root string, m mutant) err
 	switch {
 	case err == nil:
 		return fmt.Errorf("%s passes with it", m.test)
-	case !bytes.Contains(output, []byte("--- FAIL: "+m.test)) || !bytes.Contains(output, []byte(m.says)):
+	case !bytes.Contains(output, []byte("--- FAIL: "+m.test)) || !bytes.Contains(output, []byte(m.wantOutput)):
 		return fmt.Errorf("no failure of %s, but: %w\n%s", m.test, err, output[max(0, len(output)-2000):])
 	}
 	return nil

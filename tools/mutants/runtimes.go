@@ -18,17 +18,17 @@ func runtimeMutants() []mutant {
 		{
 			name: "containerd 1.x is offered CNI 1.1.0", file: "cni/conflist/conflist.go",
 			right: `"containerd": {2, 0}`, wrong: `"containerd": {1, 0}`,
-			pkg: "./cni/conflist", test: "TestNewestCNIVersionIsOfferedOnlyToRuntimesThatReadIt", says: "containerd://1.7",
+			pkg: "./cni/conflist", test: "TestNewestCNIVersionIsOfferedOnlyToRuntimesThatReadIt", wantOutput: "containerd://1.7",
 		},
 		{
 			name: "each failed attempt to start a pod leaks an IP", file: "cni/server/operations.go",
 			right: "s.releaseAbandoned(ctx, r, scope)", wrong: "_ = scope",
-			pkg: "./cni/server", test: releaseTest, says: "earlier_attempt",
+			pkg: "./cni/server", test: releaseTest, wantOutput: "earlier_attempt",
 		},
 		{
 			name: "an ADD detaches a running sandbox whose mount is gone", file: abandoned,
 			right: "slices.Contains(links, a.HostInterface)", wrong: "slices.Contains(links, a.IfName)",
-			pkg: "./cni/server", test: releaseTest, says: "without_a_mount",
+			pkg: "./cni/server", test: releaseTest, wantOutput: "without_a_mount",
 		},
 		{
 			name: "a force-deleted pod's failed start is reported for its successor", file: localpod + "/localpod.go",

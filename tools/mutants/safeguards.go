@@ -6,22 +6,22 @@ func safeguardMutants() []mutant {
 		{
 			name: "a missing CRD is not reported", file: "agent/api_inputs.go",
 			right: "all = append(all, missingCRDProblem(s))", wrong: "",
-			pkg: "./agent", test: "TestInputProblemsDependOnWhatIsLost", says: "CRDMissing",
+			pkg: "./agent", test: "TestInputProblemsDependOnWhatIsLost", wantOutput: "CRDMissing",
 		},
 		{
 			name: "a label without a value is accepted", file: "cli/manifest/omitted_values.go",
 			right: `labels = append(labels, path+"."+key)`, wrong: "",
-			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", says: "matchLabels.app",
+			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", wantOutput: "matchLabels.app",
 		},
 		{
 			name: "explicit permits an empty selector", file: "cli/manifest/omitted_values.go",
 			right: "e.explicit && !slices", wrong: "false && !slices",
-			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", says: "matches all nodes",
+			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", wantOutput: "matches all nodes",
 		},
 		{
 			name: "explicit permits a rule without from", file: "cli/manifest/omitted_values.go",
 			right: "rule.From == nil && e.explicit", wrong: "false",
-			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", says: "omits from",
+			pkg: "./cli/manifest", test: "TestOmittedValuesAreRefused", wantOutput: "omits from",
 		},
 		{
 			name: "an emptied from does not count as widening", file: "agent/widening/widening.go",

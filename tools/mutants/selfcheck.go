@@ -13,7 +13,7 @@ func selfCheckMutants() []mutant {
 		{
 			name: "a policy change between self-checks is reported as a mismatch", file: file,
 			right: "c.passedChecks[i].commitSeq == commitSeq", wrong: "c.passedChecks[i].commitSeq <= commitSeq",
-			pkg: pkg, test: "TestRecurringWrongVerdictIsReportedDespiteCorrectRules", says: "despite a commit between the checks",
+			pkg: pkg, test: "TestRecurringWrongVerdictIsReportedDespiteCorrectRules", wantOutput: "despite a commit between the checks",
 		},
 		{
 			name: "external changes to the table are repaired but not reported", file: "policy/enforce/drift.go",
@@ -28,7 +28,7 @@ func selfCheckMutants() []mutant {
 		{
 			name: "a node can report denials for another node's pods", file: "policy/flow/observe/remote_denials.go",
 			right: "|| !within(senderPodCIDRs, c.Destination) ||", wrong: "||",
-			pkg: "./policy/flow/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "got records",
+			pkg: "./policy/flow/observe", test: "TestIngressDenialIsReportedToSourceNode", wantOutput: "got records",
 		},
 	}
 }

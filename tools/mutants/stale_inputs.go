@@ -11,7 +11,7 @@ func staleInputMutants() []mutant {
 		{
 			name: "a refused watch causes no list", file: "internal/kube/apiwatch/watch.go",
 			right: "case apierrors.IsTooManyRequests(err)", wrong: "case apierrors.IsForbidden(err), apierrors.IsTooManyRequests(err)",
-			pkg: "./internal/kube/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "refused watch",
+			pkg: "./internal/kube/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", wantOutput: "refused watch",
 		},
 		{
 			name: "a slow list undoes newer events", file: "internal/kube/apiwatch/list.go",
@@ -21,7 +21,7 @@ func staleInputMutants() []mutant {
 		{
 			name: "a watch that is ahead of the server counts as current", file: "internal/kube/apiwatch/confirm.go",
 			right: "case isNewerVersion(reached,", wrong: "case false && isNewerVersion(reached,",
-			pkg: "./internal/kube/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", says: "restore without a restart",
+			pkg: "./internal/kube/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", wantOutput: "restore without a restart",
 		},
 		{
 			name: "status does not compare nodes with the API server", file: "cli/internal/cluster/inputs.go",

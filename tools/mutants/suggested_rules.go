@@ -7,12 +7,12 @@ func suggestedRuleMutants() []mutant {
 		{
 			name: "suggest writes a rule without peers", file: rules,
 			right: "if len(rule.Peers) > 0 {", wrong: "if true {",
-			pkg: pkg, test: "TestSuggestWritesNoRuleWithoutPeers", says: "got admitted=true",
+			pkg: pkg, test: "TestSuggestWritesNoRuleWithoutPeers", wantOutput: "got admitted=true",
 		},
 		{
 			name: "suggest opens a port range to all clients", file: rules,
 			right: " || pp.peerKind == serviceClients", wrong: "",
-			pkg: pkg, test: "TestSuggestOpensOnlyAServicesOwnPortsToAllClients", says: "got admitted=true",
+			pkg: pkg, test: "TestSuggestOpensOnlyAServicesOwnPortsToAllClients", wantOutput: "got admitted=true",
 		},
 		{
 			name: "suggest admits a single node as if it forwarded clients", file: "policy/suggest/service_clients.go",
@@ -21,13 +21,13 @@ func suggestedRuleMutants() []mutant {
 		},
 		{
 			name: "suggest counts one Node as several", file: "policy/suggest/nodes.go",
-			right: "len(q.Cluster.Nodes) > 1", wrong: "true",
+			right: "len(req.Cluster.Nodes) > 1", wrong: "true",
 			pkg: pkg, test: singleNodeTest,
 		},
 		{
 			name: "suggest counts the one node of all pods as several", file: "policy/suggest/nodes.go",
 			right: "len(names) > 1", wrong: "true",
-			pkg: pkg, test: "TestSuggestWritesNoRuleWithoutPeers", says: "got admitted=true",
+			pkg: pkg, test: "TestSuggestWritesNoRuleWithoutPeers", wantOutput: "got admitted=true",
 		},
 		{
 			name: "a verdict depends on the receiving node in a cluster of one", file: "policy/frontend/receiving_node.go",

@@ -6,7 +6,7 @@ func unknownPodMutants() []mutant {
 	return []mutant{
 		{
 			name: "an unknown pod IP matches no Deny rule", file: "policy/compile/internal/base/dispatch.go",
-			right: "rule.NotInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "rule.NotInSet(four, ruleset.SetNodes4)",
+			right: "rule.NotInSet(four, ruleset.SetNodes4), ruleset.SetPriorityUnknown{}", wrong: "rule.NotInSet(four, ruleset.SetNodes4)",
 			pkg: "./policy/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
@@ -26,11 +26,11 @@ func unknownPodMutants() []mutant {
 		},
 		{
 			name: "an unverified Node IP matches Accept rules", file: "policy/compile/ip_ranges.go",
-			right: "slices.Concat(n.KnownBy(action), n.Mesh)", wrong: "slices.Concat(n.KnownBy(policy.Deny), n.Mesh)",
+			right: "slices.Concat(n.IPsForAction(action), n.MeshIPs)", wrong: "slices.Concat(n.IPsForAction(policy.Deny), n.MeshIPs)",
 			pkg: "./policy/sim", test: "TestUnverifiedNodeIPsMatchOnlyDenyRules",
 		},
 		{
-			name: "a forged pod status can take another node's pod IPs", file: "identity/screen.go",
+			name: "a forged pod status can take another node's pod IPs", file: "identity/ip_filter.go",
 			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node],", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node],",
 			pkg: "./policy/sim", test: "TestForgedPodIPsChangeNoVerdict",
 		},

@@ -6,8 +6,8 @@ func untrackedPacketMutants() []mutant {
 	const file, pkg, test = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
-			name: "a connection lost by conntrack hangs instead of being reset", file: "policy/compile/internal/base/no_connection.go", tags: kernelTag,
-			right: "\tif !k.Resets {\n", wrong: "\tif true {\n", pkg: pkg, test: test, says: "hangs",
+			name: "a connection lost by conntrack hangs instead of being reset", file: "policy/compile/internal/base/no_conntrack.go", tags: kernelTag,
+			right: "\tif !k.CanReset {\n", wrong: "\tif true {\n", pkg: pkg, test: test, wantOutput: "hangs",
 		},
 		{
 			name: "an invalid packet resets its connection", file: file,
@@ -17,17 +17,17 @@ func untrackedPacketMutants() []mutant {
 		{
 			name: "the node drops the resets that it sends to itself", file: file, tags: kernelTag,
 			right: `rule.Accept(rule.InInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
-			pkg: pkg, test: test, says: "the node, the",
+			pkg: pkg, test: test, wantOutput: "the node, the",
 		},
 		{
-			name: "untracked packets to the node-local DNS cache are dropped", file: "policy/compile/internal/base/no_connection.go", tags: kernelTag,
+			name: "untracked packets to the node-local DNS cache are dropped", file: "policy/compile/internal/base/no_conntrack.go", tags: kernelTag,
 			right: "rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
-			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "accept all",
+			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", wantOutput: "accept all",
 		},
 		{
 			name: "untracked packets bypass egress policy", file: "policy/compile/internal/base/untracked.go", tags: kernelTag,
 			right: "untrackedDispatcher().entryRules()", wrong: "[]ruleset.Rule{}",
-			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
+			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", wantOutput: "deny its address, tier Admin",
 		},
 	}
 }

@@ -75,7 +75,7 @@ func (w *Watch) List() []localpod.Pod {
 // that pod, so that a late watch neither hides a port nor stops the pod.
 func (w *Watch) HostPorts(ctx context.Context, pod cni.Pod) ([]cni.HostPort, error) {
 	for _, p := range w.List() {
-		if p.Is(pod) {
+		if p.Matches(pod) {
 			return p.HostPorts, nil
 		}
 	}
@@ -86,7 +86,7 @@ func (w *Watch) HostPorts(ctx context.Context, pod cni.Pod) ([]cni.HostPort, err
 		return nil, fmt.Errorf("ask the API server (%w): %w", cni.ErrUnavailable, err)
 	}
 	for i := range list.Items {
-		if p := toLocalPod(&list.Items[i]); p != nil && p.Is(pod) {
+		if p := toLocalPod(&list.Items[i]); p != nil && p.Matches(pod) {
 			return p.HostPorts, nil
 		}
 	}

@@ -47,17 +47,17 @@ func checkFirewalls(ctx context.Context, k *cluster.Client, nodes []string, r *c
 		}
 		selected := nodefirewall.Select(objects, n.Object.Labels)
 		if problem := firewallProblem(n, selected); problem != "" {
-			r.Failures = append(r.Failures, connectivity.Failure{To: n.Node, Seen: problem})
+			r.Failures = append(r.Failures, connectivity.Failure{To: n.Node, Observed: problem})
 		} else if len(nodefirewall.Enforced(selected, nodefirewall.Network{}, time.Now()).Objects) > 0 {
 			agents = append(agents, all[i])
 		}
 	}
 	if len(agents) == 0 {
-		r.Outcome, r.Says = connectivity.NotRun, "none is enforced on the tested nodes"
+		r.Outcome, r.Summary = connectivity.NotRun, "none is enforced on the tested nodes"
 		return err
 	}
 	tried, accepted := connectToListeners(ctx, k, agents, r)
-	r.Says = fmt.Sprintf("current on %s; of %s, this machine reaches %s", phrase.Count(len(agents), "node"), phrase.Count(tried, "listening port"), cmp.Or(output.Abbreviate(accepted), "none"))
+	r.Summary = fmt.Sprintf("current on %s; of %s, this machine reaches %s", phrase.Count(len(agents), "node"), phrase.Count(tried, "listening port"), cmp.Or(output.Abbreviate(accepted), "none"))
 	return err
 }
 
@@ -104,11 +104,11 @@ func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster
 	}
 	for i, a := range agents {
 		if err := cmp.Or(failed[i], failedAfter[i]); err != nil {
-			r.Failures = append(r.Failures, connectivity.Failure{To: a.Node, Seen: err.Error()})
+			r.Failures = append(r.Failures, connectivity.Failure{To: a.Node, Observed: err.Error()})
 		}
-		for _, c := range after[i].Cut {
-			if !slices.ContainsFunc(before[i].Cut, func(known agentapi.CutConnection) bool { return known.Client == c.Client }) {
-				r.Failures = append(r.Failures, connectivity.Failure{From: c.Client.Addr().String(), To: a.Node, Address: c.Dialed.String(), Seen: "accepted, although the rules deny it"})
+		for _, c := range after[i].DeniedConnections {
+			if !slices.ContainsFunc(before[i].DeniedConnections, func(known agentapi.DeniedConnection) bool { return known.Client == c.Client }) {
+				r.Failures = append(r.Failures, connectivity.Failure{From: c.Client.Addr().String(), To: a.Node, Address: c.Dialed.String(), Observed: "accepted, although the rules deny it"})
 			}
 		}
 	}

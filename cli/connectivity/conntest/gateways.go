@@ -51,7 +51,7 @@ func checkGateways(ctx context.Context, k *cluster.Client, nodes []string, r *co
 		}
 		r.Failures = append(r.Failures, failures...)
 	}
-	r.Says = fmt.Sprintf("%s available on %s; traced %s to a gateway", phrase.Count(len(objects), "object"), phrase.Count(len(reports), "node"), phrase.Count(traced, "pod"))
+	r.Summary = fmt.Sprintf("%s available on %s; traced %s to a gateway", phrase.Count(len(objects), "object"), phrase.Count(len(reports), "node"), phrase.Count(traced, "pod"))
 	return err
 }
 
@@ -71,11 +71,11 @@ func listGateways(ctx context.Context, k *cluster.Client) (all []egress.Object, 
 
 func gatewayFailures(o egress.Object, reports []cluster.NodeStatus) (all []connectivity.Failure) {
 	if !o.Accepted() {
-		return []connectivity.Failure{{To: o.Name, Seen: "rejected: " + o.Message}}
+		return []connectivity.Failure{{To: o.Name, Observed: "rejected: " + o.Message}}
 	}
 	for _, n := range reports {
 		if n.Report == nil || !slices.ContainsFunc(n.Report.EgressGateways, func(g agentapi.EgressGateway) bool { return g.Name == o.Name && g.Available }) {
-			all = append(all, connectivity.Failure{From: n.Node, To: o.Name, Seen: "the node reports no working gateway"})
+			all = append(all, connectivity.Failure{From: n.Node, To: o.Name, Observed: "the node reports no working gateway"})
 		}
 	}
 	return all
@@ -133,14 +133,14 @@ func traceGateway(ctx context.Context, k *cluster.Client, pod string, to netip.A
 		report, err = whycmd.Run(ctx, k, q)
 	}
 	failure := connectivity.Failure{From: pod, To: to.Addr().String()}
-	switch i := slices.IndexFunc(report.Stations, func(s why.Station) bool { return s.Kind == why.Gateway }); {
-	case errors.Is(err, why.ErrNobody): // the pod has ended
+	switch i := slices.IndexFunc(report.Hops, func(s why.Hop) bool { return s.Kind == why.HopGateway }); {
+	case errors.Is(err, why.ErrNotFound): // the pod has ended
 	case err != nil:
-		failure.Seen = err.Error()
-	case i >= 0 && report.Stations[i].Verdict == why.Stops && (report.At == why.Gateway || report.EgressGateway != nil && report.EgressGateway.Failure != ""):
-		failure.Seen = strings.Join(append([]string{report.Stations[i].Says}, report.Stations[i].Notes...), "; ")
+		failure.Observed = err.Error()
+	case i >= 0 && report.Hops[i].Verdict == why.Blocked && (report.AtHop == why.HopGateway || report.EgressGateway != nil && report.EgressGateway.Failure != ""):
+		failure.Observed = strings.Join(append([]string{report.Hops[i].Summary}, report.Hops[i].Notes...), "; ")
 	}
-	if failure.Seen == "" {
+	if failure.Observed == "" {
 		return nil
 	}
 	return []connectivity.Failure{failure}

@@ -32,18 +32,18 @@ func nodePathsResult(paths []nodepaths.Result) connectivity.Result {
 		}
 	}
 	for _, p := range failed {
-		r.Failures = append(r.Failures, connectivity.Failure{From: p.From, To: p.To, Address: p.Address.String(), Seen: p.Detail})
+		r.Failures = append(r.Failures, connectivity.Failure{From: p.From, To: p.To, Address: p.Address.String(), Observed: p.Detail})
 	}
-	switch r.Says = phrase.Count(len(paths), "connection"); {
+	switch r.Summary = phrase.Count(len(paths), "connection"); {
 	case len(failed) > 0:
-		r.Outcome, r.Says = connectivity.Failed, fmt.Sprintf("%d of %s failed", len(failed), r.Says)
-		r.Next = fmt.Sprintf("kith why node/%s '%s'", failed[0].From, failed[0].Address)
+		r.Outcome, r.Summary = connectivity.Failed, fmt.Sprintf("%d of %s failed", len(failed), r.Summary)
+		r.NextCommand = fmt.Sprintf("kith why node/%s '%s'", failed[0].From, failed[0].Address)
 	case len(paths) == 0:
-		r.Outcome, r.Says = connectivity.NotRun, "no two nodes have a ready agent and an InternalIP"
+		r.Outcome, r.Summary = connectivity.NotRun, "no two nodes have a ready agent and an InternalIP"
 	case responses == 0:
-		r.Outcome, r.Says = connectivity.NotRun, "all tested ports are filtered"
+		r.Outcome, r.Summary = connectivity.NotRun, "all tested ports are filtered"
 	case responses < len(paths):
-		r.Says = fmt.Sprintf("%d of %s; the other ports are filtered", responses, r.Says)
+		r.Summary = fmt.Sprintf("%d of %s; the other ports are filtered", responses, r.Summary)
 	}
 	return r
 }

@@ -16,7 +16,7 @@ var errNoObjects = errors.New("the cluster has none")
 
 // checkObjects runs the check of the NodeFirewalls or of the EgressGateways. only is the value of --only.
 func checkObjects(ctx context.Context, k *cluster.Client, check string, nodes, only []string) ([]connectivity.Result, error) {
-	r, run := connectivity.Result{Check: check, Title: "NodeFirewalls", Outcome: connectivity.Passed, Next: "kith status"}, checkFirewalls
+	r, run := connectivity.Result{Check: check, Title: "NodeFirewalls", Outcome: connectivity.Passed, NextCommand: "kith status"}, checkFirewalls
 	if check == connectivity.Gateways {
 		r.Title, run = "EgressGateways", checkGateways
 	}
@@ -25,16 +25,16 @@ func checkObjects(ctx context.Context, k *cluster.Client, check string, nodes, o
 		if len(only) == 0 {
 			return nil, nil
 		}
-		r.Outcome, r.Says = connectivity.NotRun, errNoObjects.Error()
+		r.Outcome, r.Summary = connectivity.NotRun, errNoObjects.Error()
 	case apierrors.IsForbidden(err):
-		r.Outcome, r.Says = connectivity.NotRun, err.Error()
+		r.Outcome, r.Summary = connectivity.NotRun, err.Error()
 	case err != nil:
 		return nil, err
 	}
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Says = connectivity.Failed, phrase.Count(len(r.Failures), "failure")
+		r.Outcome, r.Summary = connectivity.Failed, phrase.Count(len(r.Failures), "failure")
 	} else {
-		r.Next = ""
+		r.NextCommand = ""
 	}
 	return []connectivity.Result{r}, nil
 }

@@ -29,7 +29,7 @@ func outcomeSymbol(o connectivity.Outcome) string {
 
 // PrintResult prints the summary line of a check, followed by its failures, their cause and the suggested next step.
 func PrintResult(w io.Writer, r connectivity.Result) {
-	summary := r.Says
+	summary := r.Summary
 	if r.Outcome == connectivity.NotRun {
 		summary = "NOT RUN: " + summary
 	}
@@ -41,11 +41,11 @@ func PrintResult(w io.Writer, r connectivity.Result) {
 		}
 		fmt.Fprintf(w, "    %s\n", failureLine(f))
 	}
-	if r.Because != "" {
-		fmt.Fprintf(w, "    why:  %s\n", r.Because)
+	if r.Explanation != "" {
+		fmt.Fprintf(w, "    why:  %s\n", r.Explanation)
 	}
-	if r.Next != "" {
-		fmt.Fprintf(w, "    next: %s\n", r.Next)
+	if r.NextCommand != "" {
+		fmt.Fprintf(w, "    next: %s\n", r.NextCommand)
 	}
 }
 
@@ -57,7 +57,7 @@ func failureLine(f connectivity.Failure) string {
 	if f.Address != "" && !strings.Contains(f.To, f.Address) {
 		line += " (" + f.Address + ")"
 	}
-	return line + ": " + f.Seen
+	return line + ": " + f.Observed
 }
 
 // WriteReport writes the report as JSON or JUnit XML. For the table format, it writes only the summary line.
@@ -69,7 +69,7 @@ func WriteReport(w io.Writer, output output.Format, r connectivity.Report) error
 		return writeJUnit(w, r)
 	}
 	_, err := fmt.Fprintf(w, "\n%d passed, %d failed, %d not run, on %d nodes in %s\n", r.Count(connectivity.Passed),
-		r.Count(connectivity.Failed), r.Count(connectivity.NotRun), len(r.Nodes), r.Took.Round(time.Second))
+		r.Count(connectivity.Failed), r.Count(connectivity.NotRun), len(r.Nodes), r.Duration.Round(time.Second))
 	return err
 }
 
@@ -100,18 +100,18 @@ type (
 
 func writeJUnit(w io.Writer, r connectivity.Report) error {
 	suite := junitSuite{Name: "kith test", Tests: len(r.Results), Failures: r.Count(connectivity.Failed), Skipped: r.Count(connectivity.NotRun),
-		Time: fmt.Sprintf("%.3f", r.Took.Seconds()), Stamp: r.Began.UTC().Format("2006-01-02T15:04:05")}
+		Time: fmt.Sprintf("%.3f", r.Duration.Seconds()), Stamp: r.Started.UTC().Format("2006-01-02T15:04:05")}
 	for _, result := range r.Results {
 		var text strings.Builder
 		PrintResult(&text, result)
 		t := junitCase{Class: "kith.test." + result.Check, Name: result.Title}
 		switch result.Outcome {
 		case connectivity.Failed:
-			t.Failure = &junitMessage{result.Says, text.String()}
+			t.Failure = &junitMessage{result.Summary, text.String()}
 		case connectivity.NotRun:
-			t.Skipped = &junitMessage{result.Says, ""}
+			t.Skipped = &junitMessage{result.Summary, ""}
 		default:
-			t.Out = result.Says
+			t.Out = result.Summary
 		}
 		suite.Cases = append(suite.Cases, t)
 	}

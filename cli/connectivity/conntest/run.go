@@ -26,14 +26,14 @@ func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connec
 		Reports: func(ctx context.Context, nodes []string) ([]connectivity.Agent, error) {
 			return agentReports(ctx, k, nodes)
 		},
-		Why: func(ctx context.Context, from, to string) string { return whycmd.ExplainFailure(ctx, k, from, to) },
-		NodePaths: func(ctx context.Context, nodes []string) (connectivity.Result, error) {
-			return checkNodePaths(ctx, k, nodes, o.Patience)
+		ExplainFailure: func(ctx context.Context, from, to string) string { return whycmd.ExplainFailure(ctx, k, from, to) },
+		CheckNodePaths: func(ctx context.Context, nodes []string) (connectivity.Result, error) {
+			return checkNodePaths(ctx, k, nodes, o.Timeout)
 		},
-		Objects: func(ctx context.Context, check string, nodes []string) ([]connectivity.Result, error) {
+		CheckObjects: func(ctx context.Context, check string, nodes []string) ([]connectivity.Result, error) {
 			return checkObjects(ctx, k, check, nodes, o.Only)
 		},
-		Ask: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
+		RunClient: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
 			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
 			return k.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
 		},
@@ -46,9 +46,9 @@ func runAndCleanUp(ctx context.Context, cluster connectivity.Cluster, o connecti
 	test, err := connectivity.Prepare(ctx, cluster, o)
 	if test != nil {
 		defer func() {
-			o.Say("deleting the test namespace")
+			o.OnProgress("deleting the test namespace")
 			if removeErr := test.Remove(context.WithoutCancel(ctx)); removeErr != nil {
-				o.Say(removeErr.Error()) // a failed cleanup must not suppress the results
+				o.OnProgress(removeErr.Error()) // a failed cleanup must not suppress the results
 			}
 		}()
 	}
@@ -74,12 +74,12 @@ func completeOptions(ctx context.Context, k *cluster.Client, o connectivity.Opti
 	for _, secret := range set.Spec.Template.Spec.ImagePullSecrets {
 		o.PullSecrets = append(o.PullSecrets, secret.Name)
 	}
-	if len(o.Outside) > 0 {
+	if len(o.ExternalHosts) > 0 {
 		return o, nil
 	}
 	apiServers, err := k.APIServerAddresses(limited)
 	if len(apiServers) > 0 {
-		o.Outside = []string{apiServers[0].String()}
+		o.ExternalHosts = []string{apiServers[0].String()}
 	}
 	return o, err
 }

@@ -21,12 +21,12 @@ var auditAnnotationPattern = regexp.MustCompile(`"kith\.network/(mode":"audit|en
 
 // AgentSettings returns the agents' configuration. It is empty if Kith is not installed, and after an error.
 func (c *Client) AgentSettings(ctx context.Context) (configvalues.Values, error) {
-	file, err := c.API.CoreV1().ConfigMaps(c.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
+	file, err := c.API.CoreV1().ConfigMaps(c.Namespace).Get(ctx, DaemonSetName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		// Call Locate on a copy of the client. Locate changes the namespace, and other goroutines may be using c.
 		located := Client{API: c.API, Namespace: c.Namespace}
 		if _, err = located.Locate(ctx); err == nil {
-			file, err = c.API.CoreV1().ConfigMaps(located.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
+			file, err = c.API.CoreV1().ConfigMaps(located.Namespace).Get(ctx, DaemonSetName, metav1.GetOptions{})
 		}
 	}
 	if errors.Is(err, ErrNotInstalled) {

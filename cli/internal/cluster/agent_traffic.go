@@ -66,7 +66,7 @@ func (f FlowSource) readAgents(ctx context.Context, k *Client, since time.Time) 
 // queryWithCoverage queries one agent.
 func (c *Client) queryWithCoverage(ctx context.Context, a Agent, q flow.Query) nodeTraffic {
 	n := nodeTraffic{Agent: a}
-	n.err = c.Records(ctx, a, q, func(r flow.Record) error {
+	n.err = c.StreamRecords(ctx, a, q, func(r flow.Record) error {
 		if r.Coverage != nil {
 			n.coverage = r.Coverage
 		} else {
@@ -97,7 +97,7 @@ func (f FlowSource) agentTraffic(nodes []nodeTraffic, since, now time.Time) Traf
 		}
 	}
 	t.Since = latest(t.Since, earliest)
-	all = slices.DeleteFunc(all, func(r flow.Record) bool { return r.Heard && responded[r.Node] })
+	all = slices.DeleteFunc(all, func(r flow.Record) bool { return r.FromNotice && responded[r.Node] })
 	flow.Sort(all)
 	records, losses := f.selectRecords(all)
 	t.Records, t.Gaps = records, append(t.Gaps, losses...)
@@ -163,7 +163,7 @@ func (f FlowSource) workloadsOlderThan(node string, t time.Time) string {
 	var names []string
 	for _, p := range f.Pods {
 		if p.Node == node && !p.Created.IsZero() && p.Created.Before(t) {
-			names = append(names, output.EndpointName(flow.Party{Who: &flow.Who{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels}}))
+			names = append(names, output.EndpointName(flow.Endpoint{Owner: &flow.Owner{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels}}))
 		}
 	}
 	slices.Sort(names)
@@ -177,8 +177,8 @@ func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, ga
 	for _, p := range f.Pods {
 		isRelevant[p.Node] = true
 	}
-	isSelected := func(p flow.Party) bool {
-		return len(f.Namespaces) == 0 || p.Who != nil && slices.Contains(f.Namespaces, p.Namespace)
+	isSelected := func(p flow.Endpoint) bool {
+		return len(f.Namespaces) == 0 || p.Owner != nil && slices.Contains(f.Namespaces, p.Namespace)
 	}
 	var losses []flow.Record
 	for _, r := range all {
@@ -189,7 +189,7 @@ func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, ga
 			continue
 		}
 		if i := slices.IndexFunc(losses, func(l flow.Record) bool {
-			return l.Node == r.Node && l.Verdict == r.Verdict && l.Cause == r.Cause && l.LostIn == r.LostIn
+			return l.Node == r.Node && l.Verdict == r.Verdict && l.LossCause == r.LossCause && l.LostInNamespace == r.LostInNamespace
 		}); i >= 0 {
 			losses[i].Lost, losses[i].Time = losses[i].Lost+r.Lost, r.Time
 		} else {
@@ -197,9 +197,9 @@ func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, ga
 		}
 	}
 	for _, l := range losses {
-		if len(f.Namespaces) == 0 || slices.Contains(f.Namespaces, l.LostIn) || l.LostIn == "" && isRelevant[l.Node] {
-			reason := strings.TrimSuffix(fmt.Sprintf("%d records are missing: %s", l.Lost, l.Cause), ": ")
-			gaps = append(gaps, Gap{Namespace: l.LostIn, Node: l.Node, Until: l.Time, Reason: reason, OnlyDenials: l.Verdict == flow.Denied})
+		if len(f.Namespaces) == 0 || slices.Contains(f.Namespaces, l.LostInNamespace) || l.LostInNamespace == "" && isRelevant[l.Node] {
+			reason := strings.TrimSuffix(fmt.Sprintf("%d records are missing: %s", l.Lost, l.LossCause), ": ")
+			gaps = append(gaps, Gap{Namespace: l.LostInNamespace, Node: l.Node, Until: l.Time, Reason: reason, OnlyDenials: l.Verdict == flow.Denied})
 		}
 	}
 	return selected, gaps

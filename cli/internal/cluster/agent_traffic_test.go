@@ -14,18 +14,18 @@ import (
 
 func allowedRecord(at time.Time, node string) flow.Record {
 	r := deniedRecord(0, node)
-	r.Time, r.Verdict, r.Why = at, flow.Allowed, nil
+	r.Time, r.Verdict, r.Decision = at, flow.Allowed, nil
 	return r
 }
 
-// TestCoverageIsJudgedPerNode checks that one node's complete records never hide that another's are incomplete.
-func TestCoverageIsJudgedPerNode(t *testing.T) {
+// TestCoverageIsEvaluatedPerNode checks that one node's complete records never hide that another's are incomplete.
+func TestCoverageIsEvaluatedPerNode(t *testing.T) {
 	now := time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
 	dayAgo, hourAgo, minuteAgo := now.Add(-24*time.Hour), now.Add(-time.Hour), now.Add(-time.Minute)
 	f := FlowSource{Namespaces: []string{"shop"}, Pods: []identity.Pod{
 		{Namespace: "shop", Name: "api", Node: "n1", Created: hourAgo}, {Namespace: "shop", Name: "web", Node: "n2", Created: hourAgo},
 	}}
-	loss := flow.Record{Time: minuteAgo, Node: "n2", Verdict: flow.Allowed, Lost: 2, Cause: "too fast"}
+	loss := flow.Record{Time: minuteAgo, Node: "n2", Verdict: flow.Allowed, Lost: 2, LossCause: "too fast"}
 	for _, tt := range []struct {
 		name         string
 		node         string
@@ -82,8 +82,8 @@ func TestHistoryCoversAgentRestartOnlyIfVerified(t *testing.T) {
 
 func TestConnectionInBothSourcesCountsOnce(t *testing.T) {
 	now := time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
-	summarized := func(namespace, workload string) flow.Party {
-		return flow.Party{Address: netip.MustParseAddr("10.244.255.1"), Port: 5432, Who: &flow.Who{Namespace: namespace, Pod: workload, Workload: workload}, Summary: &flow.PartySummary{}}
+	summarized := func(namespace, workload string) flow.Endpoint {
+		return flow.Endpoint{Address: netip.MustParseAddr("10.244.255.1"), Port: 5432, Owner: &flow.Owner{Namespace: namespace, Pod: workload, Workload: workload}, Summary: &flow.EndpointSummary{}}
 	}
 	for first, want := range map[time.Time]int{now: 1, now.Add(-time.Hour): 2} {
 		stored := allowedRecord(first, "")
@@ -95,10 +95,10 @@ func TestConnectionInBothSourcesCountsOnce(t *testing.T) {
 }
 
 func TestStrayRecordsAndOtherNamespacesLossesAreLeftOut(t *testing.T) {
-	web := flow.Party{Who: &flow.Who{Namespace: "shop", Pod: "web"}}
+	web := flow.Endpoint{Owner: &flow.Owner{Namespace: "shop", Pod: "web"}}
 	records, gaps := FlowSource{Namespaces: []string{"shop"}}.selectRecords([]flow.Record{
 		{Node: "a", Source: web}, {Node: "a", Source: web, Stray: flow.StrayNoPod},
-		{Node: "a", Lost: 1, LostIn: "neighbor"}, {Node: "a", Lost: 1, LostIn: "shop"},
+		{Node: "a", Lost: 1, LostInNamespace: "neighbor"}, {Node: "a", Lost: 1, LostInNamespace: "shop"},
 	})
 	if len(records) != 1 || len(gaps) != 1 || gaps[0].Namespace != "shop" {
 		t.Errorf("got the records %+v and the gaps %+v, want one of each", records, gaps)
@@ -107,7 +107,7 @@ func TestStrayRecordsAndOtherNamespacesLossesAreLeftOut(t *testing.T) {
 
 func TestNamesThatShareAnIPAreCountedOnce(t *testing.T) {
 	record := func(name, others string) flow.Record {
-		return flow.Record{Count: 1, Destination: flow.Party{Domain: name, OtherDomains: others}}
+		return flow.Record{Count: 1, Destination: flow.Endpoint{Domain: name, OtherDomains: others}}
 	}
 	counts := map[string]uint64{}
 	for _, r := range withOtherDomains([]flow.Record{record("a", ""), record("b", "a d"), record("c", "a b d")}) {

@@ -34,13 +34,13 @@ import (
 // namespace, where they are found by agentsLabel.
 const (
 	defaultNamespace = "kith-system"
-	DaemonSet        = "kith"
+	DaemonSetName    = "kith"
 	AgentContainer   = "agent"
 	agentsLabel      = "app.kubernetes.io/name=kith"
 )
 
 // ErrNotInstalled is returned by Locate if Kith is not installed in the cluster.
-var ErrNotInstalled = errors.New("found no DaemonSet " + DaemonSet + ": Kith is not installed in this cluster")
+var ErrNotInstalled = errors.New("found no DaemonSet " + DaemonSetName + ": Kith is not installed in this cluster")
 
 // Concurrency is the maximum number of nodes that are queried in parallel.
 const Concurrency = 32
@@ -150,16 +150,16 @@ func (c *Client) KithPods(ctx context.Context, selector string) (pods []corev1.P
 
 // Locate returns the agents' DaemonSet, and sets c.Namespace to its namespace.
 func (c *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
-	set, err := c.API.AppsV1().DaemonSets(c.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
+	set, err := c.API.AppsV1().DaemonSets(c.Namespace).Get(ctx, DaemonSetName, metav1.GetOptions{})
 	if err == nil {
 		return set, nil
 	}
 	if !apierrors.IsNotFound(err) {
 		return nil, fmt.Errorf("find the agents: %w", RequestError("get", DaemonSets.In(c.Namespace), err))
 	}
-	all, err := c.API.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{LabelSelector: agentsLabel, FieldSelector: "metadata.name=" + DaemonSet})
+	all, err := c.API.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{LabelSelector: agentsLabel, FieldSelector: "metadata.name=" + DaemonSetName})
 	if err != nil {
-		return nil, fmt.Errorf("DaemonSet %s/%s not found: %w", c.Namespace, DaemonSet, RequestError("list", DaemonSets, err))
+		return nil, fmt.Errorf("DaemonSet %s/%s not found: %w", c.Namespace, DaemonSetName, RequestError("list", DaemonSets, err))
 	}
 	switch len(all.Items) {
 	case 0:
@@ -169,7 +169,7 @@ func (c *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 		return &all.Items[0], nil
 	}
 	return nil, fmt.Errorf("found DaemonSet %s in the namespaces %s and %s: remove one, because Kith can be installed only once",
-		DaemonSet, all.Items[0].Namespace, all.Items[1].Namespace)
+		DaemonSetName, all.Items[0].Namespace, all.Items[1].Namespace)
 }
 
 // selectedNodes returns the Nodes that the DaemonSet selects, by name. It returns a nil map if the user may not list
@@ -258,7 +258,7 @@ func (c *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...
 // unavailableReason explains why the node's agent cannot be queried. It returns "" if the agent's container is running.
 func (c *Client) unavailableReason(a Agent) string {
 	if a.Pod == nil {
-		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", c.Namespace, DaemonSet)
+		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", c.Namespace, DaemonSetName)
 	}
 	if reason := NotRunningReason(a.Pod); reason != "" {
 		return fmt.Sprintf("pod %s: %s", a.Pod.Name, reason)

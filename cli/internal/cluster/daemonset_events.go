@@ -25,7 +25,7 @@ func (c *Client) LastCreationFailure(ctx context.Context, daemonSet string) (las
 // addCreationFailures sets PodMissing and CreationFailure for the nodes that have no agent pod.
 func (c *Client) addCreationFailures(ctx context.Context, nodes []NodeStatus) {
 	lastFailure := sync.OnceValue(func() *corev1.Event {
-		event, err := c.LastCreationFailure(ctx, DaemonSet)
+		event, err := c.LastCreationFailure(ctx, DaemonSetName)
 		if err != nil && c.Warn != nil {
 			c.Warn(fmt.Sprintf("not checked: why nodes have no agent pod (%v)", err))
 		}

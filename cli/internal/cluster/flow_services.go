@@ -18,13 +18,13 @@ func copyServices(n int, recordAt func(i int) *flow.Record) {
 	}
 	copies := map[connectionKey]*flow.Record{}
 	for i := range n {
-		if r := recordAt(i); r.Heard && r.Service.IsValid() {
+		if r := recordAt(i); r.FromNotice && r.Service.IsValid() {
 			copies[keyOf(r)] = r
 		}
 	}
 	for i := range n {
 		r := recordAt(i)
-		if c := copies[keyOf(r)]; c != nil && !r.Heard && r.Verdict == flow.Denied && !r.Service.IsValid() {
+		if c := copies[keyOf(r)]; c != nil && !r.FromNotice && r.Verdict == flow.Denied && !r.Service.IsValid() {
 			r.Service, r.ServiceName = c.Service, c.ServiceName
 		}
 	}

@@ -8,9 +8,9 @@ import (
 )
 
 func TestIngressDenialGetsServiceOnlyFromItsOwnCopy(t *testing.T) {
-	denial := flow.Record{Node: "two", End: flow.Ingress, Verdict: flow.Denied, Source: flow.Party{Port: 4000}}
+	denial := flow.Record{Node: "two", Direction: flow.Ingress, Verdict: flow.Denied, Source: flow.Endpoint{Port: 4000}}
 	heard, other := denial, denial
-	heard.Heard = true
+	heard.FromNotice = true
 	heard.Service, heard.ServiceName = netip.MustParseAddrPort("10.96.0.9:80"), "data/db"
 	other.Source.Port++
 	all := []flow.Record{denial, other, heard}

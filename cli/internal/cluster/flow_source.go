@@ -54,17 +54,17 @@ func (f FlowSource) Read(ctx context.Context, k *Client) (t Traffic, err error) 
 	} else {
 		t, err = f.readCluster(ctx, k, since)
 	}
-	t.Records = slices.DeleteFunc(t.Records, isOfTestPod)
+	t.Records = slices.DeleteFunc(t.Records, involvesTestPod)
 	inferDomains(t.Records)
 	t.Records = append(t.Records, f.viaOwnNode(t.Records)...)
 	t.Records = withImpliedRecords(t.Records)
 	return t, err
 }
 
-// isOfTestPod reports whether one end of r is a temporary pod of the CLI, such as those of kith install and kith test.
-func isOfTestPod(r flow.Record) bool {
-	return slices.ContainsFunc([]*flow.Who{r.Source.Who, r.Destination.Who}, func(who *flow.Who) bool {
-		return who != nil && who.Labels[NodeTaskLabel]+who.Labels[testRoleLabel] != ""
+// involvesTestPod reports whether one end of r is a temporary pod of the CLI, such as those of kith install and kith test.
+func involvesTestPod(r flow.Record) bool {
+	return slices.ContainsFunc([]*flow.Owner{r.Source.Owner, r.Destination.Owner}, func(owner *flow.Owner) bool {
+		return owner != nil && owner.Labels[NodeTaskLabel]+owner.Labels[testRoleLabel] != ""
 	})
 }
 
@@ -148,7 +148,7 @@ func (f FlowSource) readFile(since time.Time) (Traffic, error) {
 	flow.Sort(all)
 	t := Traffic{Coverage: Coverage{Sources: []Source{FromFile}}}
 	firstByNode := map[string]time.Time{}
-	for r := range flow.Once(all) {
+	for r := range flow.Deduplicate(all) {
 		if t.Until = r.Time; t.Since.IsZero() {
 			t.Since = r.Time
 		}

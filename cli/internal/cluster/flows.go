@@ -24,7 +24,7 @@ func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
-			failed[i] = c.Records(ctx, a, q, func(r flow.Record) error {
+			failed[i] = c.StreamRecords(ctx, a, q, func(r flow.Record) error {
 				perAgent[i] = append(perAgent[i], r)
 				return nil
 			})
@@ -43,7 +43,7 @@ func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 // (r.Heard). Such a copy is redundant if the node that made the record was also queried successfully.
 func isDuplicate(r flow.Record, queried []Agent, failed []error) bool {
 	i := slices.IndexFunc(queried, func(a Agent) bool { return a.Node == r.Node })
-	return r.Heard && i >= 0 && (i >= len(failed) || failed[i] == nil)
+	return r.FromNotice && i >= 0 && (i >= len(failed) || failed[i] == nil)
 }
 
 const (
@@ -101,7 +101,7 @@ func (c *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follo
 func (c *Client) followNode(ctx context.Context, a Agent, q flow.Query, records chan<- flow.Record, warnings chan<- string) {
 	last := time.Now()
 	for lastWarning := ""; ; {
-		err := c.Records(ctx, a, q, func(r flow.Record) error {
+		err := c.StreamRecords(ctx, a, q, func(r flow.Record) error {
 			last = r.Time
 			select {
 			case records <- r:
@@ -133,9 +133,9 @@ func (c *Client) followNode(ctx context.Context, a Agent, q flow.Query, records 
 	}
 }
 
-// Records queries one agent and calls do for each flow record, until the stream ends or the agent's heartbeat times
+// StreamRecords queries one agent and calls do for each flow record, until the stream ends or the agent's heartbeat times
 // out.
-func (c *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flow.Record) error) error {
+func (c *Client) StreamRecords(ctx context.Context, a Agent, q flow.Query, onRecord func(flow.Record) error) error {
 	if reason := c.unavailableReason(a); reason != "" {
 		return errors.New(reason)
 	}
@@ -157,7 +157,7 @@ func (c *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 		}
 		to.CloseWithError(err)
 	}()
-	err = stream.Lines(from, do)
+	err = stream.DecodeLines(from, onRecord)
 	from.CloseWithError(err)
 	if err != nil {
 		return fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
@@ -179,7 +179,7 @@ func newIdleWatchdog(w io.Writer, limit time.Duration, cancel context.CancelCaus
 	if limit == 0 {
 		return idleWatchdog{Writer: w}
 	}
-	limit += Heartbeat
+	limit += HeartbeatInterval
 	return idleWatchdog{w, time.AfterFunc(limit, func() { cancel(fmt.Errorf("timed out after %s", limit)) }), limit}
 }
 
@@ -231,5 +231,5 @@ func (b *reorderBuffer) popReady(now time.Time) []flow.Record {
 	return out
 }
 
-// Heartbeat is the interval at which an agent writes an empty line to a flow stream, to show that it is alive.
-const Heartbeat = 3 * time.Second
+// HeartbeatInterval is the interval at which an agent writes an empty line to a flow stream, to show that it is alive.
+const HeartbeatInterval = 3 * time.Second

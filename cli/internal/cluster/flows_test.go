@@ -14,10 +14,10 @@ import (
 
 func deniedRecord(second int, node string) flow.Record {
 	return flow.Record{
-		Time: time.Date(2026, 3, 4, 5, 6, second, 0, time.UTC), Node: node, End: flow.Ingress, Verdict: flow.Denied, Protocol: "TCP", Count: 1,
-		Source:      flow.Party{Address: netip.MustParseAddr("10.244.1.5"), Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}},
-		Destination: flow.Party{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Who: &flow.Who{Namespace: "data", Pod: "db-0"}},
-		Why:         &flow.Why{IsolatedBy: []string{"data/default-deny"}},
+		Time: time.Date(2026, 3, 4, 5, 6, second, 0, time.UTC), Node: node, Direction: flow.Ingress, Verdict: flow.Denied, Protocol: "TCP", Count: 1,
+		Source:      flow.Endpoint{Address: netip.MustParseAddr("10.244.1.5"), Port: 4000, Owner: &flow.Owner{Namespace: "shop", Pod: "web"}},
+		Destination: flow.Endpoint{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Owner: &flow.Owner{Namespace: "data", Pod: "db-0"}},
+		Decision:    &flow.Decision{IsolatedBy: []string{"data/default-deny"}},
 	}
 }
 
@@ -60,7 +60,7 @@ func TestIdleWatchdogIgnoresSlowReader(t *testing.T) {
 			t.Errorf("canceled while blocked on the reader: %v", context.Cause(ctx))
 		}
 		_, _ = from.Read(make([]byte, 1))
-		time.Sleep(Heartbeat)
+		time.Sleep(HeartbeatInterval)
 		if ctx.Err() != nil {
 			t.Errorf("canceled before the timeout: %v", context.Cause(ctx))
 		}
@@ -76,7 +76,7 @@ func TestIdleWatchdogIgnoresSlowReader(t *testing.T) {
 // does not return the original.
 func TestPeerReportedRecordIsShownOnce(t *testing.T) {
 	own, copied := deniedRecord(1, "n2"), deniedRecord(1, "n2")
-	copied.Heard = true
+	copied.FromNotice = true
 	if text := copied.String(); !strings.HasSuffix(text, "allows it, reported by n2") {
 		t.Error(text)
 	}
@@ -88,7 +88,7 @@ func TestPeerReportedRecordIsShownOnce(t *testing.T) {
 		want    bool
 	}{{own, both, nil, false}, {copied, both, nil, true}, {copied, both, []error{nil, nil}, true}, {copied, both, []error{nil, io.EOF}, false}, {copied, one, nil, false}} {
 		if got := isDuplicate(tt.record, tt.queried, tt.failed); got != tt.want {
-			t.Errorf("copied %t, %d nodes, errors %v: got duplicate %t, want %t", tt.record.Heard, len(tt.queried), tt.failed, got, tt.want)
+			t.Errorf("copied %t, %d nodes, errors %v: got duplicate %t, want %t", tt.record.FromNotice, len(tt.queried), tt.failed, got, tt.want)
 		}
 	}
 }

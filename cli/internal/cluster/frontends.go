@@ -17,11 +17,11 @@ func routeResources() map[string][]string {
 	}
 }
 
-// Frontends returns the Services and routes, for manifest.Source.Listed. A resource that the user may not list
+// Frontends returns the Services and routes, for manifest.Source.LiveLists. A resource that the user may not list
 // cluster-wide is read from the fallback namespaces. unchecked describes each resource that is forbidden there too,
 // or whose API is unavailable.
 func (c *Client) Frontends(ctx context.Context, fallback []string) (lists []byte, unchecked []string, err error) {
-	routes, unavailable, err := c.served(ctx, routeResources())
+	routes, unavailable, err := c.servedResources(ctx, routeResources())
 	if err != nil && !apierrors.IsForbidden(err) && !apierrors.IsNotFound(err) {
 		return nil, nil, err
 	}

@@ -144,7 +144,7 @@ func (q HistoryQuery) newWorkloads(namespace string, h history.History) string {
 	isNew := map[string]bool{}
 	for _, p := range q.Pods {
 		if p.Namespace == namespace {
-			name := history.WorkloadName(p.Name, flow.Workload(p.Name, p.Labels))
+			name := history.WorkloadName(p.Name, flow.InferWorkload(p.Name, p.Labels))
 			wasNew, isKnown := isNew[name]
 			isNew[name] = (wasNew || !isKnown) && !h.CompleteUntil.IsZero() && p.Created.After(h.CompleteUntil)
 		}
@@ -162,7 +162,7 @@ func (q HistoryQuery) workloadsStartedBefore(namespace string, since time.Time) 
 	isOld := map[string]bool{}
 	for _, p := range q.Pods {
 		if p.Namespace == namespace && p.Node != "" && !p.Created.IsZero() {
-			name := history.WorkloadName(p.Name, flow.Workload(p.Name, p.Labels))
+			name := history.WorkloadName(p.Name, flow.InferWorkload(p.Name, p.Labels))
 			wasOld, isKnown := isOld[name]
 			isOld[name] = (wasOld || !isKnown) && since.Sub(p.Created) > maxSchedulingDelay
 		}
@@ -235,10 +235,10 @@ func newEntryConverter(pods []identity.Pod) *entryConverter {
 
 // record converts an entry of a history that is verified until the given time.
 func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.Record {
-	// flow.Once treats records with equal times and IPs as duplicates, so each record gets its own nanosecond.
+	// flow.Deduplicate treats records with equal times and IPs as duplicates, so each record gets its own nanosecond.
 	c.recordCount++
 	r := flow.Record{
-		Time: e.LastSeen.Add(time.Duration(c.recordCount)), End: flow.End(e.Direction), Verdict: flow.Verdict(e.Verdict), Protocol: e.Protocol, Count: 1,
+		Time: e.LastSeen.Add(time.Duration(c.recordCount)), Direction: flow.Direction(e.Direction), Verdict: flow.Verdict(e.Verdict), Protocol: e.Protocol, Count: 1,
 		Summary: &flow.Summary{
 			First: e.FirstSeen, Repeated: e.Repeated, LongLived: e.LongLived, Scan: e.Scan,
 			Services: strings.Join(e.Services, " "),
@@ -251,13 +251,13 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 		r.Count = 2
 	}
 	if e.DeniedByPeer {
-		r.End, r.Heard = flow.Ingress, true
+		r.Direction, r.FromNotice = flow.Ingress, true
 	}
 	if e.Audit != "" {
 		r.Audit = &flow.Audit{Verdict: flow.Verdict(e.Audit)}
 	}
 	if e.Answered || e.Unanswered {
-		r.Ending = &flow.Ending{Answered: e.Answered}
+		r.FinalStats = &flow.FinalStats{Answered: e.Answered}
 	}
 	r.Service, r.ViaNodePort, r.ViaNode = e.NodePort, e.NodePort.IsValid(), e.ViaNode
 	if len(e.Services) > 0 {
@@ -268,30 +268,30 @@ func (c *entryConverter) record(e history.Entry, verifiedUntil time.Time) flow.R
 	if ip := e.NodePort.Addr(); len(cidrs) == 0 && ip.IsValid() { // the pods need IPs in the node port's family
 		cidrs = []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}
 	}
-	r.Source, r.Destination = c.party(client, cidrs, flow.Egress), c.party(server, cidrs, flow.Ingress)
+	r.Source, r.Destination = c.endpoint(client, cidrs, flow.Egress), c.endpoint(server, cidrs, flow.Ingress)
 	r.Destination.Port, r.Destination.Summary.PortNames = e.Port, e.PortNames
 	r.Destination.DomainExpired = e.DomainExpired && r.Destination.Domain != ""
 	if r.Destination.Domain != "" {
 		r.Destination.OtherDomains = strings.Join(e.OtherDomains, " ")
 	}
 	if client.Key() == server.Key() {
-		r.Destination.Pod += anotherReplica
+		r.Destination.Pod += otherReplicaSuffix
 	}
 	return r
 }
 
-// party converts the endpoint at one end of a connection whose peer has the given CIDRs.
-func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at flow.End) flow.Party {
+// endpoint converts the endpoint at one end of a connection whose peer has the given CIDRs.
+func (c *entryConverter) endpoint(e history.Endpoint, peerCIDRs []netip.Prefix, at flow.Direction) flow.Endpoint {
 	network := c.podNetworks[0]
 	if len(peerCIDRs) > 0 && peerCIDRs[0].Addr().Is4() != network.Addr().Is4() {
 		network = c.podNetworks[1]
 	}
-	p := flow.Party{Address: flow.PlaceholderIP(network, at), Summary: &flow.PartySummary{CIDRs: c.podNetworks, OmittedLabels: e.OmittedLabels}}
+	p := flow.Endpoint{Address: flow.PlaceholderIP(network, at), Summary: &flow.EndpointSummary{CIDRs: c.podNetworks, OmittedLabels: e.OmittedLabels}}
 	if e.Kind == history.KindWorkload {
-		p.Who = &flow.Who{Namespace: e.Namespace, Pod: c.podName(e), Workload: e.Name, Labels: knownLabels(e)}
+		p.Owner = &flow.Owner{Namespace: e.Namespace, Pod: c.podName(e), Workload: e.Name, Labels: knownLabels(e)}
 		return p
 	}
-	p.Summary = &flow.PartySummary{Name: e.Name, CIDRs: peerCIDRs, Unidentified: e.Kind == history.KindUnknown || len(peerCIDRs) == 0}
+	p.Summary = &flow.EndpointSummary{Name: e.Name, CIDRs: peerCIDRs, Unidentified: e.Kind == history.KindUnknown || len(peerCIDRs) == 0}
 	if len(peerCIDRs) > 0 {
 		p.Address = peerCIDRs[0].Addr()
 	}
@@ -301,10 +301,10 @@ func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at 
 	case e.Kind == history.KindDomain:
 		p.Domain, p.Aliases = e.Name, strings.Join(e.Aliases, " ")
 	case e.Kind == history.KindNode:
-		p.Who, p.Summary.Name = &flow.Who{Node: e.Name}, "node "+e.Name
+		p.Owner, p.Summary.Name = &flow.Owner{Node: e.Name}, "node "+e.Name
 	case e.Kind == history.KindUnknown:
 		p.Summary.Name = "unknown"
-	case e.Name == history.Many:
+	case e.Name == history.Wildcard:
 		p.Summary.Name = "external hosts"
 	}
 	return p
@@ -314,7 +314,7 @@ func (c *entryConverter) party(e history.Endpoint, peerCIDRs []netip.Prefix, at 
 // Job's name.
 func knownLabels(e history.Endpoint) map[string]string {
 	job, isJob := strings.CutPrefix(e.Name, "Job/")
-	if !isJob || strings.Contains(job, history.Many) {
+	if !isJob || strings.Contains(job, history.Wildcard) {
 		return e.Labels
 	}
 	all := labels.Merge(e.Labels, nil)

@@ -12,18 +12,18 @@ import (
 	"github.com/kithnet/kith/policy/frontend"
 )
 
-// anotherReplica follows a pod's name to make it another pod of the same workload.
-const anotherReplica = " (another)"
+// otherReplicaSuffix follows a pod's name to make it another pod of the same workload.
+const otherReplicaSuffix = " (another)"
 
 // withImpliedRecords adds the connections that the recorded ones become when pods scale or move, or when a domain's IP
 // changes. Policies must allow those too, although no agent has seen them.
 func withImpliedRecords(records []flow.Record) []flow.Record {
 	for i, r := range records {
-		if r.Destination.Address.IsLoopback() && r.Service.Port() == policy.DNSPort { // stored before policy.JudgedDestination
+		if r.Destination.Address.IsLoopback() && r.Service.Port() == policy.DNSPort { // stored before policy.EffectiveDestination
 			records[i].Destination.Address, records[i].Destination.Port, records[i].Service = r.Service.Addr(), policy.DNSPort, netip.AddrPort{}
 		}
 		var implied []flow.Record
-		isToPodViaService := r.Service.IsValid() && r.Destination.Who != nil && r.Destination.Pod != ""
+		isToPodViaService := r.Service.IsValid() && r.Destination.Owner != nil && r.Destination.Pod != ""
 		if isToPodViaService && r.Source.Address == r.Destination.Address {
 			implied = append(implied, toAnotherReplica(r))
 		}
@@ -59,11 +59,11 @@ func withOtherDomains(records []flow.Record) []flow.Record {
 	return records
 }
 
-// withDistinctTimes marks the copies of a record as implied. It delays each slightly, because flow.Once drops records
+// withDistinctTimes marks the copies of a record as implied. It delays each slightly, because flow.Deduplicate drops records
 // with equal times and IPs.
 func withDistinctTimes(copies []flow.Record) []flow.Record {
 	for i := range copies {
-		copies[i].Time, copies[i].Implied = copies[i].Time.Add(time.Duration(i+1)*time.Millisecond), true
+		copies[i].Time, copies[i].Derived = copies[i].Time.Add(time.Duration(i+1)*time.Millisecond), true
 	}
 	return copies
 }
@@ -85,9 +85,9 @@ func toOtherDomains(r flow.Record) (all []flow.Record) {
 
 // toAnotherReplica converts a connection that a Service sent back to its client, which no policy can deny.
 func toAnotherReplica(r flow.Record) flow.Record {
-	who, own := *r.Destination.Who, r.Destination.Address
-	who.Pod += anotherReplica
-	r.Destination.Who, r.Destination.Address = &who, own.Next()
+	owner, own := *r.Destination.Owner, r.Destination.Address
+	owner.Pod += otherReplicaSuffix
+	r.Destination.Owner, r.Destination.Address = &owner, own.Next()
 	if own.AsSlice()[own.BitLen()/8-1]%2 == 1 { // stay within the node's pod CIDR
 		r.Destination.Address = own.Prev()
 	}
@@ -98,7 +98,7 @@ func toAnotherReplica(r flow.Record) flow.Record {
 // so after a move the client connects to the node, and the node connects to the server.
 func viaAnotherNode(r flow.Record) []flow.Record {
 	toNode := r
-	toNode.Destination, toNode.Destination.Port = nodeParty(r, r.Service.Addr()), r.Service.Port()
+	toNode.Destination, toNode.Destination.Port = nodeEndpoint(r, r.Service.Addr()), r.Service.Port()
 	toNode.Service, toNode.ViaNodePort = netip.AddrPort{}, false
 	return []flow.Record{toNode, fromNode(r, r.Service.Addr())}
 }
@@ -107,7 +107,7 @@ func viaAnotherNode(r flow.Record) []flow.Record {
 // that node translates the address, and the client connects to the Service's pods directly.
 func (f FlowSource) viaOwnNode(records []flow.Record) (implied []flow.Record) {
 	for _, r := range records {
-		isToNode := r.Destination.Who != nil && r.Destination.Pod == ""
+		isToNode := r.Destination.Owner != nil && r.Destination.Pod == ""
 		if !isToNode || r.Source.QualifiedPodName() == "" || r.Verdict != flow.Allowed {
 			continue
 		}
@@ -125,16 +125,16 @@ func (f FlowSource) viaOwnNode(records []flow.Record) (implied []flow.Record) {
 func (f FlowSource) toBackends(r flow.Record, port frontend.Port) (all []flow.Record) {
 	seen := map[string]bool{}
 	for _, p := range f.Backends {
-		number := port.NumberOn(p)
+		number := port.TargetPortOn(p)
 		i := slices.IndexFunc(p.Addresses, func(a netip.Addr) bool { return a.Is4() == r.Source.Address.Is4() })
 		if number == 0 || i < 0 {
 			continue
 		}
-		who := flow.Who{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Workload: flow.Workload(p.Name, p.Labels), Node: p.Node}
-		if key := cmp.Or(who.Workload, p.Name); !seen[key] {
+		owner := flow.Owner{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Workload: flow.InferWorkload(p.Name, p.Labels), Node: p.Node}
+		if key := cmp.Or(owner.Workload, p.Name); !seen[key] {
 			direct := r
 			direct.Service = netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)
-			direct.Destination = flow.Party{Address: p.Addresses[i], Port: number, Who: &who}
+			direct.Destination = flow.Endpoint{Address: p.Addresses[i], Port: number, Owner: &owner}
 			all, seen[key] = append(all, direct), true
 		}
 	}
@@ -143,7 +143,7 @@ func (f FlowSource) toBackends(r flow.Record, port frontend.Port) (all []flow.Re
 
 // fromNode returns r as its server sees it if a node with the given IP masquerades the client.
 func fromNode(r flow.Record, ip netip.Addr) flow.Record {
-	r.Source, r.End = nodeParty(r, ip), flow.Ingress
+	r.Source, r.Direction = nodeEndpoint(r, ip), flow.Ingress
 	r.Service, r.ViaNodePort, r.ViaNode = netip.AddrPort{}, false, netip.Addr{}
 	if r.Summary != nil && r.Destination.Address.Is4() != ip.Is4() { // the entry has clients of both families
 		for _, network := range r.Destination.Summary.CIDRs {
@@ -155,11 +155,11 @@ func fromNode(r flow.Record, ip netip.Addr) flow.Record {
 	return r
 }
 
-// nodeParty returns the endpoint of the node with an IP, in the form that suits r.
-func nodeParty(r flow.Record, ip netip.Addr) flow.Party {
-	node := flow.Party{Address: ip, Who: &flow.Who{Node: ip.String()}}
+// nodeEndpoint returns the endpoint of the node with an IP, in the form that suits r.
+func nodeEndpoint(r flow.Record, ip netip.Addr) flow.Endpoint {
+	node := flow.Endpoint{Address: ip, Owner: &flow.Owner{Node: ip.String()}}
 	if r.Summary != nil {
-		node.Summary = &flow.PartySummary{Name: "node " + ip.String(), CIDRs: []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}}
+		node.Summary = &flow.EndpointSummary{Name: "node " + ip.String(), CIDRs: []netip.Prefix{netip.PrefixFrom(ip, ip.BitLen())}}
 	}
 	return node
 }

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// catchUpPatience is how long a node that is behind the API server is queried again.
-	catchUpPatience   = 5 * time.Second
+	// catchUpTimeout is how long a node that is behind the API server is queried again.
+	catchUpTimeout    = 5 * time.Second
 	firstCatchUpDelay = 200 * time.Millisecond
 )
 
@@ -46,7 +46,7 @@ func (h unreadHistory) Contains(string) (bool, error) { return false, h.err }
 
 // ComparedReports is like Reports, and also checks that each ready node has applied all changes that the API server had
 // when it was called. That takes one list of metadata and one watch per resource, whatever the number of nodes.
-func (c *Client) ComparedReports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, Comparison, error) {
+func (c *Client) ComparedReports(ctx context.Context, detail ReportDetail, only ...string) ([]NodeStatus, Comparison, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	histories, err := c.recordInputs(ctx)
@@ -116,7 +116,7 @@ func (c untimedWatchClient) Watch(ctx context.Context, o metav1.ListOptions) (wa
 }
 
 // awaitInputs compares the nodes with the histories. While a node is behind, it replaces the node's report in nodes with
-// a newer one, for up to catchUpPatience.
+// a newer one, for up to catchUpTimeout.
 func awaitInputs(ctx context.Context, histories map[string]digestHistory, nodes []NodeStatus, query func(behind []string) ([]NodeStatus, error)) Comparison {
 	result := compareInputs(histories, nodes)
 	for start, delay := time.Now(), firstCatchUpDelay; len(result.Behind) > 0; delay *= 2 {
@@ -124,7 +124,7 @@ func awaitInputs(ctx context.Context, histories map[string]digestHistory, nodes 
 			return result
 		}
 		// Compare the same reports again first, because a node may have been ahead of this process's watch.
-		if result = compareInputs(histories, nodes); len(result.Behind) == 0 || time.Since(start) > catchUpPatience {
+		if result = compareInputs(histories, nodes); len(result.Behind) == 0 || time.Since(start) > catchUpTimeout {
 			break
 		}
 		newer, _ := query(slices.Sorted(maps.Keys(result.Behind))) // after an error, the earlier reports stand

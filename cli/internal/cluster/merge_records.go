@@ -12,30 +12,30 @@ import (
 // connectionKind holds the fields in which an agent's record agrees with the history entry that represents it.
 type connectionKind struct {
 	client, server string
-	direction      flow.End
+	direction      flow.Direction
 	verdict, audit flow.Verdict
 	protocol       string
 	port           uint16
 }
 
 func kindOf(r flow.Record) connectionKind {
-	k := connectionKind{client: partyKey(r.Source), server: partyKey(r.Destination), direction: r.End, verdict: r.Verdict, protocol: r.Protocol, port: r.Destination.Port}
+	k := connectionKind{client: endpointKey(r.Source), server: endpointKey(r.Destination), direction: r.Direction, verdict: r.Verdict, protocol: r.Protocol, port: r.Destination.Port}
 	if r.Audit != nil {
 		k.audit = r.Audit.Verdict
 	}
 	return k
 }
 
-// partyKey returns the workload, node, domain or single IP of p, or "" if p represents several IPs.
-func partyKey(p flow.Party) string {
+// endpointKey returns the workload, node, domain or single IP of p, or "" if p represents several IPs.
+func endpointKey(p flow.Endpoint) string {
 	switch {
-	case p.Who != nil && p.Pod != "" && p.Summary != nil:
+	case p.Owner != nil && p.Pod != "" && p.Summary != nil:
 		return p.Namespace + "/" + p.Workload
-	case p.Who != nil && p.Pod != "":
+	case p.Owner != nil && p.Pod != "":
 		return p.Namespace + "/" + history.WorkloadName(p.Pod, p.Workload)
 	case p.APIServer:
 		return "API server"
-	case p.Who != nil:
+	case p.Owner != nil:
 		return "node " + p.Node
 	case p.DomainExpired:
 		return p.Domain + " expired"
@@ -59,7 +59,7 @@ func MergeRecords(stored, recent []flow.Record) []flow.Record {
 		first, isRecent := firstByKind[kindOf(r)]
 		switch {
 		case !isRecent:
-		case r.Summary.First.Before(first.Add(-flow.Window)) || r.Summary.LongLived || r.ViaNodePort || r.ViaNode.IsValid():
+		case r.Summary.First.Before(first.Add(-flow.MergeWindow)) || r.Summary.LongLived || r.ViaNodePort || r.ViaNode.IsValid():
 			r.Count = min(r.Count, 1)
 		default:
 			continue
@@ -74,11 +74,11 @@ func MergeRecords(stored, recent []flow.Record) []flow.Record {
 // the history has the IP of a client that another node has forwarded.
 func forwardedClients(stored, recent []flow.Record) []flow.Record {
 	portOf := func(r flow.Record) connectionKind {
-		return connectionKind{server: partyKey(r.Destination), protocol: r.Protocol, port: r.Destination.Port}
+		return connectionKind{server: endpointKey(r.Destination), protocol: r.Protocol, port: r.Destination.Port}
 	}
 	isUsedByNode := map[connectionKind]bool{}
 	for _, r := range recent {
-		if r.Source.Who != nil && r.Source.Pod == "" {
+		if r.Source.Owner != nil && r.Source.Pod == "" {
 			isUsedByNode[portOf(r)] = true
 		}
 	}
@@ -100,12 +100,12 @@ func inferDomains(records []flow.Record) {
 		}
 		for _, cidr := range cidrs {
 			if cidr.IsSingleIP() {
-				all = append(all, destination{partyKey(r.Source), r.Protocol, netip.AddrPortFrom(cidr.Addr(), r.Destination.Port)})
+				all = append(all, destination{endpointKey(r.Source), r.Protocol, netip.AddrPortFrom(cidr.Addr(), r.Destination.Port)})
 			}
 		}
 		return all
 	}
-	domains, expired := map[destination]flow.Party{}, map[destination]bool{}
+	domains, expired := map[destination]flow.Endpoint{}, map[destination]bool{}
 	for _, r := range records {
 		if r.Destination.Domain == "" {
 			continue
@@ -116,7 +116,7 @@ func inferDomains(records []flow.Record) {
 	}
 	for i, r := range records {
 		to := r.Destination
-		if r.End != flow.Egress || r.IsLongLived() || to.Who != nil || to.Domain != "" || to.APIServer || to.Summary != nil && len(to.Summary.CIDRs) != 1 {
+		if r.Direction != flow.Egress || r.IsLongLived() || to.Owner != nil || to.Domain != "" || to.APIServer || to.Summary != nil && len(to.Summary.CIDRs) != 1 {
 			continue
 		}
 		if all := destinationsOf(r); len(all) == 1 {

@@ -22,8 +22,8 @@ func (t Traffic) WithPeerNamespaces(s Snapshot, known []identity.Namespace) []id
 		isKnown[n.Name] = true
 	}
 	for _, r := range t.Records {
-		for _, p := range []flow.Party{r.Source, r.Destination} {
-			if p.Who != nil && !isKnown[p.Namespace] {
+		for _, p := range []flow.Endpoint{r.Source, r.Destination} {
+			if p.Owner != nil && !isKnown[p.Namespace] {
 				isKnown[p.Namespace] = true
 				all = append(all, identity.Namespace{Name: p.Namespace, Labels: t.NamespaceLabels[p.Namespace]})
 			}

@@ -45,7 +45,7 @@ type statusSource interface {
 }
 
 // queryWithFallback queries an agent through exec, and also through its Lease if exec fails or is slow.
-func queryWithFallback(ctx context.Context, source statusSource, a Agent, detail Detail) NodeStatus {
+func queryWithFallback(ctx context.Context, source statusSource, a Agent, detail ReportDetail) NodeStatus {
 	if a.Pod == nil || NotRunningReason(a.Pod) != "" {
 		return queryAgent(ctx, source, a, detail) // reports why there is no agent
 	}
@@ -96,7 +96,7 @@ func inBackground[T any](query func() T) <-chan T {
 // replacesExec reports whether the caller should use the publication and stop waiting for exec. A caller that needs a
 // full report stops waiting only if the node has no working tunnel, because exec reaches a node behind NAT through the
 // tunnel.
-func (p publication) replacesExec(detail Detail) bool {
+func (p publication) replacesExec(detail ReportDetail) bool {
 	if p.err != nil || p.report == nil {
 		return false
 	}

@@ -59,7 +59,7 @@ func TestPublicationReplacesExecThatFailsOrHangs(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		agent  Agent
-		detail Detail
+		detail ReportDetail
 		source slowSource
 		want   string
 	}{

@@ -37,7 +37,7 @@ func (s *Snapshot) markUnread(r Resource, description string) {
 	s.Unchecked = append(s.Unchecked, description)
 }
 
-// Manifests returns the objects on which policies depend, as input for manifest.Live.
+// Manifests returns the objects on which policies depend, as input for manifest.LiveSource.
 func (s Snapshot) Manifests() io.Reader {
 	return bytes.NewReader(bytes.Join([][]byte{s.Namespaces, s.Nodes, s.Pods, s.NetworkPolicies, s.ClusterNetworkPolicies, s.APIServerSlice, s.agentConfig}, []byte("\n")))
 }

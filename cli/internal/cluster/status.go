@@ -48,12 +48,12 @@ type NodeStatus struct {
 // Ready reports whether the agent responded and is ready.
 func (n NodeStatus) Ready() bool { return n.Report != nil && n.Report.Ready }
 
-// Detail selects between full reports, which list every peer, and summaries.
-type Detail int
+// ReportDetail selects between full reports, which list every peer, and summaries.
+type ReportDetail int
 
 const (
 	// Full selects complete reports, whose total size grows with the square of the number of nodes.
-	Full Detail = iota
+	Full ReportDetail = iota
 	// Summarized selects reports reduced by agentapi.Report.Summarize.
 	Summarized
 	// Automatic is Full for up to MaxFullReports agents, and Summarized for more.
@@ -69,7 +69,7 @@ func QueryPause(agents int) time.Duration { return time.Duration(agents) * 20 * 
 
 // ExecReports is like Reports, but uses only pods/exec, and omits a named node that does not run Kith. A node that does
 // not respond is included, with its Error set.
-func (c *Client) ExecReports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
+func (c *Client) ExecReports(ctx context.Context, detail ReportDetail, only ...string) ([]NodeStatus, error) {
 	agents, err := c.Agents(ctx)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func agentsOn(agents []Agent, only []string) []Agent {
 
 // Reports queries the agents of the named nodes, or of all nodes if none is named. An agent that pods/exec does not
 // reach is asked to publish its summary instead (see NodeStatus.Published). Every Report was made during this call.
-func (c *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
+func (c *Client) Reports(ctx context.Context, detail ReportDetail, only ...string) ([]NodeStatus, error) {
 	agents, err := c.Agents(ctx)
 	if err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ func (c *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 }
 
 // forAgents returns Summarized instead of Automatic if there are too many agents for full reports.
-func (d Detail) forAgents(count int) Detail {
+func (d ReportDetail) forAgents(count int) ReportDetail {
 	if d == Automatic && count > MaxFullReports {
 		return Summarized
 	}
@@ -128,7 +128,7 @@ type agentRunner interface {
 	RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error
 }
 
-func collectReports(ctx context.Context, r agentRunner, agents []Agent, detail Detail) []NodeStatus {
+func collectReports(ctx context.Context, r agentRunner, agents []Agent, detail ReportDetail) []NodeStatus {
 	return queryEach(agents, func(a Agent) NodeStatus { return queryAgent(ctx, r, a, detail.forAgents(len(agents))) })
 }
 
@@ -143,7 +143,7 @@ func queryEach(agents []Agent, query func(Agent) NodeStatus) []NodeStatus {
 	return nodes
 }
 
-func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) NodeStatus {
+func queryAgent(ctx context.Context, r agentRunner, a Agent, detail ReportDetail) NodeStatus {
 	n, report := NodeStatus{Node: a.Node, NetworkError: a.NetworkError, Object: a.Object}, agentapi.Report{}
 	if a.Pod != nil {
 		n.Pod = a.Pod.Name

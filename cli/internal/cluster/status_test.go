@@ -29,11 +29,11 @@ func newFakeAgents(size int) *fakeAgents {
 		name, ip := fmt.Sprintf("worker-%04d", i), netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 0})
 		f.agents = append(f.agents, Agent{Node: name})
 		f.report.Members = append(f.report.Members, agentapi.Member{Node: name, Address: ip, State: agentapi.Alive})
-		f.report.Ways = append(f.report.Ways, agentapi.Way{Node: name, RoundTrip: 312345, MTU: 1420})
+		f.report.TunnelPaths = append(f.report.TunnelPaths, agentapi.TunnelPath{Node: name, RoundTrip: 312345, MTU: 1420})
 		f.report.Peers = append(f.report.Peers, agentapi.Peer{
 			Node: name, PresharedKey: "agreed", PublicKey: strings.Repeat("k", 44), Endpoint: netip.AddrPortFrom(ip, 51820),
 			AllowedIPs: []netip.Prefix{netip.PrefixFrom(ip, 24)}, LastHandshake: time.Unix(1e9, 123456789).UTC(),
-			RxBytes: 1e9, TxBytes: 1e9, Lanes: []agentapi.Traffic{{RxBytes: 1e9, TxBytes: 1e9}, {}},
+			RxBytes: 1e9, TxBytes: 1e9, Lanes: []agentapi.ByteCounts{{RxBytes: 1e9, TxBytes: 1e9}, {}},
 		})
 	}
 	return f
@@ -43,7 +43,7 @@ func (f *fakeAgents) RunOnAgent(_ context.Context, a Agent, response any, args .
 	r := f.report
 	r.Node = a.Node
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p agentapi.Peer) bool { return p.Node == a.Node })
-	r.Ways = slices.DeleteFunc(slices.Clone(r.Ways), func(w agentapi.Way) bool { return w.Node == a.Node })
+	r.TunnelPaths = slices.DeleteFunc(slices.Clone(r.TunnelPaths), func(w agentapi.TunnelPath) bool { return w.Node == a.Node })
 	if slices.Contains(args, "--summary") {
 		r = r.Summarize()
 	}
@@ -64,7 +64,7 @@ func TestStatusBytesTransferredGrowLinearlyWithNodeCount(t *testing.T) {
 }
 
 func TestFullReportsAreUsedInSmallClustersOrOnRequest(t *testing.T) {
-	for size, detail := range map[int]Detail{MaxFullReports: Automatic, MaxFullReports + 1: Full} {
+	for size, detail := range map[int]ReportDetail{MaxFullReports: Automatic, MaxFullReports + 1: Full} {
 		f := newFakeAgents(size)
 		if r := collectReports(t.Context(), f, f.agents, detail)[0].Report; r.Summary != nil || len(r.Peers) != size-1 {
 			t.Errorf("%d nodes: %d peers, summary %v", size, len(r.Peers), r.Summary)
@@ -87,7 +87,7 @@ func BenchmarkStatus(b *testing.B) {
 				for b.Loop() {
 					f := newFakeAgents(size)
 					before := heap()
-					nodes := collectReports(b.Context(), f, f.agents, Detail(detail))
+					nodes := collectReports(b.Context(), f, f.agents, ReportDetail(detail))
 					b.ReportMetric((heap()-before)/1e6, "heap_MB")
 					b.ReportMetric(float64(f.bytesSent.Load())/1e6, "transferred_MB")
 					runtime.KeepAlive(nodes)

@@ -9,8 +9,8 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// Put creates an object with the given field manager, or replaces the existing one.
-func (c *Client) Put(ctx context.Context, r Resource, u *unstructured.Unstructured, creator string) error {
+// CreateOrReplace creates an object with the given field manager, or replaces the existing one.
+func (c *Client) CreateOrReplace(ctx context.Context, r Resource, u *unstructured.Unstructured, creator string) error {
 	_, err := c.Dynamic(r).Create(ctx, u, metav1.CreateOptions{FieldManager: creator})
 	if !apierrors.IsAlreadyExists(err) {
 		return err

@@ -73,8 +73,8 @@ func validateRecord(r flow.Record) error {
 		return errors.New("source.address or destination.address is missing; expected a record written by `kith flows -o json`")
 	case r.Verdict != flow.Allowed && r.Verdict != flow.Denied:
 		return fmt.Errorf("verdict is %q; expected allowed or denied", r.Verdict)
-	case r.End != flow.Ingress && r.End != flow.Egress:
-		return fmt.Errorf("end is %q; expected ingress or egress", r.End)
+	case r.Direction != flow.Ingress && r.Direction != flow.Egress:
+		return fmt.Errorf("end is %q; expected ingress or egress", r.Direction)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func FuzzFlows(f *testing.F) {
 		if err != nil && !located.MatchString(err.Error()) {
 			t.Fatalf("error without a line: %v", err)
 		}
-		diff.Between(c, c).Uses(diff.Judge(c, c, records))
-		_, _ = suggest.Suggest(suggest.Question{Cluster: c, Records: records, Targets: []suggest.Target{{Namespace: "a"}}, Directions: []policy.Direction{policy.Ingress, policy.Egress}})
+		diff.CompareExisting(c, c).LineUsage(diff.EvaluateRecords(c, c, records))
+		_, _ = suggest.Suggest(suggest.Request{Cluster: c, Records: records, Targets: []suggest.Target{{Namespace: "a"}}, Directions: []policy.Direction{policy.Ingress, policy.Egress}})
 	})
 }

@@ -57,8 +57,8 @@ func MeansAPIServer(n names.Name) bool {
 }
 
 // RecordedPod returns the pod at one end of a flow. It returns false if that end is not a known pod.
-func RecordedPod(p flow.Party) (names.Object, bool) {
-	if p.Who == nil || p.Pod == "" {
+func RecordedPod(p flow.Endpoint) (names.Object, bool) {
+	if p.Owner == nil || p.Pod == "" {
 		return names.Object{}, false
 	}
 	return names.Object{Kind: names.Pod, Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Controller: p.Workload}, true

@@ -51,12 +51,12 @@ func (r Resolver) firstWords(ctx context.Context, s names.Syntax) []string {
 	}
 	for _, namespace := range r.Namespaces(ctx) {
 		all = append(all, namespace+"/")
-		if s.Word == names.Namespace {
+		if s.Unqualified == names.Namespace {
 			all = append(all, namespace)
 		}
 	}
-	if s.Word != names.Namespace {
-		all = append(all, r.objectNames(ctx, s.Word, r.Namespace)...)
+	if s.Unqualified != names.Namespace {
+		all = append(all, r.objectNames(ctx, s.Unqualified, r.Namespace)...)
 	}
 	return all
 }

@@ -65,11 +65,11 @@ func Connect(ctx context.Context, k *cluster.Client, s Selection) ([]Result, err
 
 // connectFrom runs the client in an agent's pod, and fills in the results. They stay Untested if pods/exec fails.
 func connectFrom(ctx context.Context, k *cluster.Client, agent *corev1.Pod, results []*Result) error {
-	var questions []echo.Question
+	var requests []echo.Request
 	for _, r := range results {
-		questions = append(questions, echo.Question{Kind: echo.Connect, Network: "tcp", Address: r.Address.String(), Within: connectTimeout, Once: true})
+		requests = append(requests, echo.Request{Kind: echo.Connect, Network: "tcp", Address: r.Address.String(), Timeout: connectTimeout, Once: true})
 	}
-	text, err := json.Marshal(questions)
+	text, err := json.Marshal(requests)
 	if err != nil {
 		return err
 	}
@@ -97,10 +97,10 @@ func readReplies(replies io.Reader, results []*Result) error {
 		if err := lines.Decode(&reply); err != nil {
 			return err
 		}
-		if reply.Question < 0 || reply.Question >= len(results) {
-			return fmt.Errorf("unexpected reply to request %d", reply.Question)
+		if reply.Index < 0 || reply.Index >= len(results) {
+			return fmt.Errorf("unexpected reply to request %d", reply.Index)
 		}
-		r := results[reply.Question]
+		r := results[reply.Index]
 		r.Detail = reply.Error
 		switch {
 		case reply.Error == "":

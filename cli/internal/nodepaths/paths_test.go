@@ -104,7 +104,7 @@ func TestPathIsLostIfItRespondsWorse(t *testing.T) {
 	}
 }
 
-func TestRepliesOfTheClientTellOpenFromClosedPorts(t *testing.T) {
+func TestRepliesDistinguishOpenFromClosedPorts(t *testing.T) {
 	open, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

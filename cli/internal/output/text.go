@@ -31,11 +31,11 @@ func (v Verdict) String() string {
 }
 
 // EndpointName returns NAMESPACE/WORKLOAD if the flow endpoint p is a pod, and p.String() otherwise.
-func EndpointName(p flow.Party) string {
-	if p.Who == nil || p.Pod == "" {
+func EndpointName(p flow.Endpoint) string {
+	if p.Owner == nil || p.Pod == "" {
 		return p.String()
 	}
-	_, workload, _ := strings.Cut(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)), "/")
+	_, workload, _ := strings.Cut(cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels)), "/")
 	return p.Namespace + "/" + cmp.Or(workload, p.Pod)
 }
 
@@ -71,8 +71,8 @@ func Row(w io.Writer, cells ...any) {
 // OneLine replaces each line break in text with \n, so that a name cannot start a line of its own.
 func OneLine(text string) string { return strings.ReplaceAll(text, "\n", `\n`) }
 
-// ShellWord quotes text for a POSIX shell, unless it needs no quotes.
-func ShellWord(text string) string {
+// ShellQuote quotes text for a POSIX shell, unless it needs no quotes.
+func ShellQuote(text string) string {
 	if text != "" && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-=.,:/@") == "" {
 		return text
 	}

@@ -48,17 +48,17 @@ func Print(w io.Writer, r lint.Report, format output.Format) error {
 
 func summary(r lint.Report) string {
 	if lacksAllPolicies(r) {
-		return failure(r)
+		return failureReason(r)
 	}
 	unchecked := ""
 	if r.UncheckedPolicies > 0 {
 		unchecked = fmt.Sprintf(" Lint does not check the policies of other plugins or in audit mode, and the input has %d.", r.UncheckedPolicies)
 	}
-	if r.Repository != nil && r.Repository.HasUnreadPolicies && failure(r) == "" {
+	if r.Repository != nil && r.Repository.HasUnreadPolicies && failureReason(r) == "" {
 		unchecked += " Some policies are turned off, or could not be read or rendered."
 	}
 	if r.Policies == 0 && len(r.Findings)+len(r.Warnings) == 0 {
-		return strings.TrimSpace(failure(r) + " No policy was checked." + unchecked)
+		return strings.TrimSpace(failureReason(r) + " No policy was checked." + unchecked)
 	}
 	text := "No findings"
 	if len(r.Findings) > 0 {
@@ -78,7 +78,7 @@ func summary(r lint.Report) string {
 	if len(r.PossibleDenials) > 0 {
 		text += ", but " + phrase.Count(len(r.PossibleDenials), "possible denial")
 	}
-	return strings.TrimSpace(failure(r) + " " + text + "." + unchecked)
+	return strings.TrimSpace(failureReason(r) + " " + text + "." + unchecked)
 }
 
 func describePossibleDenials(all []lint.Finding) string {
@@ -103,8 +103,8 @@ func possibleDenial(f lint.Finding) string {
 	return text
 }
 
-// Introduction returns the line that precedes the findings of a change.
-func Introduction(findings []lint.Finding) string {
+// NewFindingsHeading returns the line that precedes the findings of a change.
+func NewFindingsHeading(findings []lint.Finding) string {
 	return "This change introduces " + phrase.Count(len(findings), "lint finding") + ":"
 }
 
@@ -175,7 +175,7 @@ func body(f lint.Finding, prefix string, width int) string {
 		if e.File != "" && e.Location != f.Location {
 			target += fmt.Sprintf(" (%s:%d)", e.File, e.Line)
 		}
-		action, value := "create this policy"+placeOf(e), snippet(e.Value, 2)
+		action, value := "create this policy"+describeTargetDirectory(e), snippet(e.Value, 2)
 		switch e.Op {
 		case lint.Add:
 			action, value = "add to "+target, snippet([]any{e.Value}, 2)
@@ -197,8 +197,8 @@ func body(f lint.Finding, prefix string, width int) string {
 	return b.String()
 }
 
-// placeOf says where a new policy belongs. Elsewhere, it would isolate pods that are open.
-func placeOf(e lint.Edit) string {
+// describeTargetDirectory says where a new policy belongs. Elsewhere, it would isolate pods that are open.
+func describeTargetDirectory(e lint.Edit) string {
 	if e.IsolatedBy == nil {
 		return ""
 	}

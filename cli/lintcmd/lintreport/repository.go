@@ -20,8 +20,8 @@ func lacksAllPolicies(r lint.Report) bool {
 	return r.Policies == 0 && r.Repository != nil && r.Repository.HasUnreadPolicies
 }
 
-// failure says why a report is no success even without findings, or returns "".
-func failure(r lint.Report) string {
+// failureReason says why a report is no success even without findings, or returns "".
+func failureReason(r lint.Report) string {
 	switch {
 	case r.Repository != nil && r.Repository.HasInvalidPolicies:
 		return "Some policies are invalid, and were not checked."

@@ -33,7 +33,7 @@ func sarif(r lint.Report) object {
 		}
 		results = append(results, object{"ruleId": f.Code, "level": level, "message": sarifMessage(body(f, "", math.MaxInt)), "locations": []object{location}})
 	}
-	if text := failure(r); text != "" {
+	if text := failureReason(r); text != "" {
 		notifications = append(notifications, object{"level": "error", "message": sarifMessage(text)})
 	} else if r.Policies == 0 {
 		notifications = append(notifications, object{"level": "warning", "message": sarifMessage(summary(r))})
@@ -46,7 +46,7 @@ func sarif(r lint.Report) object {
 	}
 	// GitHub discards the results of an unsuccessful run. That is right only if no policy was checked, because an empty
 	// log would close all alerts.
-	isSuccessful := r.Policies > 0 || failure(r) == ""
+	isSuccessful := r.Policies > 0 || failureReason(r) == ""
 	return object{"$schema": "https://json.schemastore.org/sarif-2.1.0.json", "version": "2.1.0", "runs": []object{{
 		"tool":        object{"driver": object{"name": "kith policy lint", "rules": rules}},
 		"invocations": []object{{"executionSuccessful": isSuccessful, "toolExecutionNotifications": notifications}},

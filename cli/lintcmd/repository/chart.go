@@ -68,7 +68,7 @@ func (r *repository) addCharts(ctx context.Context, dirs []string) {
 	})
 	for i, c := range charts {
 		if outputs[i].err != nil {
-			r.gaps = append(r.gaps, c.gap().named(c.describeFailure(outputs[i].err), c.dir))
+			r.gaps = append(r.gaps, c.gap().withReason(c.describeFailure(outputs[i].err), c.dir))
 		} else {
 			r.addChart(c, outputs[i].data)
 		}
@@ -88,9 +88,9 @@ func (r *repository) chartNamespace() string {
 			}
 		}
 	}
-	vacant := slices.DeleteFunc(sortedSet(withPolicies), func(namespace string) bool { return slices.Contains(withWorkloads, namespace) })
-	if r.source.Namespace == "default" && len(vacant) == 1 {
-		return vacant[0]
+	withoutWorkloads := slices.DeleteFunc(sortedSet(withPolicies), func(namespace string) bool { return slices.Contains(withWorkloads, namespace) })
+	if r.source.Namespace == "default" && len(withoutWorkloads) == 1 {
+		return withoutWorkloads[0]
 	}
 	return r.source.Namespace
 }
@@ -153,9 +153,9 @@ func (c *chart) copy(dir, to string, parents []string) error {
 		if file == "Chart.yaml" && len(parents) == 0 {
 			c.release.Name, c.isLibrary = textAt(node, "name"), textAt(node, "type") == "library"
 		}
-		remove(node, "kubeVersion") // the user's cluster may have another release than kubeVersion
+		removeField(node, "kubeVersion") // the user's cluster may have another release than kubeVersion
 		if dependencies := child(node, "dependencies"); dependencies != nil {
-			dependencies.Content = slices.DeleteFunc(dependencies.Content, func(d *yaml.Node) bool { return !c.provide(d, dir, to, parents) })
+			dependencies.Content = slices.DeleteFunc(dependencies.Content, func(d *yaml.Node) bool { return !c.linkDependency(d, dir, to, parents) })
 		}
 		data, marshalErr := yaml.Marshal(node)
 		err = cmp.Or(marshalErr, os.WriteFile(filepath.Join(to, file), data, 0o600))
@@ -163,8 +163,8 @@ func (c *chart) copy(dir, to string, parents []string) error {
 	return err
 }
 
-// provide makes a dependency of the chart in dir available in its mirror, and reports whether that was possible.
-func (c *chart) provide(dependency *yaml.Node, dir, to string, parents []string) bool {
+// linkDependency makes a dependency of the chart in dir available in its mirror, and reports whether that was possible.
+func (c *chart) linkDependency(dependency *yaml.Node, dir, to string, parents []string) bool {
 	name := textAt(dependency, "name")
 	path, isLocal := strings.CutPrefix(textAt(dependency, "repository"), "file://")
 	if path = filepath.Join(dir, path); isLocal {
@@ -205,7 +205,7 @@ func (c *chart) linkEntries(dir, to string, except []string) error {
 			continue
 		}
 		source, link := filepath.Join(dir, entry.Name()), filepath.Join(to, entry.Name())
-		isTemplate := slices.Contains(elements(strings.TrimPrefix(link, c.copyDir)), "templates")
+		isTemplate := slices.Contains(pathElements(strings.TrimPrefix(link, c.copyDir)), "templates")
 		switch {
 		case isTemplate && entry.IsDir():
 			err = cmp.Or(err, c.linkEntries(source, link, nil))
@@ -248,7 +248,9 @@ func readMapping(file string) (*yaml.Node, error) {
 // templates returns the template files of the chart and of its dependencies.
 func (c *chart) templates() (files []string) {
 	for _, dir := range append([]string{c.dir}, c.subcharts...) {
-		isTemplate := func(name string) bool { return slices.Contains(elements(strings.TrimPrefix(name, dir)), "templates") }
+		isTemplate := func(name string) bool {
+			return slices.Contains(pathElements(strings.TrimPrefix(name, dir)), "templates")
+		}
 		files = append(files, filesBelow(dir, isTemplate)...)
 	}
 	return files
@@ -256,14 +258,14 @@ func (c *chart) templates() (files []string) {
 
 // gap returns what the chart's templates may create.
 func (c *chart) gap() gap {
-	return gapOfFiles(c.templates(), placement{c.release.Namespace, c.release.Namespace})
+	return gapOfFiles(c.templates(), fallbackNamespaces{c.release.Namespace, c.release.Namespace})
 }
 
 // policyCondition captures the value on which a template's policy probably depends.
 var policyCondition = regexp.MustCompile(`\{\{-? *if [^}]*\.Values\.([\w.]*(?i:networkpolic|netpol)[\w.]*)`)
 
-// describeSwitch returns the chart's directory, with the flag that probably turns its policies on.
-func (c *chart) describeSwitch() string {
+// describeEnablingFlag returns the chart's directory, with the flag that probably turns its policies on.
+func (c *chart) describeEnablingFlag() string {
 	for _, t := range readTemplates(c.copyDir, "") {
 		if match := policyCondition.FindSubmatch(t.text); match != nil && policyText.Match(t.text) && !t.isPacked {
 			if bytes.HasPrefix(match[1], []byte("global.")) {
@@ -309,10 +311,10 @@ func (r *repository) addChart(c *chart, data []byte) {
 	p := r.newPart(c.dir, objects, c.release.Namespace)
 	p.hasAssumedNamespace = r.destinationOf(c.dir).Namespace == ""
 	if err != nil {
-		p.gaps = append(p.gaps, c.gap().named("invalid output of charts", c.dir))
+		p.gaps = append(p.gaps, c.gap().withReason("invalid output of charts", c.dir))
 	} else if !slices.ContainsFunc(objects, object.isPolicy) && !c.unknownAPIs.hasPolicies && c.gap().hasPolicies {
 		const reason = "policies that are off in a chart's default values (use helm template DIR --set VALUE | kith policy lint -f -)"
-		g := gap{reason: reason, path: c.describeSwitch(), hasPolicies: true}
+		g := gap{reason: reason, path: c.describeEnablingFlag(), hasPolicies: true}
 		if r.hasPoliciesIn(c.release.Namespace) { // the installation may turn on the policies that lift a denial
 			g.policiesIn = []string{c.release.Namespace}
 		}
@@ -323,7 +325,7 @@ func (r *repository) addChart(c *chart, data []byte) {
 	}
 	for _, name := range c.emptied {
 		g := gap{reason: "encrypted or unreadable files of charts", path: name}
-		if isTemplate := slices.Contains(elements(strings.TrimPrefix(name, c.dir)), "templates"); isTemplate && !namesSecret(name) {
+		if isTemplate := slices.Contains(pathElements(strings.TrimPrefix(name, c.dir)), "templates"); isTemplate && !namesSecret(name) {
 			g.isUnreadable = true
 			g.podsIn, g.policiesIn = []string{c.release.Namespace}, []string{c.release.Namespace}
 		}

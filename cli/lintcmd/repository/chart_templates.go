@@ -88,7 +88,7 @@ func (r *repository) gapOfAPIs(ctx context.Context, c *chart, data []byte) (g ga
 		for _, test := range apiTest.FindAll(t.text, -1) {
 			names := apiName.FindAllStringSubmatch(string(test), -1)
 			if len(names) == 0 { // anything in the template may depend on the test
-				g.include(t.text, placement{c.release.Namespace, c.release.Namespace})
+				g.addContents(t.text, fallbackNamespaces{c.release.Namespace, c.release.Namespace})
 				apis = append(apis, "a computed name")
 			}
 			for _, name := range names {
@@ -110,7 +110,7 @@ func (r *repository) gapOfAPIs(ctx context.Context, c *chart, data []byte) (g ga
 	data, err := r.runner.Template(ctx, c.copyDir, c.release, skipSchemas, kubeVersion, "--api-versions="+strings.Join(apis, ","))
 	with, parseErr := parseObjects(c.dir, data)
 	if err != nil || parseErr != nil {
-		return c.gap().named(reason, path)
+		return c.gap().withReason(reason, path)
 	}
 	for _, o := range slices.Concat(without, with) {
 		isSame := func(other object) bool { return other.key == o.key && (!o.isPolicy() || !other.differsFrom(o)) }
@@ -124,5 +124,5 @@ func (r *repository) gapOfAPIs(ctx context.Context, c *chart, data []byte) (g ga
 			g.hasPolicies, g.policiesIn = true, sortedSet(append(g.policiesIn, namespace))
 		}
 	}
-	return g.named(reason, path)
+	return g.withReason(reason, path)
 }

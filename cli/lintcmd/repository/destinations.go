@@ -93,7 +93,7 @@ func (r *repository) destinationOf(dir string) destination {
 	if release, found := r.chartReleases[absolute(dir)]; found || len(r.destinations) == 0 {
 		return destination{Release: release}
 	}
-	for names, up := elements(pathInCheckout(dir)), "."; len(names) > 0; names, up = names[:len(names)-1], filepath.Join(up, "..") {
+	for names, up := pathElements(pathInCheckout(dir)), "."; len(names) > 0; names, up = names[:len(names)-1], filepath.Join(up, "..") {
 		for _, d := range r.destinations {
 			if matches, _ := filepath.Match(d.pattern, filepath.Join(names...)); !matches {
 				continue
@@ -121,8 +121,8 @@ func (r *repository) isDeployed(dir string) bool {
 
 // HasTargetNamespace reports whether plain manifests have a Flux Kustomization for another namespace than its own.
 func HasTargetNamespace(in lint.Input) bool {
-	for target, generators := range in.Generators {
-		if slices.ContainsFunc(generators, func(g lint.Generator) bool { return g.Kind == "Kustomization" && g.Namespace != target }) {
+	for target, generators := range in.PodGenerators {
+		if slices.ContainsFunc(generators, func(g lint.PodGenerator) bool { return g.Kind == "Kustomization" && g.Namespace != target }) {
 			return true
 		}
 	}
@@ -152,10 +152,10 @@ func (r *repository) overrideNamespaces(files []*part) {
 		for _, o := range objects {
 			if o.Kind == "Namespace" {
 				o.key.name = target
-				set(child(o.Node, "metadata"), "name", target)
+				setField(child(o.Node, "metadata"), "name", target)
 			} else if !o.isClusterScoped() {
 				isMoved[o.key], o.key.namespace = true, target
-				set(child(o.Node, "metadata"), "namespace", target)
+				setField(child(o.Node, "metadata"), "namespace", target)
 			}
 		}
 		for _, o := range objects {
@@ -166,7 +166,7 @@ func (r *repository) overrideNamespaces(files []*part) {
 				}
 				isAlwaysMoved := key.name == "default" || o.Kind == "APIService"
 				if isMoved[key] || isAlwaysMoved {
-					set(to, "namespace", target)
+					setField(to, "namespace", target)
 				}
 			}
 		}

@@ -39,14 +39,14 @@ type gap struct {
 // addTo tells lint what the gap may contain.
 func (g gap) addTo(in *lint.Input) {
 	for _, namespace := range g.podsIn {
-		installer := lint.Generator{Object: lint.Object{Kind: "Directory", Name: g.path}, IsInstaller: true, IsUnread: true}
-		in.Generators[namespace] = append(in.Generators[namespace], installer)
+		installer := lint.PodGenerator{Object: lint.Object{Kind: "Directory", Name: g.path}, IsInstaller: true, IsUnread: true}
+		in.PodGenerators[namespace] = append(in.PodGenerators[namespace], installer)
 		in.HasChart[namespace] = true
 	}
 	for _, namespace := range g.policiesIn {
 		name := lint.Object{Kind: "unread policies in namespace", Name: cmp.Or(namespace, "*")}
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			in.Foreign = append(in.Foreign, lint.ForeignPolicy{Object: name, Namespace: namespace, Pods: labels.Everything(), Direction: d})
+			in.ForeignPolicies = append(in.ForeignPolicies, lint.ForeignPolicy{Object: name, Namespace: namespace, Pods: labels.Everything(), Direction: d})
 		}
 	}
 }
@@ -64,30 +64,30 @@ var (
 	enforcedText = regexp.MustCompile(`(?ims)^( ?kind| {0,4}"kind"):[ "']*((Cluster)?NetworkPolic|NodeFirewall|EgressGateway)|^apiVersion: networking\.k8s\.io/.*podSelector`)
 )
 
-// placement gives the namespaces of unread objects that have none, and of those that have a variable.
-type placement struct{ unset, variable string }
+// fallbackNamespaces gives the namespaces of unread objects that have none, and of those that have a variable.
+type fallbackNamespaces struct{ unset, variable string }
 
 // gapOfFiles returns the gap for files that were not rendered or read.
-func gapOfFiles(files []string, p placement) (g gap) {
+func gapOfFiles(files []string, p fallbackNamespaces) (g gap) {
 	for _, name := range files {
 		data, _ := input.ReadFile(name, input.MaxDocument) // an unreadable file is no evidence
-		g.include(data, p)
+		g.addContents(data, p)
 	}
 	return g
 }
 
-// gapOfMistakes returns the gap for the documents of data in which parseObjects found a mistake. It also returns the
+// gapOfValidationErrors returns the gap for the documents of data in which parseObjects found a mistake. It also returns the
 // mistakes in policies that have no placeholder.
-func gapOfMistakes(data []byte, err error, p placement) (g gap, invalidPolicies []error) {
+func gapOfValidationErrors(data []byte, err error, p fallbackNamespaces) (g gap, invalidPolicies []error) {
 	joined, isJoined := err.(interface{ Unwrap() []error })
 	if !isJoined {
-		g.include(data, p)
+		g.addContents(data, p)
 		return g, nil
 	}
 	lines, end := bytes.SplitAfter(data, []byte("\n")), 0
 	for _, each := range joined.Unwrap() {
-		m, isMistake := errors.AsType[*manifest.Mistake](each)
-		if !isMistake || m.Line <= end || m.Line > len(lines) {
+		m, isValidationError := errors.AsType[*manifest.ValidationError](each)
+		if !isValidationError || m.Line <= end || m.Line > len(lines) {
 			continue
 		}
 		start := m.Line - 1
@@ -98,15 +98,15 @@ func gapOfMistakes(data []byte, err error, p placement) (g gap, invalidPolicies 
 			end++
 		}
 		document := commentText.ReplaceAll(bytes.Join(lines[start:end], nil), nil)
-		if g.include(document, p); enforcedText.Match(document) && !placeholderText.Match(document) {
+		if g.addContents(document, p); enforcedText.Match(document) && !placeholderText.Match(document) {
 			invalidPolicies = append(invalidPolicies, m)
 		}
 	}
 	return g, invalidPolicies
 }
 
-// include adds what a text may contain.
-func (g *gap) include(text []byte, p placement) {
+// addContents adds what a text may contain.
+func (g *gap) addContents(text []byte, p fallbackNamespaces) {
 	var namespaces []string
 	for _, match := range namespaceText.FindAllSubmatch(text, -1) {
 		namespaces = append(namespaces, p.resolve(string(match[1])))
@@ -127,7 +127,7 @@ func (g *gap) include(text []byte, p placement) {
 
 // resolve returns the namespace for the value of a field. A value such as <namespace> marks an example for people to
 // copy, and is no variable.
-func (p placement) resolve(value string) string {
+func (p fallbackNamespaces) resolve(value string) string {
 	switch {
 	case namespaceName.MatchString(value):
 		return value
@@ -139,7 +139,7 @@ func (p placement) resolve(value string) string {
 
 func (g gap) isRelevant() bool { return len(g.podsIn)+len(g.policiesIn) > 0 }
 
-func (g gap) named(reason, path string) gap {
+func (g gap) withReason(reason, path string) gap {
 	g.reason, g.path = reason, path
 	return g
 }

@@ -32,32 +32,32 @@ type group struct {
 	omitted []*part
 }
 
-// relation says why two parts are rivals, which are never in one group.
-type relation int
+// conflictKind says why two parts are rivals, which are never in one group.
+type conflictKind int
 
 const (
-	compatible relation = iota
-	clashing            // they cannot be checked together, but a cluster may have both
-	repeating           // like clashing, and they install some of the same things
-	variants            // they are built from the same manifests, such as two overlays, so a cluster has only one
+	compatible           conflictKind = iota
+	differentDefinitions              // they cannot be checked together, but a cluster may have both
+	sameWorkloads                     // like clashing, and they install some of the same things
+	sameManifests                     // they are built from the same manifests, such as two overlays, so a cluster has only one
 )
 
-// rivals holds the relation of each part to the parts that it is not compatible with.
-type rivals map[*part]map[*part]relation
+// conflicts holds the relation of each part to the parts that it is not compatible with.
+type conflicts map[*part]map[*part]conflictKind
 
-func (r rivals) add(p, q *part, why relation) {
+func (r conflicts) add(p, q *part, kind conflictKind) {
 	for from, to := range map[*part]*part{p: q, q: p} {
 		if r[from] == nil {
-			r[from] = map[*part]relation{}
+			r[from] = map[*part]conflictKind{}
 		}
-		r[from][to] = max(r[from][to], why)
+		r[from][to] = max(r[from][to], kind)
 	}
 }
 
-// hasRival reports whether any rival of p matches.
-func (r rivals) hasRival(p *part, matches func(rival *part) bool) bool {
-	for rival := range r[p] {
-		if matches(rival) {
+// hasConflict reports whether any rival of p matches.
+func (r conflicts) hasConflict(p *part, matches func(other *part) bool) bool {
+	for other := range r[p] {
+		if matches(other) {
 			return true
 		}
 	}
@@ -68,11 +68,11 @@ func (r rivals) hasRival(p *part, matches func(rival *part) bool) bool {
 func groupParts(parts []*part) (groups []group) {
 	isSeparator := func(c rune) bool { return c == filepath.Separator || strings.ContainsRune("-_.", c) }
 	for _, p := range parts {
-		p.pathNames = [2][]string{elements(p.path), strings.FieldsFunc(p.path, isSeparator)}
+		p.pathNames = [2][]string{pathElements(p.path), strings.FieldsFunc(p.path, isSeparator)}
 	}
-	r := findRivals(parts)
-	hasRivals := func(p *part) bool { return r[p] != nil }
-	seeds := where(parts, hasRivals)
+	r := findConflicts(parts)
+	hasConflicts := func(p *part) bool { return r[p] != nil }
+	seeds := filter(parts, hasConflicts)
 	if len(seeds) == 0 && len(parts) > 0 {
 		return []group{{name: parts[0].path, members: parts}}
 	}
@@ -81,52 +81,54 @@ func groupParts(parts []*part) (groups []group) {
 	var seen [][]*part
 	isCovered := map[*part]bool{}
 	for _, seed := range seeds {
-		fitting := where(parts, func(p *part) bool { return r[seed][p] == compatible && !r.belongsToOtherCopy(p, seed) })
-		members := r.choose(fitting, seed)
+		candidates := filter(parts, func(p *part) bool { return r[seed][p] == compatible && !r.belongsToOtherCopy(p, seed) })
+		members := r.choose(candidates, seed)
 		if slices.ContainsFunc(seen, func(other []*part) bool { return slices.Equal(other, members) }) {
 			continue
 		}
 		if seen = append(seen, members); len(groups) >= maxFullGroups {
 			namespaces := append(seed.namespaces(), allNamespaces)
-			members = where(members, func(p *part) bool { return !isCovered[p] || p.touches(namespaces) })
+			members = filter(members, func(p *part) bool { return !isCovered[p] || p.hasObjectsIn(namespaces) })
 		}
 		isMember := map[*part]bool{}
 		for _, p := range members {
 			isMember[p], isCovered[p] = true, true
 		}
-		ownPolicies := where(members, func(p *part) bool { return r.hasPoliciesOnlyFor(p, seed) })
+		ownPolicies := filter(members, func(p *part) bool { return r.hasPoliciesOnlyFor(p, seed) })
 		hasPolicyPart := slices.ContainsFunc(ownPolicies, func(p *part) bool { return p != seed })
 		isRuledOut := func(p *part) bool {
 			// A group may rely on the policies of another copy, or on those beside it, unless it has such policies itself.
-			isReplacedCopy := len(ownPolicies) > 0 && r[seed][p] >= repeating
+			isReplacedCopy := len(ownPolicies) > 0 && r[seed][p] >= sameWorkloads
 			isReplacedNeighbor := hasPolicyPart && r.belongsToOtherCopy(p, seed)
-			return isReplacedCopy || isReplacedNeighbor || r.hasRival(p, func(q *part) bool { return isMember[q] && r[p][q] == variants })
+			return isReplacedCopy || isReplacedNeighbor || r.hasConflict(p, func(q *part) bool { return isMember[q] && r[p][q] == sameManifests })
 		}
-		isOmitted := func(p *part) bool { return !isMember[p] && !r.hasRival(p, func(q *part) bool { return isMember[q] }) }
+		isOmitted := func(p *part) bool {
+			return !isMember[p] && !r.hasConflict(p, func(q *part) bool { return isMember[q] })
+		}
 		groups = append(groups, group{
-			name: seed.path, members: members, omitted: where(fitting, isOmitted),
-			uncertain: where(parts, func(p *part) bool { return !isMember[p] && !isRuledOut(p) }),
+			name: seed.path, members: members, omitted: filter(candidates, isOmitted),
+			uncertain: filter(parts, func(p *part) bool { return !isMember[p] && !isRuledOut(p) }),
 		})
 	}
-	if rest := where(parts, func(p *part) bool { return !isCovered[p] }); len(rest) > 0 {
-		groups = append(groups, group{name: rest[0].path, members: rest, uncertain: where(parts, func(p *part) bool { return isCovered[p] })})
+	if rest := filter(parts, func(p *part) bool { return !isCovered[p] }); len(rest) > 0 {
+		groups = append(groups, group{name: rest[0].path, members: rest, uncertain: filter(parts, func(p *part) bool { return isCovered[p] })})
 	}
 	return groups
 }
 
-func where(parts []*part, matches func(*part) bool) []*part {
+func filter(parts []*part, matches func(*part) bool) []*part {
 	return slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return !matches(p) })
 }
 
 // belongsToOtherCopy reports whether a part is another copy of the seed, or has a path with more in common with such a
 // copy, as policies/prod has with apps/prod.
-func (r rivals) belongsToOtherCopy(p, seed *part) bool {
-	return r.hasRival(seed, func(q *part) bool { return r[seed][q] >= repeating && isCloser(p, q, seed) })
+func (r conflicts) belongsToOtherCopy(p, seed *part) bool {
+	return r.hasConflict(seed, func(q *part) bool { return r[seed][q] >= sameWorkloads && isCloser(p, q, seed) })
 }
 
 // hasPoliciesOnlyFor reports whether a part has policies, and is closer to the seed than to a copy of the seed.
-func (r rivals) hasPoliciesOnlyFor(p, seed *part) bool {
-	return p.count(object.isPolicy) > 0 && r.hasRival(seed, func(q *part) bool { return r[seed][q] >= repeating && isCloser(p, seed, q) })
+func (r conflicts) hasPoliciesOnlyFor(p, seed *part) bool {
+	return p.count(object.isPolicy) > 0 && r.hasConflict(seed, func(q *part) bool { return r[seed][q] >= sameWorkloads && isCloser(p, seed, q) })
 }
 
 func isCloser(p, to, than *part) bool { return p == to || sharedNames(p, to) > sharedNames(p, than) }
@@ -137,15 +139,15 @@ func (p *part) count(matches func(object) bool) int {
 
 // choose returns the candidates that are closer to the seed than their rivals. A part with objects in the seed's
 // namespaces is closest, and then the paths decide. A tie leaves out both, because a wrong choice causes false findings.
-func (r rivals) choose(candidates []*part, seed *part) []*part {
+func (r conflicts) choose(candidates []*part, seed *part) []*part {
 	closeness, namespaces := map[*part]int{}, append(seed.namespaces(), allNamespaces)
 	for _, p := range candidates {
-		if closeness[p] = 1 + sharedNames(seed, p); p.touches(namespaces) {
+		if closeness[p] = 1 + sharedNames(seed, p); p.hasObjectsIn(namespaces) {
 			closeness[p] += 1 + sharedNames(seed, seed)
 		}
 	}
-	return where(candidates, func(p *part) bool {
-		return !r.hasRival(p, func(rival *part) bool { return closeness[rival] >= closeness[p] })
+	return filter(candidates, func(p *part) bool {
+		return !r.hasConflict(p, func(other *part) bool { return closeness[other] >= closeness[p] })
 	})
 }
 
@@ -163,24 +165,24 @@ func sharedNames(p, q *part) (score int) {
 	return score
 }
 
-// findRivals compares the parts by their objects.
-func findRivals(parts []*part) rivals {
-	r := rivals{}
+// findConflicts compares the parts by their objects.
+func findConflicts(parts []*part) conflicts {
+	r := conflicts{}
 	for pair, common := range overlaps(parts) {
 		switch p, q := pair[0], pair[1]; {
 		case common.reusesAllOfOne():
-			r.add(p, q, variants)
+			r.add(p, q, sameManifests)
 		case common.repeatsSubject:
-			r.add(p, q, repeating)
+			r.add(p, q, sameWorkloads)
 		case common.differs:
-			r.add(p, q, clashing)
+			r.add(p, q, differentDefinitions)
 		}
 	}
 	for _, p := range parts {
-		for _, namespace := range p.claimedNamespaces() {
+		for _, namespace := range p.assumedNamespaces() {
 			for _, q := range parts {
 				if q != p && slices.ContainsFunc(q.objects, func(o object) bool { return o.key.namespace == namespace && o.isWorkload() }) {
-					r.add(p, q, clashing)
+					r.add(p, q, differentDefinitions)
 				}
 			}
 		}
@@ -188,9 +190,9 @@ func findRivals(parts []*part) rivals {
 	return r
 }
 
-// claimedNamespaces returns the assumed namespaces in which a chart has workloads, and a policy for all pods. Other
+// assumedNamespaces returns the assumed namespaces in which a chart has workloads, and a policy for all pods. Other
 // workloads may be there only because of the assumption.
-func (p *part) claimedNamespaces() (namespaces []string) {
+func (p *part) assumedNamespaces() (namespaces []string) {
 	if !p.hasAssumedNamespace || !slices.ContainsFunc(p.objects, object.isWorkload) {
 		return nil
 	}
@@ -235,7 +237,7 @@ func overlaps(parts []*part) map[[2]*part]*overlap {
 	for _, p := range parts {
 		subjects[p] = p.subjects()
 		for _, o := range p.objects {
-			for _, key := range o.identities() {
+			for _, key := range o.comparisonKeys() {
 				for _, earlier := range seen[key] {
 					pair := [2]*part{earlier.part, p}
 					if earlier.part == p {
@@ -253,8 +255,8 @@ func overlaps(parts []*part) map[[2]*part]*overlap {
 	return all
 }
 
-// identities returns the keys under which an object is compared with those of other parts.
-func (o object) identities() []objectKey {
+// comparisonKeys returns the keys under which an object is compared with those of other parts.
+func (o object) comparisonKeys() []objectKey {
 	switch {
 	case o.isWorkload():
 		return []objectKey{o.key, {name: o.position()}}
@@ -304,8 +306,8 @@ func (p *part) namespaces() (all []string) {
 	return sortedSet(all)
 }
 
-// touches reports whether the part has a policy, a workload or the Namespace for one of the namespaces.
-func (p *part) touches(namespaces []string) bool {
+// hasObjectsIn reports whether the part has a policy, a workload or the Namespace for one of the namespaces.
+func (p *part) hasObjectsIn(namespaces []string) bool {
 	return slices.ContainsFunc(p.objects, func(o object) bool {
 		return o.decidesVerdicts() && slices.Contains(namespaces, o.key.namespace) || o.Kind == "Namespace" && slices.Contains(namespaces, o.key.name)
 	})
@@ -339,21 +341,21 @@ func joinDirectories(files []*part) (parts []*part) {
 // objects returns the first definition of each object. It omits a Namespace whose definitions differ, so that its labels
 // are unknown.
 func (g group) objects() (all []object) {
-	first, isDisputed := map[objectKey]object{}, map[objectKey]bool{}
+	first, isConflicting := map[objectKey]object{}, map[objectKey]bool{}
 	for _, p := range g.members {
 		for _, o := range p.objects {
 			if earlier, isRepeated := first[o.key]; !isRepeated {
 				first[o.key], all = o, append(all, o)
 			} else if o.Kind == "Namespace" && earlier.differsFrom(o) {
-				isDisputed[o.key] = true
+				isConflicting[o.key] = true
 			}
 		}
 	}
-	undisputed := slices.DeleteFunc(slices.Clone(all), func(o object) bool { return isDisputed[o.key] })
-	if len(undisputed) == 0 {
+	consistent := slices.DeleteFunc(slices.Clone(all), func(o object) bool { return isConflicting[o.key] })
+	if len(consistent) == 0 {
 		return all
 	}
-	return undisputed
+	return consistent
 }
 
 // uncertainObjects returns the policies and workloads of the uncertain parts that the group does not define, for its

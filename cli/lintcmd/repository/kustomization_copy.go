@@ -317,8 +317,8 @@ func (k *kustomization) omitEncrypted(paths []string) {
 	for _, path := range paths {
 		var g gap
 		data, _ := k.readFile(path)
-		if g.include(data, placement{inheritedNamespace, inheritedNamespace}); g.isRelevant() {
-			k.omissions = append(k.omissions, g.named("encrypted files", k.resolve(path)))
+		if g.addContents(data, fallbackNamespaces{inheritedNamespace, inheritedNamespace}); g.isRelevant() {
+			k.omissions = append(k.omissions, g.withReason("encrypted files", k.resolve(path)))
 		}
 	}
 }
@@ -408,10 +408,10 @@ func (k *kustomization) copyPatches(f *kustomizationFile) {
 		*path = strings.Join(copies, "")
 		return len(copies) == 0
 	}
-	f.Patches = keep(f.Patches, func(p *patch) bool { return !isMissing(&p.Path) })
-	f.PatchesJSON6902 = keep(f.PatchesJSON6902, func(p *patch) bool { return !isMissing(&p.Path) })
-	f.Replacements = keep(f.Replacements, func(r *replacement) bool { return !isMissing(&r.Path) })
-	f.PatchesStrategicMerge = keep(f.PatchesStrategicMerge, func(entry *string) bool {
+	f.Patches = filterAndUpdate(f.Patches, func(p *patch) bool { return !isMissing(&p.Path) })
+	f.PatchesJSON6902 = filterAndUpdate(f.PatchesJSON6902, func(p *patch) bool { return !isMissing(&p.Path) })
+	f.Replacements = filterAndUpdate(f.Replacements, func(r *replacement) bool { return !isMissing(&r.Path) })
+	f.PatchesStrategicMerge = filterAndUpdate(f.PatchesStrategicMerge, func(entry *string) bool {
 		if strings.Contains(*entry, "\n") {
 			*entry = k.write([]byte(*entry), k.file)
 			return true
@@ -420,8 +420,8 @@ func (k *kustomization) copyPatches(f *kustomizationFile) {
 	})
 }
 
-// keep returns the items that update accepts, as it leaves them.
-func keep[T any](items []T, update func(*T) bool) (kept []T) {
+// filterAndUpdate returns the items that update accepts, as it leaves them.
+func filterAndUpdate[T any](items []T, update func(*T) bool) (kept []T) {
 	for _, item := range items {
 		if update(&item) {
 			kept = append(kept, item)

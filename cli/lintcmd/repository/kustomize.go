@@ -146,14 +146,14 @@ func (r *repository) addUnrendered(k *kustomization, err error) {
 	if k.isComponent {
 		unset = cmp.Or(k.namespace, allNamespaces) // Flux and Argo CD can add it to any kustomization
 	}
-	g := gapOfFiles(k.files, placement{unset, allNamespaces})
+	g := gapOfFiles(k.files, fallbackNamespaces{unset, allNamespaces})
 	for _, name := range k.manifests {
 		data, _ := input.ReadFile(name, input.MaxManifests) // the copy was made from it
 		r.parseFile(name, data, unset)
 	}
 	// The kustomization would also move the policies of its bases into its namespace.
 	for _, each := range withIncluded(k) {
-		own := gapOfFiles(each.files, placement{cmp.Or(each.namespace, r.source.Namespace), allNamespaces})
+		own := gapOfFiles(each.files, fallbackNamespaces{cmp.Or(each.namespace, r.source.Namespace), allNamespaces})
 		if k.namespace != "" && own.hasPolicies && !slices.Contains(own.policiesIn, k.namespace) {
 			g.policiesIn = append(g.policiesIn, k.namespace)
 		}
@@ -169,7 +169,7 @@ func (r *repository) addUnrendered(k *kustomization, err error) {
 	case errors.Is(err, render.ErrTimeout) || errors.Is(err, render.ErrTooLarge):
 		reason = "kustomizations that take too long or are too large"
 	}
-	r.gaps = append(r.gaps, g.named(reason, k.dir))
+	r.gaps = append(r.gaps, g.withReason(reason, k.dir))
 }
 
 // addRendered adds the part for a kustomization's output.
@@ -183,8 +183,8 @@ func (r *repository) addRendered(root *kustomization, data []byte) {
 	}
 	p := r.newPart(root.dir, objects, namespace)
 	if err != nil {
-		g, _ := gapOfMistakes(data, err, placement{namespace, allNamespaces}) // their lines are those of the output
-		p.gaps = append(p.gaps, g.named("templates or encrypted objects in kustomizations", root.dir))
+		g, _ := gapOfValidationErrors(data, err, fallbackNamespaces{namespace, allNamespaces}) // their lines are those of the output
+		p.gaps = append(p.gaps, g.withReason("templates or encrypted objects in kustomizations", root.dir))
 	}
 	for _, k := range included {
 		namespaces := p.namespaces()
@@ -225,7 +225,7 @@ func moveToOrigin(o *object, included []*kustomization, originals map[string][]o
 	annotations := child(child(o.Node, "metadata"), "annotations")
 	if text := child(annotations, originAnnotation); text != nil {
 		_ = yaml.Unmarshal([]byte(text.Value), &origin) // without a path, the object belongs to the kustomization
-		remove(annotations, originAnnotation)
+		removeField(annotations, originAnnotation)
 	}
 	file, path := included[0].file, filepath.Join(included[0].copyDir, cmp.Or(origin.Path, origin.ConfiguredIn))
 	for _, k := range included {

@@ -59,9 +59,9 @@ func (o object) position() string { return fmt.Sprintf("%s:%d", o.File, o.LineOf
 // differsFrom reports whether two definitions of an object differ in a field that lint may read.
 func (o object) differsFrom(other object) bool { return o.digest != other.digest }
 
-// repeats returns the error for a second definition of an object.
-func (o object) repeats(earlier object) error {
-	return &manifest.Mistake{File: o.File, Line: o.LineOffset + o.Node.Line, Object: o.Kind + " " + o.key.name, Problem: "is already defined at " + earlier.position()}
+// redefinitionError returns the error for a second definition of an object.
+func (o object) redefinitionError(earlier object) error {
+	return &manifest.ValidationError{File: o.File, Line: o.LineOffset + o.Node.Line, Object: o.Kind + " " + o.key.name, Problem: "is already defined at " + earlier.position()}
 }
 
 func digestOf(root *yaml.Node, fields ...string) [sha256.Size]byte {
@@ -87,7 +87,7 @@ func (r *repository) newPart(path string, objects []object, namespace string) *p
 			o.key.namespace = namespace // the manifest stays as it is, so that lint knows that it has no namespace
 		case o.key.namespace == "" && metadata != nil:
 			o.key.namespace = namespace
-			set(metadata, "namespace", namespace)
+			setField(metadata, "namespace", namespace)
 		}
 		if o.isWorkload() {
 			o.key.group = "" // package manifest tells workloads apart only by kind
@@ -106,7 +106,7 @@ func (r *repository) newPart(path string, objects []object, namespace string) *p
 		_, err := r.read([]object{o})
 		earlier, isRepeated := first[o.key]
 		if err == nil && isRepeated && earlier.differsFrom(o) {
-			err = o.repeats(earlier)
+			err = o.redefinitionError(earlier)
 		}
 		if err != nil {
 			p.gaps = append(p.gaps, r.gapOfInvalid(o, err))
@@ -121,11 +121,11 @@ func (r *repository) newPart(path string, objects []object, namespace string) *p
 // gapOfInvalid returns the gap for an invalid object. It records the error of a policy that has no placeholder.
 func (r *repository) gapOfInvalid(o object, err error) gap {
 	g := gap{reason: "invalid objects", path: o.position(), hasPolicies: o.isPolicy()}
-	m, isMistake := errors.AsType[*manifest.Mistake](err)
-	if isMistake {
+	m, isValidationError := errors.AsType[*manifest.ValidationError](err)
+	if isValidationError {
 		g.path = strings.TrimSuffix(fmt.Sprintf("%s:%d (%s)", m.File, m.Line, m.Field), " ()")
 	}
-	namespace := placement{r.source.Namespace, allNamespaces}.resolve(o.key.namespace)
+	namespace := fallbackNamespaces{r.source.Namespace, allNamespaces}.resolve(o.key.namespace)
 	if o.isWorkload() {
 		g.podsIn = []string{namespace}
 	}
@@ -211,16 +211,16 @@ func child(node *yaml.Node, name string) *yaml.Node {
 	return value
 }
 
-func remove(node *yaml.Node, name string) {
+func removeField(node *yaml.Node, name string) {
 	if key, _ := entry(node, name); key != nil {
 		i := slices.Index(node.Content, key)
 		node.Content = slices.Delete(node.Content, i, i+2)
 	}
 }
 
-func set(node *yaml.Node, name, value string) {
+func setField(node *yaml.Node, name, value string) {
 	if node != nil {
-		remove(node, name)
+		removeField(node, name)
 		node.Content = append(node.Content, scalar(name, node.Line), scalar(value, node.Line))
 	}
 }

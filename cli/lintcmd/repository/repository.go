@@ -143,7 +143,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 			a.Input.Unread = append(a.Input.Unread, "parts that may belong to "+g.name+", but were not checked with it: "+phrase.ListWithOthers(pathsOf(g.omitted), maxPaths))
 		}
 		merger.Add(a)
-		others := where(g.members, func(p *part) bool { return p.path != g.name })
+		others := filter(g.members, func(p *part) bool { return p.path != g.name })
 		r.summary.Groups = append(r.summary.Groups, append([]string{g.name}, slices.Compact(pathsOf(others))...))
 		if len(groups) > 1 {
 			r.summary.Alternatives = append(r.summary.Alternatives, g.name)
@@ -214,18 +214,18 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 			}
 		}
 	}
-	borrowed := g.uncertainObjects()
-	if len(borrowed) == 0 && len(gaps) == certainGaps {
+	uncertain := g.uncertainObjects()
+	if len(uncertain) == 0 && len(gaps) == certainGaps {
 		return a, nil
 	}
-	wider, err := r.read(append(objects, borrowed...))
+	wider, err := r.read(append(objects, uncertain...))
 	if err != nil {
 		return a, err
 	}
 	for _, missing := range gaps {
 		missing.addTo(&wider)
 	}
-	a.Wider = &wider
+	a.WiderInput = &wider
 	return a, nil
 }
 

@@ -50,7 +50,7 @@ func (r *repository) scan(paths []string) (c contents, err error) {
 // add records an entry below root. It returns filepath.SkipDir for a directory whose files are no parts of their own.
 func (c *contents) add(root, name string, entry fs.DirEntry) error {
 	relative, _ := filepath.Rel(root, name) // name starts with root
-	isHidden := name != root && slices.ContainsFunc(elements(relative), func(e string) bool { return strings.HasPrefix(e, ".") })
+	isHidden := name != root && slices.ContainsFunc(pathElements(relative), func(e string) bool { return strings.HasPrefix(e, ".") })
 	isManifest := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
 	switch {
 	case entry.IsDir() && entry.Name() == ".git":
@@ -98,7 +98,7 @@ func (r *repository) addPlainFiles(files []string) {
 		namespace := cmp.Or(r.destinationOf(filepath.Dir(name)).Namespace, r.source.Namespace)
 		objects, g := r.parseFile(name, data, namespace)
 		if g.isRelevant() {
-			r.gaps = append(r.gaps, g.named("files that are templates or invalid", name))
+			r.gaps = append(r.gaps, g.withReason("files that are templates or invalid", name))
 		}
 		if p := r.newPart(name, objects, namespace); len(p.objects) > 0 {
 			parts = append(parts, p)
@@ -118,7 +118,7 @@ func (r *repository) parseFile(name string, data []byte, namespace string) ([]ob
 	if err == nil {
 		return objects, gap{}
 	}
-	g, invalid := gapOfMistakes(data, err, placement{namespace, allNamespaces})
+	g, invalid := gapOfValidationErrors(data, err, fallbackNamespaces{namespace, allNamespaces})
 	r.invalidPolicies[name] = errors.Join(invalid...)
 	return objects, g
 }
@@ -137,7 +137,7 @@ func (r *repository) rejectReusedNames(files []*part) {
 			if earlier, isRepeated := first[at]; !isRepeated {
 				first[at] = o
 			} else if o.isPolicy() && digestOf(o.Node, "spec.podSelector") != digestOf(earlier.Node, "spec.podSelector") {
-				r.invalidPolicies[o.position()] = o.repeats(earlier)
+				r.invalidPolicies[o.position()] = o.redefinitionError(earlier)
 			}
 		}
 	}
@@ -164,8 +164,8 @@ func (r *repository) addSkippedFiles(paths []string, isRead map[string]bool) {
 			files = filesBelow(path, func(name string) bool { return input.HasManifestExtension(filepath.Base(name)) })
 		}
 		files = slices.DeleteFunc(files, func(name string) bool { return isRead[absolute(name)] })
-		if g := gapOfFiles(files, placement{r.source.Namespace, allNamespaces}); g.isRelevant() {
-			r.gaps = append(r.gaps, g.named("hidden files, templates and linked directories", path))
+		if g := gapOfFiles(files, fallbackNamespaces{r.source.Namespace, allNamespaces}); g.isRelevant() {
+			r.gaps = append(r.gaps, g.withReason("hidden files, templates and linked directories", path))
 		}
 	}
 }
@@ -181,7 +181,7 @@ func filesBelow(dir string, matches func(name string) bool) (files []string) {
 	return files
 }
 
-func elements(path string) []string { return strings.Split(path, string(filepath.Separator)) }
+func pathElements(path string) []string { return strings.Split(path, string(filepath.Separator)) }
 
 func isFile(name string) bool {
 	info, err := os.Stat(name)

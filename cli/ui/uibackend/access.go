@@ -11,28 +11,28 @@ import (
 
 // CheckAccess determines whether the user may query the agents, and must be called before the other methods. A user who
 // may not gets the traffic history instead. It fails if that user cannot read DefaultNamespace either.
-func (ba *Backend) CheckAccess(ctx context.Context) error {
-	_, err := ba.Agents(ctx)
+func (b *Backend) CheckAccess(ctx context.Context) error {
+	_, err := b.Agents(ctx)
 	switch {
 	case apierrors.IsForbidden(err):
 	case err != nil:
 		return err
-	case ba.mayExecInAgents(ctx):
+	case b.mayExecInAgents(ctx):
 		return nil
 	}
-	ba.noLiveFlows = "Live flows need access to the agents (pods/exec), which you do not have."
-	if _, err = ba.Snapshot(ctx, ba.DefaultNamespace); apierrors.IsForbidden(err) {
-		return fmt.Errorf("you may neither query the agents nor read namespace %s, so select your namespace with -n: %w", ba.DefaultNamespace, err)
+	b.noLiveFlows = "Live flows need access to the agents (pods/exec), which you do not have."
+	if _, err = b.Snapshot(ctx, b.DefaultNamespace); apierrors.IsForbidden(err) {
+		return fmt.Errorf("you may neither query the agents nor read namespace %s, so select your namespace with -n: %w", b.DefaultNamespace, err)
 	}
 	return err
 }
 
 // mayExecInAgents reports whether the user may exec into the agents. It returns true if the access review fails,
 // because each query then reports its own error.
-func (ba *Backend) mayExecInAgents(ctx context.Context) bool {
-	review, err := ba.API.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
+func (b *Backend) mayExecInAgents(ctx context.Context) bool {
+	review, err := b.API.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
 		Spec: authorizationv1.SelfSubjectAccessReviewSpec{
-			ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: ba.Namespace, Verb: "create", Resource: "pods", Subresource: "exec"},
+			ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: b.Namespace, Verb: "create", Resource: "pods", Subresource: "exec"},
 		},
 	}, metav1.CreateOptions{})
 	return err != nil || review.Status.Allowed

@@ -24,7 +24,7 @@ import (
 )
 
 // Backend supplies the web UI with data from a real cluster. It implements ui.Cluster, ui.NodeReporter,
-// ui.HistoryReader and ui.Rehearser (dry runs and suggestions).
+// ui.HistoryReader and ui.DryRunner (dry runs and suggestions).
 type Backend struct {
 	*cluster.Client
 	Name             string
@@ -39,35 +39,35 @@ type Backend struct {
 }
 
 // Inventory lists pods and policies, or those of DefaultNamespace if the user may not list all.
-func (ba *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
-	snapshot, err := ba.Snapshot(ctx, ba.DefaultNamespace)
+func (b *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
+	snapshot, err := b.Snapshot(ctx, b.DefaultNamespace)
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	world, err := whycmd.BuildModel(snapshot)
+	model, err := whycmd.BuildModel(snapshot)
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	out := buildInventory(ba.Name, world)
-	out.DefaultNamespace = ba.DefaultNamespace
-	out.Unchecked, out.NoLiveFlows = snapshot.Unchecked, ba.noLiveFlows
-	if ba.SelectNamespace || ba.noLiveFlows != "" {
-		out.Namespace = ba.DefaultNamespace
+	out := buildInventory(b.Name, model)
+	out.DefaultNamespace = b.DefaultNamespace
+	out.Unchecked, out.NoLiveFlows = snapshot.Unchecked, b.noLiveFlows
+	if b.SelectNamespace || b.noLiveFlows != "" {
+		out.Namespace = b.DefaultNamespace
 	}
-	if !ba.IncludeTests {
+	if !b.IncludeTests {
 		out.HiddenWhenEmpty = flows.TestNamespaces
 	}
 	return out, nil
 }
 
-func buildInventory(name string, world why.World) ui.Inventory {
-	out := ui.Inventory{Cluster: name, Pods: []ui.Pod{}, Policies: describePolicies(world.Cluster)}
-	for _, n := range world.Cluster.Namespaces {
+func buildInventory(name string, model why.Snapshot) ui.Inventory {
+	out := ui.Inventory{Cluster: name, Pods: []ui.Pod{}, Policies: describePolicies(model.Cluster)}
+	for _, n := range model.Cluster.Namespaces {
 		out.Namespaces = append(out.Namespaces, n.Name)
 	}
-	for _, p := range world.Pods {
+	for _, p := range model.Pods {
 		pod := ui.Pod{
-			Namespace: p.Namespace, Name: p.Name, Workload: flow.Workload(p.Name, p.Labels), Node: p.Node, Trouble: p.Trouble, Ready: p.Ready,
+			Namespace: p.Namespace, Name: p.Name, Workload: flow.InferWorkload(p.Name, p.Labels), Node: p.Node, UnreachableReason: p.UnreachableReason, Ready: p.Ready,
 		}
 		if stored := history.WorkloadName(p.Name, pod.Workload); stored != pod.Workload {
 			pod.HistoryWorkload = stored
@@ -83,8 +83,8 @@ func buildInventory(name string, world why.World) ui.Inventory {
 }
 
 // Mesh returns the status reports of all agents, and the problems found in them.
-func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
-	nodes, err := ba.reports.get(ctx, func() ([]cluster.NodeStatus, error) { return ba.Reports(ctx, cluster.Automatic) })
+func (b *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
+	nodes, err := b.reports.get(ctx, func() ([]cluster.NodeStatus, error) { return b.Reports(ctx, cluster.Automatic) })
 	if apierrors.IsForbidden(err) {
 		return ui.Mesh{Unavailable: fmt.Sprintf("you may not read the agents' status (%v).", err)}, nil
 	}
@@ -94,7 +94,7 @@ func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 	out := ui.Mesh{Nodes: []ui.Node{}}
 	for _, p := range status.New(nodes).Problems {
 		out.Problems = append(out.Problems, ui.Problem(p))
-		out.Trouble = append(out.Trouble, fmt.Sprintf("%s: %s", output.Abbreviate(p.Nodes), p))
+		out.ProblemTexts = append(out.ProblemTexts, fmt.Sprintf("%s: %s", output.Abbreviate(p.Nodes), p))
 	}
 	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, ui.Node{Node: n.Node, Error: n.Error, Report: n.Report})
@@ -103,8 +103,8 @@ func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 }
 
 // NodeReport returns one node's full status report, like `kith status --node NODE`.
-func (ba *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) {
-	nodes, err := ba.Reports(ctx, cluster.Full, node)
+func (b *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) {
+	nodes, err := b.Reports(ctx, cluster.Full, node)
 	if err != nil {
 		return ui.Node{}, err
 	}
@@ -115,31 +115,31 @@ func (ba *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error)
 const maxDeniedRecords = 1000
 
 // Denied returns the flows that a policy has denied since midnight, like `kith flows --denied --policy NAME`.
-func (ba *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
-	if ba.noLiveFlows != "" {
-		return ui.Denials{Unavailable: "Unknown: the history does not record which policy denied a connection. " + ba.noLiveFlows}, nil
+func (b *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
+	if b.noLiveFlows != "" {
+		return ui.Denials{Unavailable: "Unknown: the history does not record which policy denied a connection. " + b.noLiveFlows}, nil
 	}
 	now := time.Now()
 	q := flow.Query{
 		Since: time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location()), Last: maxDeniedRecords,
 		Filter: flow.Filter{Verdict: flow.Denied, Policy: policy},
 	}
-	agents, err := ba.Agents(ctx)
+	agents, err := b.Agents(ctx)
 	if err != nil {
 		return ui.Denials{}, err
 	}
-	all, failed := ba.AllRecords(ctx, agents, q)
-	out := ui.Denials{Records: []flow.Record{}, Silent: []string{}}
+	all, failed := b.AllRecords(ctx, agents, q)
+	out := ui.Denials{Records: []flow.Record{}, NodeErrors: []string{}}
 	for _, r := range all {
 		// A policy name without a namespace (a ClusterNetworkPolicy) also matches NetworkPolicies of that name in the
 		// agents' filter, so check for the exact name.
-		if r.Why != nil && (r.Policy == policy || slices.Contains(r.IsolatedBy, policy)) {
+		if r.Decision != nil && (r.Policy == policy || slices.Contains(r.IsolatedBy, policy)) {
 			out.Records = append(out.Records, r)
 		}
 	}
 	for i, err := range failed {
 		if err != nil {
-			out.Silent = append(out.Silent, fmt.Sprintf("%s is not responding: %v", agents[i].Node, err))
+			out.NodeErrors = append(out.NodeErrors, fmt.Sprintf("%s is not responding: %v", agents[i].Node, err))
 		}
 	}
 	return out, nil
@@ -156,28 +156,28 @@ const (
 
 // Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes. It
 // also reports the open connections, because a pooled connection may be older than every record.
-func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
-	if ba.noLiveFlows != "" {
+func (b *Backend) Follow(ctx context.Context, onRecord func(flow.Record), warn func(string)) error {
+	if b.noLiveFlows != "" {
 		<-ctx.Done()
 		return nil
 	}
 	var mu sync.Mutex
-	takeOne := func(r flow.Record) {
+	onRecordLocked := func(r flow.Record) {
 		mu.Lock()
 		defer mu.Unlock()
-		take(r)
+		onRecord(r)
 	}
 	var poller sync.WaitGroup
 	defer poller.Wait()
-	poller.Go(func() { ba.pollOpenConnections(ctx, takeOne) })
+	poller.Go(func() { b.pollOpenConnections(ctx, onRecordLocked) })
 	q := flow.Query{Follow: true, Last: initialRecords}
 	follower := cluster.Follower{Warn: warn, OnRecord: func(r flow.Record) error {
 		q.Last, q.Since = 0, r.Time.Add(1)
-		takeOne(r)
+		onRecordLocked(r)
 		return nil
 	}}
 	for before := ""; ctx.Err() == nil; {
-		agents, err := ba.Agents(ctx)
+		agents, err := b.Agents(ctx)
 		if err != nil {
 			if text := err.Error(); text != before && ctx.Err() == nil {
 				warn(text)
@@ -190,9 +190,9 @@ func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func
 		round, end := context.WithCancel(ctx)
 		go func() {
 			defer end()
-			ba.awaitNodeChange(round, agents)
+			b.awaitNodeChange(round, agents)
 		}()
-		_ = ba.Client.Follow(round, agents, q, follower) // the OnRecord callback never fails
+		_ = b.Client.Follow(round, agents, q, follower) // the OnRecord callback never fails
 		end()
 	}
 	return nil
@@ -200,24 +200,24 @@ func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func
 
 // pollOpenConnections passes one record for each pair of workloads, port and direction with an open connection to take,
 // until ctx is done. It ignores errors, because the flow streams report the agents that do not respond.
-func (ba *Backend) pollOpenConnections(ctx context.Context, take func(flow.Record)) {
+func (b *Backend) pollOpenConnections(ctx context.Context, onRecord func(flow.Record)) {
 	for running := true; running; running = task.Sleep(ctx, openPollInterval) {
-		traffic, _ := cluster.FlowSource{Only: cluster.FromAgents, SinceTime: time.Now()}.Read(ctx, ba.Client)
+		traffic, _ := cluster.FlowSource{Only: cluster.FromAgents, SinceTime: time.Now()}.Read(ctx, b.Client)
 		seen := map[string]bool{}
 		for _, r := range traffic.Records {
-			key := fmt.Sprintln(output.EndpointName(r.Source), output.EndpointName(r.Destination), r.Destination.Port, r.End)
+			key := fmt.Sprintln(output.EndpointName(r.Source), output.EndpointName(r.Destination), r.Destination.Port, r.Direction)
 			if r.Open && r.Protocol != "UDP" && !seen[key] {
 				seen[key] = true
-				take(r)
+				onRecord(r)
 			}
 		}
 	}
 }
 
 // awaitNodeChange returns when the set of nodes differs from the nodes in current, or when ctx is done.
-func (ba *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
+func (b *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
 	for task.Sleep(ctx, nodePollInterval) {
-		now, err := ba.Agents(ctx)
+		now, err := b.Agents(ctx)
 		if err == nil && !slices.EqualFunc(now, current, func(a, b cluster.Agent) bool { return a.Node == b.Node }) {
 			return
 		}

@@ -16,24 +16,24 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Rehearse evaluates the policies in manifests against the recorded flows, like `kith policy dry-run -f -`.
-func (ba *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal, error) {
+// DryRun evaluates the policies in manifests against the recorded flows, like `kith policy dry-run -f -`.
+func (b *Backend) DryRun(ctx context.Context, manifests string) (ui.DryRunResult, error) {
 	source := manifest.Source{
-		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: ba.DefaultNamespace, PodCIDRs: ba.PodCIDRs,
+		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: b.DefaultNamespace, PodCIDRs: b.PodCIDRs,
 	}
-	r, err := diffcmd.DryRun(ctx, ba.Client, diffcmd.Proposal{Apply: source}, cluster.FlowSource{})
+	r, err := diffcmd.DryRun(ctx, b.Client, diffcmd.PolicyChange{Apply: source}, cluster.FlowSource{})
 	if err != nil {
-		return ui.Rehearsal{}, err
+		return ui.DryRunResult{}, err
 	}
 	return describeDryRun(r), nil
 }
 
 // Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. It returns them
 // as YAML, preceded by explanatory notes as YAML comments.
-func (ba *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
-	q := suggest.Question{Directions: []policy.Direction{policy.Ingress}, Targets: make([]suggest.Target, 1)}
+func (b *Backend) Suggest(ctx context.Context, workload string, end flow.Direction) (string, error) {
+	q := suggest.Request{Directions: []policy.Direction{policy.Ingress}, Targets: make([]suggest.Target, 1)}
 	q.Targets[0].Namespace, q.Targets[0].Workload, _ = strings.Cut(workload, "/")
-	in, err := suggestcmd.ReadCluster(ctx, ba.Client, cluster.FlowSource{Namespaces: []string{q.Targets[0].Namespace}})
+	in, err := suggestcmd.ReadCluster(ctx, b.Client, cluster.FlowSource{Namespaces: []string{q.Targets[0].Namespace}})
 	if err == nil {
 		err = in.CheckAgents()
 	}
@@ -48,39 +48,39 @@ func (ba *Backend) Suggest(ctx context.Context, workload string, end flow.End) (
 		return "", err
 	}
 	var out strings.Builder
-	in.Explain(&out, "# ", result)
+	in.PrintSummary(&out, "# ", result)
 	return out.String() + string(text), nil
 }
 
-func describeDryRun(r diffcmd.Report) ui.Rehearsal {
-	out := ui.Rehearsal{Says: r.Summary(), Parts: []ui.Part{}, Notes: r.Notes}
+func describeDryRun(r diffcmd.DryRunReport) ui.DryRunResult {
+	out := ui.DryRunResult{Summary: r.Summary(), Sections: []ui.Section{}, Notes: r.Notes}
 	add := func(title string, lines []ui.Line) {
 		if len(lines) > 0 {
-			out.Parts = append(out.Parts, ui.Part{Title: title, Lines: lines})
+			out.Sections = append(out.Sections, ui.Section{Title: title, Lines: lines})
 		}
 	}
-	add("Would be denied", describeConnections(why.Stops, r.Denied))
+	add("Would be denied", describeConnections(why.Blocked, r.Denied))
 	add("Would be allowed", describeConnections(why.Passes, r.Allowed))
 	add("Effect unknown", describeConnections(why.Unclear, r.Unknown))
 	var warnings, unused, changes []ui.Line
 	for _, w := range r.Warnings {
-		warnings = append(warnings, ui.Line{Verdict: why.Unclear, Says: w.Object.String() + " " + w.Message, Below: []string{w.Advice}})
+		warnings = append(warnings, ui.Line{Verdict: why.Unclear, Text: w.Object.String() + " " + w.Message, Details: []string{w.Advice}})
 	}
 	add("Warnings", warnings)
 	for _, rule := range r.UnusedRules {
-		unused = append(unused, ui.Line{Verdict: why.Unclear, Says: rule.String()})
+		unused = append(unused, ui.Line{Verdict: why.Unclear, Text: rule.String()})
 	}
 	add("Rules that no recorded connection used", unused)
 	for _, c := range r.Changes {
-		line := ui.Line{Verdict: why.Stops, Says: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}
+		line := ui.Line{Verdict: why.Blocked, Text: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}
 		if c.Sign() == "+" {
 			line.Verdict = why.Passes
 		}
 		if used := c.Usage(); used != "" {
-			line.Says += " (" + used + ")"
+			line.Text += " (" + used + ")"
 		}
 		for _, cause := range c.Causes {
-			line.Below = append(line.Below, cause.String())
+			line.Details = append(line.Details, cause.String())
 		}
 		changes = append(changes, line)
 	}
@@ -88,7 +88,7 @@ func describeDryRun(r diffcmd.Report) ui.Rehearsal {
 		// A change with recorded traffic stays in the list, because it may cover more pods and ports than the records.
 		hasUnrecordedChange := slices.ContainsFunc(r.Changes, func(c diffcmd.Change) bool { return c.Count == nil || *c.Count == 0 })
 		repeatsResults := len(r.Denied)+len(r.Allowed) > 0 && !hasUnrecordedChange
-		out.Parts = append(out.Parts, ui.Part{
+		out.Sections = append(out.Sections, ui.Section{
 			Title: "All changes, including those without recorded traffic", Lines: changes, Collapsed: repeatsResults,
 		})
 	}
@@ -98,7 +98,7 @@ func describeDryRun(r diffcmd.Report) ui.Rehearsal {
 
 func describeConnections(v why.Verdict, all []diffcmd.Connection) (lines []ui.Line) {
 	for _, c := range all {
-		lines = append(lines, ui.Line{Verdict: v, Says: c.String(), Below: c.Details()})
+		lines = append(lines, ui.Line{Verdict: v, Text: c.String(), Details: c.Details()})
 	}
 	return lines
 }

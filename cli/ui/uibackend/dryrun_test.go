@@ -13,17 +13,17 @@ func TestDryRunCollapsesChangesOnlyIfAllHaveRecordedResults(t *testing.T) {
 	changes, recorded := []diffcmd.Change{used}, []diffcmd.Connection{{}}
 	for _, tt := range []struct {
 		name   string
-		report diffcmd.Report
+		report diffcmd.DryRunReport
 		want   []bool
 	}{
-		{"denied", diffcmd.Report{Changes: changes, Denied: recorded}, []bool{false, true}},
-		{"allowed", diffcmd.Report{Changes: changes, Allowed: recorded}, []bool{false, true}},
-		{"no recorded results", diffcmd.Report{Changes: changes}, []bool{false}},
-		{"one change without traffic", diffcmd.Report{Changes: []diffcmd.Change{used, unused}, Allowed: recorded}, []bool{false, false}},
-		{"one change without a count", diffcmd.Report{Changes: []diffcmd.Change{used, {}}, Allowed: recorded}, []bool{false, false}},
+		{"denied", diffcmd.DryRunReport{Changes: changes, Denied: recorded}, []bool{false, true}},
+		{"allowed", diffcmd.DryRunReport{Changes: changes, Allowed: recorded}, []bool{false, true}},
+		{"no recorded results", diffcmd.DryRunReport{Changes: changes}, []bool{false}},
+		{"one change without traffic", diffcmd.DryRunReport{Changes: []diffcmd.Change{used, unused}, Allowed: recorded}, []bool{false, false}},
+		{"one change without a count", diffcmd.DryRunReport{Changes: []diffcmd.Change{used, {}}, Allowed: recorded}, []bool{false, false}},
 	} {
 		var got []bool
-		for _, part := range describeDryRun(tt.report).Parts {
+		for _, part := range describeDryRun(tt.report).Sections {
 			got = append(got, part.Collapsed)
 		}
 		if !slices.Equal(got, tt.want) {

@@ -17,11 +17,11 @@ import (
 )
 
 // History returns a namespace's traffic history, or the reason why the user has none to read.
-func (ba *Backend) History(ctx context.Context, namespace string) (ui.History, error) {
+func (b *Backend) History(ctx context.Context, namespace string) (ui.History, error) {
 	if len(validation.IsDNS1123Label(namespace)) > 0 {
 		return ui.History{}, fmt.Errorf("%q is not the name of a namespace", namespace)
 	}
-	traffic, err := ba.ReadHistory(ctx, cluster.HistoryQuery{Namespaces: []string{namespace}})
+	traffic, err := b.ReadHistory(ctx, cluster.HistoryQuery{Namespaces: []string{namespace}})
 	switch {
 	case apierrors.IsForbidden(err):
 		return ui.History{Unavailable: err.Error() + "."}, nil
@@ -42,7 +42,7 @@ func describeHistory(traffic cluster.Traffic) ui.History {
 	}
 	for _, r := range traffic.Records {
 		out.Entries = append(out.Entries, ui.HistoryEntry{
-			FirstSeen: r.Summary.First, Time: r.Time, End: r.End, Verdict: r.Verdict, Protocol: r.Protocol, Audit: r.Audit, Scan: r.Summary.Scan,
+			FirstSeen: r.Summary.First, Time: r.Time, End: r.Direction, Verdict: r.Verdict, Protocol: r.Protocol, Audit: r.Audit, Scan: r.Summary.Scan,
 			Source: describeHistoryPeer(r.Source), Destination: describeHistoryPeer(r.Destination), ServiceName: r.ServiceName,
 		})
 	}
@@ -50,11 +50,11 @@ func describeHistory(traffic cluster.Traffic) ui.History {
 	return out
 }
 
-func describeHistoryPeer(p flow.Party) ui.HistoryPeer {
+func describeHistoryPeer(p flow.Endpoint) ui.HistoryPeer {
 	out := ui.HistoryPeer{Port: p.Port, APIServer: p.APIServer, Domain: p.Domain}
-	if p.Who != nil && p.Namespace != "" {
+	if p.Owner != nil && p.Namespace != "" {
 		out.Namespace, out.Workload = p.Namespace, p.Workload
-		if !strings.Contains(p.Workload, history.Many) {
+		if !strings.Contains(p.Workload, history.Wildcard) {
 			out.Target = p.Namespace + "/" + p.Workload
 		}
 		return out
@@ -68,9 +68,9 @@ func describeHistoryPeer(p flow.Party) ui.HistoryPeer {
 	}
 	switch {
 	case p.APIServer || p.Domain != "":
-	case p.Who != nil && p.Node == history.Many:
+	case p.Owner != nil && p.Node == history.Wildcard:
 		out.Node = "(several)"
-	case p.Who != nil:
+	case p.Owner != nil:
 		out.Node, out.Target = p.Node, "node/"+p.Node
 	default:
 		out.Summary, out.Unidentified = p.Summary.Name, p.Summary.Unidentified
@@ -85,7 +85,7 @@ func markSuperseded(entries []ui.HistoryEntry) {
 	type connection struct {
 		client, server ui.HistoryPeer
 		protocol       string
-		direction      flow.End
+		direction      flow.Direction
 	}
 	keyOf := func(e ui.HistoryEntry) connection {
 		e.Source.Target, e.Destination.Target = "", ""

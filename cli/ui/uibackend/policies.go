@@ -39,7 +39,7 @@ func describePolicies(c policy.Cluster) []ui.Policy {
 // describeRules returns a sentence for each rule of p in direction d, in order. It returns nil if p does not apply to
 // that direction.
 func describeRules(p policy.Policy, d policy.Direction) []string {
-	rules := p.In(d)
+	rules := p.RulesFor(d)
 	if rules == nil {
 		return nil
 	}

@@ -10,42 +10,42 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Why traces a connection and, if it is blocked, suggests policies that would allow it, like `kith why --suggest`.
-func (ba *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
-	q, err := whycmd.Parse(from, to, ba.DefaultNamespace)
+// Trace traces a connection and, if it is blocked, suggests policies that would allow it, like `kith why --suggest`.
+func (b *Backend) Trace(ctx context.Context, from, to string) (ui.Trace, error) {
+	q, err := whycmd.Parse(from, to, b.DefaultNamespace)
 	if err != nil {
-		return ui.Way{}, err
+		return ui.Trace{}, err
 	}
-	r, err := whycmd.Run(ctx, ba.Client, q)
+	r, err := whycmd.Run(ctx, b.Client, q)
 	if err != nil {
-		return ui.Way{}, err
+		return ui.Trace{}, err
 	}
 	out := describeTrace(r.Result)
-	if r.Verdict != why.Stops && !r.FamiliesDiffer() {
+	if r.Verdict != why.Blocked && !r.FamiliesDiffer() {
 		return out, nil
 	}
 	if err := r.Suggest(); err != nil {
 		out.Notes = append(out.Notes, fmt.Sprintf("nothing to suggest: %v", err))
 	}
-	out.Suggested, err = suggestcmd.YAML(r.Suggested)
+	out.Suggested, err = suggestcmd.RenderNetworkPolicies(r.Suggested)
 	return out, err
 }
 
-func describeTrace(r why.Result) ui.Way {
-	out := ui.Way{From: r.From, To: r.To, Verdict: r.Verdict, Says: whycmd.Outcome(r), Stations: []ui.Station{}, Notes: whycmd.FamilyNotes(r)}
-	if r.Others != "" {
-		out.Notes = append(out.Notes, "This is "+r.Others+".")
+func describeTrace(r why.Result) ui.Trace {
+	out := ui.Trace{From: r.From, To: r.To, Verdict: r.Verdict, Summary: whycmd.Outcome(r), Hops: []ui.Hop{}, Notes: whycmd.FamilyNotes(r)}
+	if r.OtherPaths != "" {
+		out.Notes = append(out.Notes, "This is "+r.OtherPaths+".")
 	}
 	for _, text := range r.Unchecked {
 		out.Notes = append(out.Notes, "Not checked: "+text+".")
 	}
-	for _, record := range r.Seen {
-		out.Seen = append(out.Seen, record.String())
+	for _, record := range r.RecentFlows {
+		out.RecentRecords = append(out.RecentRecords, record.String())
 	}
-	for _, s := range r.Stations {
-		out.Stations = append(out.Stations, ui.Station{Kind: s.Kind, Line: ui.Line{Verdict: s.Verdict, Says: whycmd.Summary(s), Below: whycmd.Details(s)}})
-		if s.Kernel != nil && s.Kernel.Differs {
-			out.Notes = append(out.Notes, whycmd.MismatchWarning(s))
+	for _, hop := range r.Hops {
+		out.Hops = append(out.Hops, ui.Hop{Kind: hop.Kind, Line: ui.Line{Verdict: hop.Verdict, Text: whycmd.Summary(hop), Details: whycmd.Details(hop)}})
+		if hop.Kernel != nil && hop.Kernel.Differs {
+			out.Notes = append(out.Notes, whycmd.MismatchWarning(hop))
 		}
 	}
 	return out

@@ -86,7 +86,7 @@ func connectRawSCTP(address string, timeout time.Duration) error {
 		return err
 	}
 	defer conn.Close()
-	if !sctp.Ask(conn, uint16(20000+os.Getpid()%20000), to.Port(), time.Now().Add(timeout)) {
+	if !sctp.Connect(conn, uint16(20000+os.Getpid()%20000), to.Port(), time.Now().Add(timeout)) {
 		return errors.New("TIMEOUT")
 	}
 	return nil

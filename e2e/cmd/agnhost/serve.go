@@ -111,5 +111,5 @@ func replyToSCTPInits(network string, port uint16) error {
 	if err != nil {
 		return err
 	}
-	return sctp.Answer(conn, port)
+	return sctp.Serve(conn, port)
 }

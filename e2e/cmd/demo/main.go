@@ -50,7 +50,7 @@ func run(ctx context.Context) error {
 		}
 		return runWithCapture(ctx, c, builder, func() error { return nil })
 	}
-	set, archive, err := builder.QuickDemo(ctx)
+	set, archive, err := builder.DemoSet(ctx)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func run(ctx context.Context) error {
 	}
 	spec := cluster.Spec{Name: "lab", Nodes: nodes, CNI: cluster.Kith, Stack: cluster.IPv4}
 	if !keepCluster() {
-		spec.Owner = cluster.Self()
+		spec.Owner = cluster.CurrentProcess()
 	}
 	fmt.Fprintf(out, "\nStarting a cluster of %d nodes without a CNI plugin, then applying deploy/kith.yaml with encryptNodes: true\n", spec.Nodes)
 	c, err := cluster.Up(ctx, dir, spec, set, out)
@@ -97,7 +97,7 @@ func runWithCapture(ctx context.Context, c *cluster.Cluster, builder *artifacts.
 func runDemo(ctx context.Context, c *cluster.Cluster, out io.Writer) (mismatches int, err error) {
 	d := demo.Demo{Cluster: c, Out: out}
 	if _, err := unix.IoctlGetTermios(int(os.Stdout.Fd()), unix.TCGETS); err == nil && os.Getenv("NO_COLOR") == "" {
-		d.Paint = demo.Terminal()
+		d.Colors = demo.ANSIColors()
 	}
 	return d.Run(ctx)
 }
@@ -107,7 +107,7 @@ func finishCluster(c *cluster.Cluster, kith string) error {
 	if !keepCluster() {
 		return c.Down()
 	}
-	export, err := c.Export(kith)
+	export, err := c.ShellExports(kith)
 	fmt.Printf("\nThe cluster is running:\n  %s\nRemove it with: make cluster-down\n", export)
 	return err
 }

@@ -17,9 +17,9 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	build := (*artifacts.Builder).Kith
+	build := (*artifacts.Builder).BuildKithImage
 	if *index {
-		build = (*artifacts.Builder).KithIndex
+		build = (*artifacts.Builder).BuildKithIndex
 	}
 	if err := run(ctx, build); err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)

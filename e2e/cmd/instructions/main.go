@@ -24,8 +24,8 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	if len(os.Args) == 3 && os.Args[1] == scale.InsideCommand {
-		return instructions.Inside(ctx, os.Args[2], os.Stdout)
+	if len(os.Args) == 3 && os.Args[1] == scale.ChildCommand {
+		return instructions.ChildMain(ctx, os.Args[2], os.Stdout)
 	}
 	var o instructions.Options
 	flag.StringVar(&o.Kernel, "kernel", "6.12", "the guest's `version` of Linux")

@@ -71,20 +71,20 @@ func createCluster(ctx context.Context, builder *artifacts.Builder, r upOptions)
 		return err
 	}
 	if r.cni == "kith" {
-		image, err := builder.Kith(ctx)
+		image, err := builder.BuildKithImage(ctx)
 		if err != nil {
 			return err
 		}
-		builder.Say("installing Kith")
+		builder.Logf("installing Kith")
 		if err := cluster.Install(ctx, image, filepath.Join(r.root, "build", "kith.yaml")); err != nil {
 			return err
 		}
 	}
 	if cluster.Kubeconfig() == "" {
-		builder.Say("the cluster is up, and kubectl's current context is kind-%s; delete it with make kind-down", r.name)
+		builder.Logf("the cluster is up, and kubectl's current context is kind-%s; delete it with make kind-down", r.name)
 		return nil
 	}
-	builder.Say("the cluster is up")
+	builder.Logf("the cluster is up")
 	for _, variable := range cluster.Environment() {
 		name, value, _ := strings.Cut(variable, "=")
 		fmt.Printf("export %s='%s'\n", name, strings.ReplaceAll(value, "'", `'\''`))

@@ -21,10 +21,10 @@ func (l labCLI) clusterSet(ctx context.Context) (artifacts.Set, error) {
 		return artifacts.Set{}, err
 	}
 	if l.programs == demoPrograms {
-		set, _, err := l.builder.QuickDemo(ctx)
+		set, _, err := l.builder.DemoSet(ctx)
 		return set, err
 	}
-	return l.builder.ClusterVariant(ctx, artifacts.Tests, l.spec.Variant)
+	return l.builder.VariantSet(ctx, artifacts.Tests, l.spec.Variant)
 }
 
 // validatePrograms refuses a cluster that the selected programs cannot run.

@@ -28,14 +28,14 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	if len(os.Args) == 3 && os.Args[1] == scale.InsideCommand {
-		return meshscale.Inside(ctx, os.Args[2], os.Stdout)
+	if len(os.Args) == 3 && os.Args[1] == scale.ChildCommand {
+		return meshscale.ChildMain(ctx, os.Args[2], os.Stdout)
 	}
 	var o meshscale.Options
 	sizes := flag.String("nodes", "", "comma-separated mesh sizes; 50 real nodes saturate two cores (default 6,12,25, or 50,250 with -simulate)")
 	flag.BoolVar(&o.Simulate, "simulate", false, "measure one real agent among simulated peers, in an old cluster; the phases are idle, join and pods")
 	flag.StringVar(&o.Compare, "compare", "", "a `commit` to measure after the checkout, such as a release")
-	flag.DurationVar(&o.Limit, "timeout", 15*time.Minute, "time limit for each size")
+	flag.DurationVar(&o.Timeout, "timeout", 15*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
 	flag.StringVar(&o.Phases, "phases", "", "regular expression that selects what follows the cold start: join, idle, rotation, partition")

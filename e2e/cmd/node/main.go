@@ -24,9 +24,9 @@ func run(args []string) error {
 	}
 	switch args[0] {
 	case "boot":
-		return node.Boot(context.Background(), args[1:])
+		return node.ImportImagesAndExec(context.Background(), args[1:])
 	case "outside":
-		return node.Outside(args[1])
+		return node.ServeExternalHost(args[1])
 	}
 	config, err := node.Load(args[1])
 	if err != nil {

@@ -30,7 +30,7 @@ func (r release) build(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(r.dir), os.MkdirAll(r.dir, 0o755)); err != nil {
 		return err
 	}
-	if err := r.VersionedIndex(ctx, r.imageArchivePath(), r.repository(), r.version); err != nil {
+	if err := r.BuildReleaseIndex(ctx, r.imageArchivePath(), r.repository(), r.version); err != nil {
 		return err
 	}
 	scratch, digest, err := r.extractImage(ctx)
@@ -51,7 +51,7 @@ func (r release) build(ctx context.Context) error {
 	if err := r.buildCLI(ctx, image); err != nil {
 		return err
 	}
-	r.Say("wrote release %s to %s", r.version, r.dir)
+	r.Logf("wrote release %s to %s", r.version, r.dir)
 	return nil
 }
 
@@ -170,9 +170,9 @@ func (r release) publish(ctx context.Context) error {
 		return err
 	}
 	image := r.repository() + ":" + r.version + "@" + digest
-	r.Say("pushed %s and oci://%s/charts/kith:%s", image, r.registry, r.version[1:])
+	r.Logf("pushed %s and oci://%s/charts/kith:%s", image, r.registry, r.version[1:])
 	if built[1] != r.repository() {
-		r.Say("the artifacts name %s: install with --image %s, or with the Helm value image.repository=%s", built[1], image, r.repository())
+		r.Logf("the artifacts name %s: install with --image %s, or with the Helm value image.repository=%s", built[1], image, r.repository())
 	}
 	return nil
 }

@@ -26,8 +26,8 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	if len(os.Args) == 3 && os.Args[1] == scale.InsideCommand {
-		return scale.Inside(ctx, os.Args[2], os.Stdout)
+	if len(os.Args) == 3 && os.Args[1] == scale.ChildCommand {
+		return scale.ChildMain(ctx, os.Args[2], os.Stdout)
 	}
 	var o scale.Options
 	sizes := flag.String("nodes", "100,1000", "comma-separated cluster sizes")
@@ -37,7 +37,7 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.Rounds, "rounds", 3, "maximum repetitions of each measurement")
 	flag.DurationVar(&o.RepeatFor, "repeat-for", 15*time.Second, "time after which a measurement is not repeated again")
 	repeatUntil := flag.Duration("repeat-until", 5*time.Minute, "time into the whole run after which the remaining measurements run once")
-	flag.DurationVar(&o.Limit, "timeout", 10*time.Minute, "time limit for each size")
+	flag.DurationVar(&o.Timeout, "timeout", 10*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Phases, "phases", "", "regular expression that selects among: "+strings.Join(scale.PhaseNames(), ", "))
 	flag.StringVar(&o.Kubernetes, "kubernetes", "", "minor `release` of the API server, such as 1.32; older releases need micromamba")
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")

@@ -36,7 +36,7 @@ type peer struct {
 	log     *slog.Logger
 
 	claims    *engine.Claims
-	self      *engine.Self
+	self      *engine.LocalNode
 	members   *memberView
 	tunnel    *tunnel
 	prober    *probe.Prober
@@ -47,7 +47,7 @@ type peer struct {
 // open loads the peer's state, and opens its sockets and devices.
 func (p *peer) open() error {
 	c, name := p.cluster, p.node.Name
-	state := disk.Folder(filepath.Join(c.stateDir, name))
+	state := disk.Dir(filepath.Join(c.stateDir, name))
 	keys, errKeys := wireguard.LoadKeys(state.File(wireguard.KeyFile))
 	signer, err := state.LoadSigner()
 	if err := errors.Join(errKeys, err); err != nil {
@@ -55,23 +55,23 @@ func (p *peer) open() error {
 	}
 	p.claims = engine.NewClaims(p.log, c.config.Gossip.Port)
 	visible := append(slices.Clone(c.realNodes), name)
-	p.self = &engine.Self{
-		Log: p.log, Name: name, Port: c.config.WireGuard.Port, Interfaces: p, Claim: engine.NewOwnClaim(p.log, name, state, signer, keys.Prover),
+	p.self = &engine.LocalNode{
+		Log: p.log, Name: name, Port: c.config.WireGuard.Port, Interfaces: p, Claim: engine.NewOwnClaim(p.log, name, state, signer, keys.SignerFor),
 		Nodes: engine.NewNodes(c.nodes.newView(visible), nil, func() overlay.Bounds { return overlay.Bounds{} }, p.claims),
 	}
-	if err := p.self.Introduce(keys, p.ip); err != nil {
+	if err := p.self.UpdateClaim(keys, p.ip); err != nil {
 		return err
 	}
 	if err := p.startGossip(visible); err != nil {
 		return err
 	}
-	p.prober = probe.New(c.config.Probe.Port, path.Defaults())
+	p.prober = probe.New(c.config.Probe.Port, path.DefaultConfig())
 	if p.tunnel, err = p.openTunnel(keys); err != nil {
 		return err
 	}
 	p.lanes = engine.NewLanes(engine.LanesOptions{
-		Log: p.log, Self: preshared.Self{Name: name, UID: p.node.UID, Sign: signer.Sign, Willing: true}, Keys: keys, Claim: p.self.Claim,
-		Peers: p.tunnel, Messages: p.members, Secrets: state, Port: c.config.WireGuard.Port, Probes: p.prober.Paths, Detour: p.prober,
+		Log: p.log, Self: preshared.Self{Name: name, UID: p.node.UID, Sign: signer.Sign, Enabled: true}, Keys: keys, Claim: p.self.Claim,
+		Peers: p.tunnel, Messages: p.members, PresharedKeys: state, Port: c.config.WireGuard.Port, Probes: p.prober.Paths, LaneMessenger: p.prober,
 	})
 	return nil
 }
@@ -110,11 +110,11 @@ func (p *peer) startEngine(ctx context.Context) {
 	}
 	tracker := &engine.PathTracker{
 		Log: p.log, Mesh: func() overlay.Mesh { return e.State().Mesh }, Members: p.members.Members, Peers: p.tunnel, Prober: p.prober,
-		Rules: noRules{}, Changed: reconciled.Subscribe(), Carrier: func(netip.AddrPort) (int, int, error) { return underlayMTU, underlayMTU, nil },
+		Rules: noRules{}, Changed: reconciled.Subscribe(), UnderlayMTU: func(netip.AddrPort) (int, int, error) { return underlayMTU, underlayMTU, nil },
 	}
 	startTasks(ctx, p.members.update, p.lanes.Run, p.prober.Run, p.tunnel.Run, p.tunnel.inside(e.Run), p.tunnel.inside(tracker.Run),
 		func(ctx context.Context) error { return p.self.Publish(ctx, p) },
-		func(ctx context.Context) error { return p.self.Follow(ctx, p.ip, p.members, c.gossipKeys) })
+		func(ctx context.Context) error { return p.self.SyncGossip(ctx, p.ip, p.members, c.gossipKeys) })
 }
 
 // checkSettled returns nil if this peer sends with its current keys, has both preshared keys with the real node, and has
@@ -122,26 +122,26 @@ func (p *peer) startEngine(ctx context.Context) {
 func (p *peer) checkSettled(node string) error {
 	s := p.lanes.Status()
 	switch {
-	case s.Settled != s.Generation:
-		return fmt.Errorf("it has key generation %d, and has settled in %d", s.Generation, s.Settled)
+	case s.SettledGeneration != s.Generation:
+		return fmt.Errorf("it has key generation %d, and has settled in %d", s.Generation, s.SettledGeneration)
 	case s.Peers[node].Preshared != [claim.Lanes]engine.PresharedState{engine.PresharedAgreed, engine.PresharedAgreed}:
 		return fmt.Errorf("its preshared keys with %s are %q", node, s.Peers[node].Preshared)
-	case !slices.ContainsFunc(p.prober.Paths(), func(to path.Path) bool { return to.Node == node && !to.Responsive.IsZero() }):
+	case !slices.ContainsFunc(p.prober.Paths(), func(to path.Path) bool { return to.Node == node && !to.ResponsiveSince.IsZero() }):
 		return fmt.Errorf("%s has not responded to a probe", node)
 	}
 	return nil
 }
 
 // Verify implements gossip.Verifier. It accepts the other simulated peers without checking their signatures.
-func (p *peer) Verify(h claim.Heard) error {
+func (p *peer) Verify(h claim.GossipClaim) error {
 	if !p.cluster.isReal(h.Name) {
 		return nil
 	}
 	return p.claims.Verify(h)
 }
 
-// Conflict implements gossip.Verifier.
-func (p *peer) Conflict(name string) { p.claims.Conflict(name) }
+// ReportAddressConflict implements gossip.Verifier.
+func (p *peer) ReportAddressConflict(name string) { p.claims.ReportAddressConflict(name) }
 
 // Publish implements engine.Publisher without a watch of its own.
 func (p *peer) Publish(ctx context.Context, next overlay.Publication) error {
@@ -157,14 +157,18 @@ func (p *peer) Publish(ctx context.Context, next overlay.Publication) error {
 }
 
 // Addresses implements engine.Interfaces.
-func (p *peer) Addresses() ([]overlay.Placed, error) { return []overlay.Placed{{Addr: p.ip}}, nil }
+func (p *peer) Addresses() ([]overlay.InterfaceAddr, error) {
+	return []overlay.InterfaceAddr{{Addr: p.ip}}, nil
+}
 
 // SourceTo implements engine.Interfaces.
 func (p *peer) SourceTo(netip.Addr) (netip.Addr, error) { return p.ip, nil }
 
-// noRules implements engine.Rules for a node without nftables.
+// noRules implements engine.PMTURules for a node without nftables.
 type noRules struct{}
 
-func (noRules) Proved(context.Context) []engine.Proof                          { return nil }
-func (noRules) SetProved([]engine.Proof)                                       {}
-func (noRules) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) { return nil, nil }
+func (noRules) ConfirmedMTUs(context.Context) []engine.ConfirmedMTU { return nil }
+func (noRules) SetConfirmedMTUs([]engine.ConfirmedMTU)              {}
+func (noRules) ICMPDropCounts([]engine.ConfirmedMTU) (map[engine.ConfirmedMTU]uint64, error) {
+	return nil, nil
+}

@@ -51,7 +51,7 @@ func (p *peer) openTunnel(keys *wireguard.Keyring) (_ *tunnel, err error) {
 			return err
 		}
 		t.Device, err = wireguard.Open(wireguard.Options{Names: t.names, Keys: keys, Mode: wireguard.Userspace})
-		return errors.Join(err, p.prober.UseLanes(t.names))
+		return errors.Join(err, p.prober.EnableLanes(t.names))
 	})
 	if err != nil {
 		return nil, err

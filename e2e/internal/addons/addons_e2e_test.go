@@ -70,7 +70,7 @@ func (s scenario) mustStep(name string, run func(*fixture.Cluster)) {
 	}
 }
 
-// follow runs one section of the guide. Unlike Terminal.Follow, it repeats no command, because a second trial would hide
+// follow runs one section of the guide. Unlike Terminal.RunPage, it repeats no command, because a second trial would hide
 // the denials of the first. The trial is shorter than the guide's.
 func (s scenario) follow(c *fixture.Cluster, section string) {
 	path := strings.Join([]string{filepath.Dir(c.CLI.Path), c.Set.Bin(), os.Getenv("PATH")}, ":")
@@ -110,7 +110,7 @@ func followGuide(c *fixture.Cluster, page fixture.Page) scenario {
 	if len(c.Members) > 1 { // a single node hides no client's IP, so its policy admits only the recorded private clients
 		s.clients = append(s.clients, newClient)
 	}
-	s.unwanted = slices.Concat(startStranger(c), startIsolatedPod(c))
+	s.unwanted = slices.Concat(startUnrecordedPod(c), startIsolatedPod(c))
 	s.mustStep("before any move", s.requireSettled)
 	return s
 }
@@ -119,7 +119,7 @@ func followGuide(c *fixture.Cluster, page fixture.Page) scenario {
 func (s scenario) stopAfterEachStep() {
 	c := s.cluster
 	c.MustKubectl("-n", "shop", "delete", "pod", "isolated")
-	s.unwanted = startStranger(c)
+	s.unwanted = startUnrecordedPod(c)
 	s.mustStep("stop after step 1", s.applyWithoutOutage("ingress.yaml"))
 	c.Step("renew a certificate after step 1", checkCertificateRenewal)
 
@@ -173,9 +173,9 @@ func (s scenario) runEvents() {
 		awaitAnnouncer(c, elected)
 	})
 	event("power-cycle the receiving node", func(c *fixture.Cluster) {
-		c.Must(c.Cut(elected)) // the node stays away until MetalLB has detected the failure
+		c.Must(c.Disconnect(elected)) // the node stays away until MetalLB has detected the failure
 		awaitAnnouncer(c, standby)
-		c.Must(c.Restart(elected))
+		c.Must(c.PowerCycle(elected))
 		c.AwaitKith("status --request-timeout=1m", 0)
 		awaitAnnouncer(c, elected)
 	})

@@ -49,7 +49,7 @@ func startCluster(t *testing.T, nodes int, settings ...string) *fixture.Cluster 
 
 func installAddons(c *fixture.Cluster, images []string) {
 	for _, archive := range images {
-		c.Must(c.Load(c.T.Context(), archive))
+		c.Must(c.LoadImageArchive(c.T.Context(), archive))
 	}
 	crds, err := c.Builder.MetalLBCRDs(c.T.Context())
 	c.Must(err)

@@ -27,8 +27,8 @@ func nodeExporterAddress(c *fixture.Cluster) string {
 	return c.Members[min(1, len(c.Members)-1)].Addresses[0].String() + ":9100"
 }
 
-// startStranger starts a pod in a namespace that was never recorded, and returns its unwanted connections.
-func startStranger(c *fixture.Cluster) (unwanted []connection) {
+// startUnrecordedPod starts a pod in a namespace that was never recorded, and returns its unwanted connections.
+func startUnrecordedPod(c *fixture.Cluster) (unwanted []connection) {
 	netns := startIdlePod(c, "default", "stranger")
 	for service, namespace := range map[string]string{
 		"traefik": "traefik", "web": "shop", "api": "shop", "prometheus-server": "monitoring",

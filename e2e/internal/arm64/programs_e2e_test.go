@@ -68,7 +68,7 @@ func TestARM64ProgramsWorkWithAMD64Node(t *testing.T) {
 	})
 	for _, ip := range c.Members[1].Addresses {
 		c.Await("the nodes connect", func() error {
-			_, err := c.ExecRun(c.NodeName(0), curl(ip)...)
+			_, err := c.ExecOutput(c.NodeName(0), curl(ip)...)
 			return err
 		})
 	}

@@ -61,7 +61,7 @@ func TestSavedRulesOutliveTheAgentButNotTheInstallation(t *testing.T) {
 	c.awaitSavedRules(node, "kith_firewall")
 
 	// The node has no systemd, so only kith-cni can load the rules.
-	c.Must(c.Restart(node))
+	c.Must(c.PowerCycle(node))
 	c.awaitCoverage("Covered")
 	c.checkNotReadyWithoutFirewall(node)
 
@@ -89,9 +89,9 @@ func (c testCluster) expectUnit(after string, want ...string) {
 func (c testCluster) checkNotReadyWithoutFirewall(node string) {
 	role := c.MustKubectl("get", "clusterrole/kith", "-o", "json")
 	c.Must(c.Apply(c.T.Context(), strings.ReplaceAll(role, `"nodefirewalls"`, `"others"`)))
-	c.Must(c.Restart(node))
+	c.Must(c.PowerCycle(node))
 	c.Await("the agent is not ready without its firewall", func() error {
-		out, err := c.ExecRun(node, "curl", "-s", "--noproxy", "*", "http://127.0.0.1:7949/readyz")
+		out, err := c.ExecOutput(node, "curl", "-s", "--noproxy", "*", "http://127.0.0.1:7949/readyz")
 		if !strings.Contains(out, "the node firewall is not loaded") || !strings.Contains(out, "forbidden") {
 			return fmt.Errorf("got %q (%v)", out, err)
 		}

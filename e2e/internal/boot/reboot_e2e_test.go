@@ -45,13 +45,13 @@ while true; do send pod %s; send node %s; read -t 0.1 <>/run/pause; done 2>/dev/
 %[1]s/var/kith-install /var/lib/kith-install none bind
 `
 
-	// answerCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
+	// responseCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
 	// The sets identify each unwanted answer, and their expiry tells when it arrived. An ICMP error is identified by the
 	// ports of the probe that it quotes.
 	//
 	// An ICMP redirect does not count, because it comes from no port. While Linux adds the first routing rule of a boot,
 	// it briefly routes the node's own IP like a neighbor's (fib_unmerge in net/ipv4/fib_frontend.c).
-	answerCounters = `table ip scan {
+	responseCounters = `table ip scan {
 	counter allowed {}
 	counter denied {}
 	set answers { typeof meta l4proto . th sport . th dport; flags dynamic; timeout 10h; }
@@ -100,7 +100,7 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 
 	firstBoot := run("cat /proc/sys/kernel/random/boot_id")
 	readable := c.readableMarkers(func() {
-		c.Must(c.LoseAPI())
+		c.Must(c.BlockAPIServer())
 		beforeExpiry := time.After(guardSeconds * time.Second)
 		run("(sleep 2; systemctl --no-block start reboot.target) &")
 		<-beforeExpiry
@@ -121,14 +121,14 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 	}
 	t.Logf("the first marker was readable at an uptime of %.0f s; the guard: %s", earliest, run("nft list table inet kith_boot | grep drop"))
 	c.Await("a denied port answers once the saved firewall has expired", func() error {
-		if c.answers("denied") == 0 {
+		if c.responseCount("denied") == 0 {
 			return errors.New("no answer")
 		}
 		return nil
 	})
 	t.Log(run("journalctl -b -o short-monotonic -u kith-boot-rules -u nftables -u network"))
 
-	c.Must(c.ReturnAPI())
+	c.Must(c.UnblockAPIServer())
 	c.awaitGuardDeleted(run)
 	c.awaitCoverage("GuardExpired")
 	if readable := c.readableMarkers(func() {
@@ -145,14 +145,14 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 // checkFirewallHeld checks that only the allowed port has ever answered, and that it still does.
 func (c testCluster) checkFirewallHeld(probes int64) {
 	c.T.Helper()
-	allowed, denied := c.answers("allowed"), c.answers("denied")
+	allowed, denied := c.responseCount("allowed"), c.responseCount("denied")
 	c.T.Logf("%d probes, %d answers from the allowed port, %d from denied ports", probes, allowed, denied)
 	if denied > 0 {
 		table, err := c.OutsideRun(c.T.Context(), "nft", "list table ip scan")
 		c.T.Errorf("want no answer from a denied port; the scanner's table at %s (%v):\n%s", time.Now().UTC().Format(time.TimeOnly), err, table)
 	}
 	c.Await("the allowed port answers without an agent", func() error {
-		if c.answers("allowed") == allowed {
+		if c.responseCount("allowed") == allowed {
 			return fmt.Errorf("no answer after the first %d", allowed)
 		}
 		return nil
@@ -245,7 +245,7 @@ func (c testCluster) awaitNewMarker(last *atomic.Pointer[string], exceptBoot str
 // startScan probes the worker from the external host until the test ends, and returns the number of probes.
 func (c testCluster) startScan() *atomic.Int64 {
 	ctx, target := c.T.Context(), c.Members[1].Addresses[0]
-	_, err := c.OutsideRun(ctx, "nft", fmt.Sprintf(answerCounters, target))
+	_, err := c.OutsideRun(ctx, "nft", fmt.Sprintf(responseCounters, target))
 	c.Must(err)
 	var probes atomic.Int64
 	var scanner sync.WaitGroup
@@ -279,7 +279,7 @@ func probe(to netip.AddrPort) {
 	time.Sleep(pause)
 }
 
-func (c testCluster) answers(counter string) int {
+func (c testCluster) responseCount(counter string) int {
 	out, err := c.OutsideRun(c.T.Context(), "nft", "list counter ip scan "+counter)
 	c.Must(err)
 	packets, err := strconv.Atoi(regexp.MustCompile(`packets (\d+)`).FindStringSubmatch(out)[1])

@@ -26,7 +26,7 @@ const kubeadmConfig = `{apiVersion: v1, kind: ConfigMap, metadata: {name: kubead
 // runs on it, with kernel WireGuard. -run can select any subtest alone.
 func TestNoPodPayloadIsReadableByDefault(t *testing.T) {
 	base := fixture.Start(t, cluster.Spec{Name: "clear", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
-	echo.On(base)
+	echo.NewCluster(base)
 	if hasGuest() {
 		base.InstallKithWithGuestWorker("")
 		if kind := readStatus(base).Nodes[1].Report.Device.Kind; kind != "kernel" {
@@ -113,8 +113,8 @@ func checkRebootWithLateKubeProxy(c testCluster) {
 
 	c.awaitReplies(podSender, booted)
 	c.awaitRequests(hostSender, booted)
-	if progress, err := c.readProgress(hostSender, booted); err != nil || progress.Answered[hostSender.paths[0].Name] > 0 {
-		c.T.Fatalf("got the replies %v (%v), want none without kube-proxy", progress.Answered, err)
+	if progress, err := c.readProgress(hostSender, booted); err != nil || progress.Replies[hostSender.paths[0].Name] > 0 {
+		c.T.Fatalf("got the replies %v (%v), want none without kube-proxy", progress.Replies, err)
 	}
 
 	startKubeProxy()
@@ -175,18 +175,18 @@ func checkBlockedTunnels(c testCluster) {
 // requireNoReplies sends one request on each path, and fails the test if one is answered.
 func (c testCluster) requireNoReplies(paths []path) {
 	c.T.Helper()
-	var answered []string
+	var replied []string
 	c.Await(fmt.Sprint("the clients have tried ", len(paths), " paths"), func() error {
 		results, err := c.exchange(paths)
 		for name, r := range results {
 			if r.Source.IsValid() {
-				answered = append(answered, name)
+				replied = append(replied, name)
 			}
 		}
 		return err
 	})
-	slices.Sort(answered)
-	if err := listError("paths work without a tunnel", answered); err != nil {
+	slices.Sort(replied)
+	if err := listError("paths work without a tunnel", replied); err != nil {
 		c.T.Error(err)
 	}
 }

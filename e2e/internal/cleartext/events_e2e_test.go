@@ -69,7 +69,7 @@ func (c testCluster) checkAgentIsDown(n *node) error {
 
 // boot power-cycles a node, and returns a time between its two boots.
 func (c testCluster) boot(n *node) time.Time {
-	c.Must(c.Restart(n.Name))
+	c.Must(c.PowerCycle(n.Name))
 	booted := time.Now() // the kubelet needs seconds until it starts a container
 	(&echo.Cluster{Cluster: c.Cluster}).EnableStrictRPFilter(n.Name)
 	return booted

@@ -53,7 +53,7 @@ func (c testCluster) awaitRequests(s sender, since time.Time) {
 // awaitReplies is like awaitRequests for replies.
 func (c testCluster) awaitReplies(s sender, since time.Time) {
 	c.T.Helper()
-	c.awaitCounters(s, since, "gets replies", func(p marker.Progress) map[string]int { return p.Answered })
+	c.awaitCounters(s, since, "gets replies", func(p marker.Progress) map[string]int { return p.Replies })
 }
 
 func (c testCluster) awaitCounters(s sender, since time.Time, verb string, counters func(marker.Progress) map[string]int) {

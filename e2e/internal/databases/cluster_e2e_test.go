@@ -72,6 +72,6 @@ func startCluster(t *testing.T, p programs) *fixture.Cluster {
 	c.Poller.Interval = 2 * time.Second // most checks run a program in each member
 	c.MustKubectl("taint", "node", c.NodeName(0), "node-role.kubernetes.io/control-plane:NoSchedule")
 	c.Must(c.InstallKith(t.Context(), "flows: {history: true}"))
-	c.Must(c.Load(t.Context(), p.archive))
+	c.Must(c.LoadImageArchive(t.Context(), p.archive))
 	return c
 }

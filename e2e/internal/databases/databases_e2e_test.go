@@ -77,7 +77,7 @@ func (s scenario) follow(section string, replacements ...string) func(*fixture.C
 			"192.168.1.8/29", fmt.Sprintf("10.89.%d.8/29", c.Index),
 			"suggest shop", "suggest shop postgres redis etcd",
 			"--confirm 5m", "--confirm 1m")
-		// Terminal.Follow would repeat a failed trial, and so hide its failure.
+		// Terminal.RunPage would repeat a failed trial, and so hide its failure.
 		for _, command := range page.Commands() {
 			c.Must(term.Run(c.T.Context(), command))
 		}
@@ -152,7 +152,7 @@ func (s scenario) runEvents() {
 				run(d, c)
 				d.requireSettled(c)
 			})
-			c.Must(checkStranger(c, denied))
+			c.Must(checkUnlistedClient(c, denied))
 		})
 	}
 	event("before any event", func(*database, *fixture.Cluster) {})
@@ -164,7 +164,7 @@ func (s scenario) runEvents() {
 		postgres := s.databases[0]
 		c.KubectlWithTimeout("drain", postgres.podField(c, postgres.leader, ".spec.nodeName"), "--ignore-daemonsets", "--delete-emptydir-data")
 		s.forEachDatabase(c, (*database).requireSettled)
-		c.Must(checkStranger(c, denied))
+		c.Must(checkUnlistedClient(c, denied))
 		awaitBackup(c)
 	})
 	s.cluster.Must(s.cluster.CheckNoDisagreement(s.cluster.T.Context(), ""))
@@ -179,14 +179,14 @@ func (s scenario) undo(c *fixture.Cluster) {
 		}
 	}
 	s.follow("Undo", omissions...)(c)
-	c.Await("the stranger connects", func() error { return checkStranger(c, connected) })
+	c.Await("the stranger connects", func() error { return checkUnlistedClient(c, connected) })
 }
 
 // The results of a connection.
 const denied, connected = "nc: timed out", "connected"
 
-// checkStranger returns an error unless the stranger gets the wanted result at each port of each running server.
-func checkStranger(c *fixture.Cluster, want string) error {
+// checkUnlistedClient returns an error unless the stranger gets the wanted result at each port of each running server.
+func checkUnlistedClient(c *fixture.Cluster, want string) error {
 	const (
 		servers = `go-template={{range $pod := .items}}{{range (index .spec.containers 0).ports}}{{$pod.status.podIP}}:{{.containerPort}} {{end}}{{end}}`
 		script  = `for to; do echo "$to $(busybox nc -w 3 ${to%:*} ${to#*:} -e /bin/busybox true 2>&1 && echo connected)" & done; wait`

@@ -92,7 +92,7 @@ func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
 	}
 	l.checkEgressGateway()
 	seen, err := capture.Stop()
-	if err != nil || seen.Leaks != 0 || seen.MissedAt != 0 || seen.Classes[cluster.WireGuardClass] == 0 {
+	if err != nil || seen.Leaks != 0 || seen.MissedLeaks != 0 || seen.Classes[cluster.WireGuardClass] == 0 {
 		t.Errorf("want WireGuard and no pod IP on the underlay (%v):\n%s", err, seen)
 	}
 	if events := l.MustKubectl("get", "events", "-A", "--field-selector=reason=KernelDisagrees"); events != "" {
@@ -113,7 +113,7 @@ func (c testCluster) checkEgressGateway() {
 	c.MustKubectl(append([]string{"run", "egress", "--image", artifacts.FlowsImage, "--restart=Never", "--labels", "role=egress", "--overrides",
 		fmt.Sprintf(`{"spec": {"nodeName": %q}}`, hostNode), "--"}, args...)...)
 	c.MustKubectl("wait", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=5m", "pod/egress")
-	if all, others := sources.Others(), sources.Others(gateway...); len(all) != len(gateway) || len(others) > 0 {
+	if all, others := sources.UnexpectedSources(), sources.UnexpectedSources(gateway...); len(all) != len(gateway) || len(others) > 0 {
 		c.T.Errorf("the external host saw packets from %q, want %v", all, gateway)
 	}
 }

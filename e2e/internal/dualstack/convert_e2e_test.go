@@ -133,7 +133,7 @@ func follow(c *fixture.Cluster, section string, replacements ...string) {
 	path := strings.Join([]string{filepath.Dir(c.CLI.Path), c.Set.Bin(), os.Getenv("PATH")}, ":")
 	term := fixture.NewTerminal(c.T, []string{"PATH=" + path, "KUBECONFIG=" + c.Kubeconfig()})
 	replacements = append(replacements, "kith test\n", "kith test --timeout 1m\n") // other clusters share the CPUs
-	term.Follow(fixture.ReadPage(c.T, "docs/install/dual-stack.md").Section(section).Replace(replacements...))
+	term.RunPage(fixture.ReadPage(c.T, "docs/install/dual-stack.md").Section(section).Replace(replacements...))
 }
 
 // nodeNetworkIPv6 returns the IPv6 address on the node network whose last byte is host.
@@ -158,7 +158,7 @@ func reboot(c *fixture.Cluster, node int, flags cluster.Stack) {
 	c.T.Helper()
 	c.AwaitTerminatingNamespaces()
 	c.Stack = flags
-	c.Must(c.Restart(c.NodeName(node)))
+	c.Must(c.PowerCycle(c.NodeName(node)))
 	c.Stack = cluster.Dual
 	c.AwaitKubectlOutput("get nodes", c.NodeName(node))
 	c.AwaitKith("status --wait --timeout 1m", 0)

@@ -18,8 +18,8 @@ type Cluster struct {
 	Servers []*Node
 }
 
-// On prepares a cluster for echo traffic: it turns on strict reverse path filtering on every node.
-func On(base *fixture.Cluster) *Cluster {
+// NewCluster prepares a cluster for echo traffic: it turns on strict reverse path filtering on every node.
+func NewCluster(base *fixture.Cluster) *Cluster {
 	c := &Cluster{Cluster: base}
 	c.Poller.Interval = time.Second
 	for _, n := range c.Members {

@@ -80,7 +80,7 @@ func (c *testCluster) step(name string, do func()) {
 	c.T.Helper()
 	c.T.Log("step:", name)
 	do()
-	if others := c.sources.Others(c.permitted...); len(others) > 0 {
+	if others := c.sources.UnexpectedSources(c.permitted...); len(others) > 0 {
 		c.T.Fatalf("%s: the external host saw packets from %q, want only %v", name, others, c.permitted)
 	}
 }
@@ -206,12 +206,12 @@ func (p testPod) awaitBlocked() {
 func (p testPod) sendContinuously() {
 	ctx, cancel := context.WithCancel(p.T.Context())
 	p.T.Cleanup(cancel)
-	for _, lasting := range p.connect("udp", guardedPort, p.permitted) {
+	for _, longLived := range p.connect("udp", guardedPort, p.permitted) {
 		go func() {
 			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-				lasting.SetDeadline(time.Time{})
-				lasting.Write([]byte("lasting"))
-				if conn, err := dialFrom(p.netns, "udp", lasting.RemoteAddr().(*net.UDPAddr).AddrPort()); err == nil {
+				longLived.SetDeadline(time.Time{})
+				longLived.Write([]byte("lasting"))
+				if conn, err := dialFrom(p.netns, "udp", longLived.RemoteAddr().(*net.UDPAddr).AddrPort()); err == nil {
 					conn.Write([]byte("new"))
 					conn.Close()
 				}

@@ -206,7 +206,7 @@ func (c *flatCluster) applyRejectedObjects() {
 	c.MustKubectl("delete", "pod", "conflict", "invalid")
 	c.MustKubectl("delete", "egressgateway", "conflict", "invalid")
 
-	kubelet, err := c.KubeletConfig(c.NodeName(sourceNode))
+	kubelet, err := c.KubeletKubeconfig(c.NodeName(sourceNode))
 	c.Must(err)
 	if _, err := c.Kubectl(c.T.Context(), "--kubeconfig", kubelet, "annotate", "node", c.NodeName(sourceNode), "kith.network/egress-addresses="+c.first[0].String()); err == nil || !strings.Contains(err.Error(), "kith-annotations") {
 		c.T.Errorf("a kubelet advertised an egress address: got %v, want a denial", err)
@@ -241,7 +241,7 @@ func (c *flatCluster) restartAgents() {
 func (c *flatCluster) failOver() {
 	onSecond := c.startPod("on-second", "billing", secondGateway)
 	flows := slices.Concat(c.selected.connect("udp", guardedPort, c.first), onSecond.connect("udp", guardedPort, c.first))
-	c.Must(c.Cut(c.NodeName(firstGateway)))
+	c.Must(c.Disconnect(c.NodeName(firstGateway)))
 	start := time.Now()
 	open := c.selected.connect("tcp", guardedPort, c.second)
 	elapsed := time.Since(start)
@@ -254,24 +254,24 @@ func (c *flatCluster) failOver() {
 	c.awaitStatus("billing", "Accepted AgentDown Available "+c.NodeName(secondGateway))
 	open = append(open, onSecond.connect("tcp", guardedPort, c.second)...)
 
-	c.Must(c.Heal(c.NodeName(firstGateway)))
+	c.Must(c.Reconnect(c.NodeName(firstGateway)))
 	c.AwaitKith("status", 0)
 	c.restartAllAgents()
 	c.awaitStatus("billing", fmt.Sprintf("Accepted Enforced Available %s,%s", c.NodeName(firstGateway), c.NodeName(secondGateway)))
 	c.AwaitKith("status", 0)
 	c.requireOpen(open, c.second)
 
-	c.Must(c.Restart(c.NodeName(secondGateway))) // the reboot also removes the node's egress addresses
+	c.Must(c.PowerCycle(c.NodeName(secondGateway))) // the reboot also removes the node's egress addresses
 	start = time.Now()
 	c.selected.connect("tcp", guardedPort, c.first)
 	c.T.Logf("new connections work %s after the gateway was rebooted", time.Since(start))
-	c.Must(c.Cut(c.NodeName(firstGateway)))
+	c.Must(c.Disconnect(c.NodeName(firstGateway)))
 	c.selected.awaitBlocked()
 	c.awaitStatus("billing", "Accepted AgentDown NoGateway")
 	c.AwaitKith("status --node "+c.NodeName(sourceNode), 1, "EgressGatewayUnavailable")
 	c.AwaitKith("why selected "+netip.AddrPortFrom(c.OutsideAddresses()[0], guardedPort).String(), 1, "EgressGateway billing", "no")
 	c.plain.connect("tcp", freePort, c.Members[sourceNode].Addresses)
-	c.Must(c.Heal(c.NodeName(firstGateway)))
+	c.Must(c.Reconnect(c.NodeName(firstGateway)))
 	c.selected.connect("tcp", guardedPort, c.first)
 	c.AwaitKith("status", 0)
 }
@@ -346,7 +346,7 @@ func TestPodsBehindNATLeaveThroughAHub(t *testing.T) {
 		c.Must(err)
 		c.rotateKeys()
 		c.requireOpen(open, c.permitted)
-		if seen, err := capture.Stop(); err != nil || seen.Leaks != 0 || seen.MissedAt != 0 {
+		if seen, err := capture.Stop(); err != nil || seen.Leaks != 0 || seen.MissedLeaks != 0 {
 			t.Errorf("want no pod IP on the underlay (%v):\n%s", err, seen)
 		}
 	})

@@ -51,7 +51,7 @@ func (c *operatedCluster) rebootOnlyGateway() {
 	c.MustApply(gatewayYAML("billing", everything, yamlList(gateway), addresses))
 	c.awaitStatus("billing", "Accepted Enforced Available "+gateway)
 	c.whileReading(c.pod.connect("tcp", freePort, addresses), func() {
-		c.Must(c.Restart(gateway))
+		c.Must(c.PowerCycle(gateway))
 		// All nodes share the host's kernel, so the test reports the new boot ID in place of the kubelet.
 		c.MustKubectl("patch", "node", gateway, "--subresource=status", "-p", `{"status": {"nodeInfo": {"bootID": "next"}}}`)
 	})

@@ -27,7 +27,7 @@ func loadDebian(c *fixture.Cluster, s Scenario, packages ...string) (step func(n
 	}
 	archive := filepath.Join(c.T.TempDir(), "debian.tar")
 	c.Must(image.Write(archive, image.Image{Names: []string{debianImage}, User: "999:999", Files: files}))
-	c.Must(c.Load(c.T.Context(), archive))
+	c.Must(c.LoadImageArchive(c.T.Context(), archive))
 	return func(name string, check func(*run)) {
 		c.Step(name, func(c *fixture.Cluster) {
 			r := s.newRun(c)

@@ -26,12 +26,12 @@ func TestPeersOfTerminatedNodeAreResetOnceItsNodeIsDeleted(t *testing.T) {
 }
 
 func checkPeersOfTerminatedNode(c *fixture.Cluster) {
-	r := Scenario{Events: []Event{Nothing, NothingIsolated}, Node: 1}.newRun(c)
+	r := Scenario{Events: []Event{NoEvent, NoEventIsolated}, Node: 1}.newRun(c)
 	r.startProcesses()
 	r.openConnections()
 	peers := r.endsBehindFarNode()
 
-	r.Must(r.Cut(r.NodeName(1)))
+	r.Must(r.Disconnect(r.NodeName(1)))
 	time.Sleep(deletedNodeLimit)
 	for _, e := range peers {
 		if report, ended := e.process.find(tcpend.Ended, e.name); ended {
@@ -55,7 +55,7 @@ func checkPeersOfTerminatedNode(c *fixture.Cluster) {
 }
 
 // endsBehindFarNode returns the other ends of the subjects' connections that cross the tunnel to the far node.
-func (r *run) endsBehindFarNode() (all []end) {
+func (r *run) endsBehindFarNode() (all []connectionEnd) {
 	for _, s := range r.subjects {
 		for _, e := range s.ends() {
 			isPeerPod := e.process == r.peerPod(s, farPod)
@@ -68,8 +68,8 @@ func (r *run) endsBehindFarNode() (all []end) {
 	return all
 }
 
-func (r *run) checkResetsSince(removed time.Time, peers []end) {
-	isOpen := func(e end) bool { return e.process.require(tcpend.Ended, e.name) != nil }
+func (r *run) checkResetsSince(removed time.Time, peers []connectionEnd) {
+	isOpen := func(e connectionEnd) bool { return e.process.require(tcpend.Ended, e.name) != nil }
 	for slices.ContainsFunc(peers, isOpen) && time.Since(removed) < deletedNodeLimit {
 		time.Sleep(r.Poller.Interval)
 	}

@@ -70,11 +70,11 @@ func checkIdleDomainConnectionSurvives(c *fixture.Cluster) {
 
 	for family, domain := range domains {
 		server.send(c, tcpend.Command{Verb: tcpend.Ping, Name: domain})
-		fixture.Poller{Timeout: patience, Interval: r.Poller.Interval}.Await(c.T, "the idle connection works", func() error {
+		fixture.Poller{Timeout: extraWait, Interval: r.Poller.Interval}.Await(c.T, "the idle connection works", func() error {
 			if ended, ok := client.find(tcpend.Ended, domain); ok {
 				return fmt.Errorf("%s: got %q, want %s", domain, ended.Detail, survives)
 			}
-			return server.require(tcpend.Answered, domain)
+			return server.require(tcpend.Replied, domain)
 		})
 		if client.connects(c, servers[family]) {
 			c.T.Errorf("%s: got a new connection to the expired IP, want none", domain)

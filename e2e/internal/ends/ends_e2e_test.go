@@ -75,7 +75,7 @@ func runWithCapture(c *fixture.Cluster, scenario func(*fixture.Cluster)) {
 func checkResetsAreReported(c *fixture.Cluster, node int, cause string) {
 	counted := regexp.MustCompile(`kith_connection_resets_total\{cause="` + cause + `"\} [1-9]`)
 	// An agent reports a batch of resets only after the batch's unanswered probes have timed out.
-	fixture.Poller{Timeout: patience, Interval: time.Second}.Require(c.T, func() error {
+	fixture.Poller{Timeout: extraWait, Interval: time.Second}.Require(c.T, func() error {
 		if !counted.MatchString(c.RunOnNode(node, "curl -sS http://127.0.0.1:7949/metrics")) {
 			return fmt.Errorf("got no sample that matches %s, want one", counted)
 		}

@@ -12,15 +12,15 @@ import (
 type Event string
 
 const (
-	Nothing           Event = "nothing"
-	GracefulDeletion  Event = "graceful"      // the pod keeps its connections while it exits slowly
-	ForceDeletion     Event = "force"         // kubectl delete --force
-	SlowForceDeletion Event = "force-slow"    // the same, but the pod exits slowly, and has slow readers too
-	NoGracePeriod     Event = "grace-0"       // deletion with terminationGracePeriodSeconds: 0
-	Replacement       Event = "statefulset"   // force deletion of a StatefulSet's pod
-	ReaderBehind      Event = "reader-behind" // an ordinary deletion, with slow readers
+	NoEvent            Event = "nothing"
+	GracefulDeletion   Event = "graceful"      // the pod keeps its connections while it exits slowly
+	ForceDeletion      Event = "force"         // kubectl delete --force
+	SlowForceDeletion  Event = "force-slow"    // the same, but the pod exits slowly, and has slow readers too
+	NoGracePeriod      Event = "grace-0"       // deletion with terminationGracePeriodSeconds: 0
+	Replacement        Event = "statefulset"   // force deletion of a StatefulSet's pod
+	SlowReaderDeletion Event = "reader-behind" // an ordinary deletion, with slow readers
 
-	NothingIsolated       Event = "isolated-nothing" // no event under default deny
+	NoEventIsolated       Event = "isolated-nothing" // no event under default deny
 	IsolatedForceDeletion Event = "isolated-force"   // SlowForceDeletion under default deny
 	Uninstall             Event = "uninstall"        // deletion together with the Service and the allowing policy
 	Denial                Event = "deny"             // a new policy denies everything
@@ -33,18 +33,18 @@ const (
 
 // EventsWithoutPolicies returns the events that need no policy engine.
 func EventsWithoutPolicies() []Event {
-	return []Event{Nothing, GracefulDeletion, ForceDeletion, SlowForceDeletion, NoGracePeriod, Replacement, ReaderBehind}
+	return []Event{NoEvent, GracefulDeletion, ForceDeletion, SlowForceDeletion, NoGracePeriod, Replacement, SlowReaderDeletion}
 }
 
 // EventsWithPolicies returns the other events.
 func EventsWithPolicies() []Event {
-	return []Event{NothingIsolated, IsolatedForceDeletion, Uninstall, Denial, Relabeling, BriefDenial, BriefRelabeling, AuditedDenial, TrialDenial}
+	return []Event{NoEventIsolated, IsolatedForceDeletion, Uninstall, Denial, Relabeling, BriefDenial, BriefRelabeling, AuditedDenial, TrialDenial}
 }
 
 type eventSpec struct {
-	event  Event
-	strike func(*run, *subject)
-	want   outcome
+	event   Event
+	trigger func(*run, *subject)
+	want    outcome
 	// isolated puts the subject and its peer pods under default deny, with policies that allow them by label.
 	isolated bool
 	// floods adds connections whose peer reads more slowly than the subject writes.
@@ -57,22 +57,22 @@ func eventSpecs() []eventSpec {
 	// A pod that exits at once can close its connections before the agent learns of its deletion.
 	const slowExit = 3 * time.Second
 	return []eventSpec{
-		{event: Nothing, strike: func(*run, *subject) {}, want: survives},
-		{event: NothingIsolated, strike: func(*run, *subject) {}, want: survives, isolated: true},
-		{event: TrialDenial, strike: (*run).denyOnTrial, want: survives},
-		{event: AuditedDenial, strike: (*run).denyInAuditMode, want: survives},
-		{event: BriefDenial, strike: (*run).denyBriefly, want: survives},
-		{event: BriefRelabeling, strike: (*run).relabelBriefly, want: survives, isolated: true},
-		{event: Denial, strike: (*run).deny, want: bothReset},
-		{event: Relabeling, strike: (*run).relabel, want: bothReset, isolated: true},
-		{event: GracefulDeletion, strike: (*run).deletePod, want: peerLearns, exitDelay: slowExit},
-		{event: Uninstall, strike: (*run).uninstall, want: peerLearns, isolated: true, exitDelay: slowExit},
-		{event: IsolatedForceDeletion, strike: (*run).deleteByForce, want: peerLearns, isolated: true, floods: true, exitDelay: slowExit},
-		{event: SlowForceDeletion, strike: (*run).deleteByForce, want: peerLearns, floods: true, exitDelay: slowExit},
-		{event: ReaderBehind, strike: (*run).deletePod, want: peerLearns, floods: true},
-		{event: ForceDeletion, strike: (*run).deleteByForce, want: peerLearns},
-		{event: NoGracePeriod, strike: (*run).deletePod, want: peerLearns},
-		{event: Replacement, strike: (*run).deleteByForce, want: peerLearns},
+		{event: NoEvent, trigger: func(*run, *subject) {}, want: survives},
+		{event: NoEventIsolated, trigger: func(*run, *subject) {}, want: survives, isolated: true},
+		{event: TrialDenial, trigger: (*run).denyOnTrial, want: survives},
+		{event: AuditedDenial, trigger: (*run).denyInAuditMode, want: survives},
+		{event: BriefDenial, trigger: (*run).denyBriefly, want: survives},
+		{event: BriefRelabeling, trigger: (*run).relabelBriefly, want: survives, isolated: true},
+		{event: Denial, trigger: (*run).deny, want: bothReset},
+		{event: Relabeling, trigger: (*run).relabel, want: bothReset, isolated: true},
+		{event: GracefulDeletion, trigger: (*run).deletePod, want: peerNotified, exitDelay: slowExit},
+		{event: Uninstall, trigger: (*run).uninstall, want: peerNotified, isolated: true, exitDelay: slowExit},
+		{event: IsolatedForceDeletion, trigger: (*run).deleteByForce, want: peerNotified, isolated: true, floods: true, exitDelay: slowExit},
+		{event: SlowForceDeletion, trigger: (*run).deleteByForce, want: peerNotified, floods: true, exitDelay: slowExit},
+		{event: SlowReaderDeletion, trigger: (*run).deletePod, want: peerNotified, floods: true},
+		{event: ForceDeletion, trigger: (*run).deleteByForce, want: peerNotified},
+		{event: NoGracePeriod, trigger: (*run).deletePod, want: peerNotified},
+		{event: Replacement, trigger: (*run).deleteByForce, want: peerNotified},
 	}
 }
 
@@ -97,7 +97,7 @@ spec: {podSelector: {matchLabels: {app: %[1]s}}, policyTypes: [Ingress, Egress]}
 
 // awaitDenial returns two seconds after the denial has taken effect, so each writing connection has lost a packet.
 func (r *run) awaitDenial(s *subject) {
-	s.effective = r.peerPod(s, farPod).awaitBlocked(r.Cluster, s.ips[0])
+	s.effectiveAt = r.peerPod(s, farPod).awaitBlocked(r.Cluster, s.ips[0])
 }
 
 func (r *run) deny(s *subject) {

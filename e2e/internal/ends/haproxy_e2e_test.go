@@ -31,8 +31,8 @@ listen collector
   server reader 127.0.0.1:%d' >/tmp/haproxy.cfg; exec /usr/sbin/haproxy -W -f /tmp/haproxy.cfg`
 )
 
-// shipment is a connection from a pod through HAProxy to a reader.
-type shipment struct {
+// backlogTransfer is a connection from a pod through HAProxy to a reader.
+type backlogTransfer struct {
 	name           string
 	sender, reader *process
 }
@@ -47,7 +47,7 @@ func checkProxyDeliversDataOfDeletedPods(r *run) {
 	r.processes[nearNode].send(r.Cluster, tcpend.Command{Verb: tcpend.WatchLinks})
 	graceful, forced, noGrace := r.processes[string(GracefulDeletion)], r.processes[string(ForceDeletion)], r.processes[string(NoGracePeriod)]
 	senders := []*process{graceful, forced, noGrace}
-	shipments := r.shipBacklogs(senders)
+	transfers := r.sendBacklogs(senders)
 
 	// The kubelet is suspended, so that the senders close their connections only after the agent has seen the deletions.
 	r.whileKubeletIsSuspended(1, func() {
@@ -63,11 +63,11 @@ func checkProxyDeliversDataOfDeletedPods(r *run) {
 	}
 	time.Sleep(deletionLimit) // a wrong reset would have arrived
 
-	for _, s := range shipments {
+	for _, s := range transfers {
 		s.reader.send(r.Cluster, tcpend.Command{Verb: tcpend.Drain, Name: s.name})
 	}
-	r.awaitAll(shipments, "the streams end", func(s shipment) error { return s.reader.require(tcpend.Ended, s.name) })
-	for _, s := range shipments {
+	r.awaitAll(transfers, "the streams end", func(s backlogTransfer) error { return s.reader.require(tcpend.Ended, s.name) })
+	for _, s := range transfers {
 		received, _ := s.reader.find(tcpend.Received, s.name)
 		ended, _ := s.reader.find(tcpend.Ended, s.name)
 		if received.Detail != fmt.Sprint(tcpend.BacklogSize) || ended.Detail != tcpend.Closed {
@@ -76,32 +76,32 @@ func checkProxyDeliversDataOfDeletedPods(r *run) {
 	}
 }
 
-// shipBacklogs sends a backlog from each sender to both proxies, in each IP family.
-func (r *run) shipBacklogs(senders []*process) (all []shipment) {
+// sendBacklogs sends a backlog from each sender to both proxies, in each IP family.
+func (r *run) sendBacklogs(senders []*process) (all []backlogTransfer) {
 	for _, sender := range senders {
 		for _, reader := range []*process{r.processes[nearPod], r.processes[farPod]} {
 			for _, ip := range reader.ips {
-				s := shipment{name: fmt.Sprintf("%s to %s, %s", sender.name, reader.name, familyName(ip)), sender: sender, reader: reader}
+				s := backlogTransfer{name: fmt.Sprintf("%s to %s, %s", sender.name, reader.name, familyName(ip)), sender: sender, reader: reader}
 				address := netip.AddrPortFrom(ip, proxyPort).String()
 				sender.send(r.Cluster, tcpend.Command{Verb: tcpend.Open, Name: s.name, Address: address, Client: tcpend.Reads, Server: tcpend.Waits})
 				all = append(all, s)
 			}
 		}
 	}
-	r.awaitAll(all, "the connections are open", func(s shipment) error {
+	r.awaitAll(all, "the connections are open", func(s backlogTransfer) error {
 		return errors.Join(s.sender.require(tcpend.Opened, s.name), s.reader.require(tcpend.Opened, s.name))
 	})
 	for _, s := range all {
-		s.sender.send(r.Cluster, tcpend.Command{Verb: tcpend.Ship, Name: s.name})
+		s.sender.send(r.Cluster, tcpend.Command{Verb: tcpend.SendBacklog, Name: s.name})
 	}
-	r.awaitAll(all, "all bytes are acknowledged", func(s shipment) error { return s.sender.require(tcpend.Acknowledged, s.name) })
+	r.awaitAll(all, "all bytes are acknowledged", func(s backlogTransfer) error { return s.sender.require(tcpend.Acknowledged, s.name) })
 	return all
 }
 
-func (r *run) awaitAll(shipments []shipment, condition string, check func(shipment) error) {
+func (r *run) awaitAll(transfers []backlogTransfer, condition string, check func(backlogTransfer) error) {
 	r.T.Helper()
 	r.Await(condition, func() (err error) {
-		for _, s := range shipments {
+		for _, s := range transfers {
 			err = errors.Join(err, check(s))
 		}
 		return err

@@ -50,7 +50,7 @@ func (p *process) start(c *fixture.Cluster, cmd *exec.Cmd) {
 // awaitReady greets the process repeatedly, because kubectl attach can miss the first output.
 func (p *process) awaitReady(c *fixture.Cluster) {
 	c.Poller.Require(c.T, func() error {
-		p.send(c, tcpend.Command{Verb: tcpend.Greet})
+		p.send(c, tcpend.Command{Verb: tcpend.ReportReady})
 		return p.require(tcpend.Ready, "")
 	})
 	ready, _ := p.find(tcpend.Ready, "")

@@ -112,7 +112,7 @@ func checkPeersOfPowerCycledNode(r *run, afterBoot func()) {
 	}
 
 	r.RunOnNode(1, "ip link set eth0 down") // otherwise the sockets of the killed processes would send their FINs
-	r.Must(r.Restart(r.NodeName(1)))
+	r.Must(r.PowerCycle(r.NodeName(1)))
 	newIP := r.awaitNewIPs(r.processes["rebooted"])[0]
 	r.awaitNewIPs(r.processes[isolatedPrefix+"rebooted"])
 	returned := time.Now()
@@ -207,10 +207,10 @@ func (r *run) checkPeers(ofClients, ofServers []subscription, want string) error
 func (r *run) requireMessageArrives(s subscription) {
 	_, err := r.inSidecar(s.server, "redis-cli", "publish", s.name, string(tcpend.Pong))
 	r.Must(err)
-	fixture.Poller{Timeout: patience, Interval: r.Poller.Interval}.Require(r.T, func() error {
+	fixture.Poller{Timeout: extraWait, Interval: r.Poller.Interval}.Require(r.T, func() error {
 		if ended, ok := s.client.find(tcpend.Ended, s.name); ok {
 			return fmt.Errorf("%s: got %q, want %s", s.name, ended.Detail, survives)
 		}
-		return s.client.require(tcpend.Answered, s.name)
+		return s.client.require(tcpend.Replied, s.name)
 	})
 }

@@ -22,8 +22,8 @@ const (
 	deletionLimit = 5 * time.Second
 	// denialLimit is how long after connections.resetAfter a denied connection may be reset.
 	denialLimit = 10 * time.Second
-	// patience is how long the test waits beyond a limit, to tell a late reset from none.
-	patience = 30 * time.Second
+	// extraWait is how long the test waits beyond a limit, to tell a late reset from none.
+	extraWait = 30 * time.Second
 )
 
 // Scenario is a set of events, and the traits of the cluster that they occur in.
@@ -57,11 +57,11 @@ type subject struct {
 	eventSpec
 	*process
 	connections []connection
-	// struck is the time before the event's first API request.
-	struck time.Time
-	// effective is the time of CNI DEL, or from which a policy was seen to deny connections. For other events it is the
+	// triggeredAt is the time before the event's first API request.
+	triggeredAt time.Time
+	// effectiveAt is the time of CNI DEL, or from which a policy was seen to deny connections. For other events it is the
 	// time after the last API request.
-	effective time.Time
+	effectiveAt time.Time
 }
 
 // LoadImage loads the application's image into the nodes.
@@ -75,20 +75,20 @@ func (s Scenario) Run(c *fixture.Cluster) {
 	r.startProcesses()
 	r.openConnections()
 	for _, subject := range r.subjects {
-		subject.struck = time.Now()
-		subject.strike(r, subject)
-		subject.effective = cmp.Or(subject.effective, time.Now())
+		subject.triggeredAt = time.Now()
+		subject.trigger(r, subject)
+		subject.effectiveAt = cmp.Or(subject.effectiveAt, time.Now())
 	}
 	for _, subject := range r.subjects {
-		if subject.want == peerLearns {
-			subject.effective = r.awaitVethRemoval(subject.vethIndex)
+		if subject.want == peerNotified {
+			subject.effectiveAt = r.awaitVethRemoval(subject.vethIndex)
 		}
 	}
 	r.awaitEnds()
 	r.commands.Wait()
 	r.pingSurvivors()
 	for _, subject := range r.subjects {
-		r.judge(subject)
+		r.checkOutcomes(subject)
 	}
 }
 
@@ -121,14 +121,14 @@ func (r *run) awaitVethRemoval(index string) time.Time {
 // It leaves failures to judge.
 func (r *run) awaitEnds() {
 	for _, s := range r.subjects {
-		_, latest := r.window(s)
-		if s.want == survives && s.event != Nothing || r.WithoutKith && s.floods {
+		_, latest := r.expectedEndInterval(s)
+		if s.want == survives && s.event != NoEvent || r.WithoutKith && s.floods {
 			time.Sleep(time.Until(latest))
 		}
 		if r.Untimed {
 			latest = latest.Add(time.Minute)
 		}
-		r.awaitReports(s, tcpend.Ended, latest.Add(patience), peerLearns, bothReset)
+		r.awaitReports(s, tcpend.Ended, latest.Add(extraWait), peerNotified, bothReset)
 	}
 }
 
@@ -142,16 +142,16 @@ func (r *run) pingSurvivors() {
 		}
 	}
 	// After a denial, TCP's next retransmission can take as long as the denial did.
-	deadline := time.Now().Add(r.trialLength() + patience)
+	deadline := time.Now().Add(r.trialLength() + extraWait)
 	for _, s := range r.subjects {
-		r.awaitReports(s, tcpend.Answered, deadline, survives)
+		r.awaitReports(s, tcpend.Replied, deadline, survives)
 	}
 }
 
 // awaitReports waits until the subject's ends that have one of the wanted outcomes have reported o, or until the
 // deadline.
 func (r *run) awaitReports(s *subject, o tcpend.Observation, deadline time.Time, wanted ...outcome) {
-	isPending := func(e end) bool {
+	isPending := func(e connectionEnd) bool {
 		_, reported := e.process.find(o, e.name)
 		_, ended := e.process.find(tcpend.Ended, e.name)
 		return slices.Contains(wanted, e.want) && !reported && !ended

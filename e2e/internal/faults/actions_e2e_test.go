@@ -371,7 +371,7 @@ func flushNAT(f *runningFault) (func() error, error) { return nil, f.cluster.Flu
 
 // disconnectUplink drops all traffic of a node, or of its site's router, without taking any link down.
 func disconnectUplink(f *runningFault) (func() error, error) {
-	return func() error { return f.cluster.Heal(f.target.name) }, runUntilError(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
+	return func() error { return f.cluster.Reconnect(f.target.name) }, runUntilError(func() error { return f.cluster.Disconnect(f.target.name) }, f.awaitInterruption)
 }
 
 // stallLane drops the data packets that the node receives on the lane that it uses. The lane's handshakes and the other
@@ -387,8 +387,8 @@ nft "table inet stall { chain filter { type filter hook input priority 0; udp dp
 }
 
 func blockAPIServer(f *runningFault) (func() error, error) {
-	repair := func() error { return f.whileNoReboot(f.cluster.ReturnAPI) }
-	if err := f.whileNoReboot(f.cluster.LoseAPI); err != nil {
+	repair := func() error { return f.whileNoReboot(f.cluster.UnblockAPIServer) }
+	if err := f.whileNoReboot(f.cluster.BlockAPIServer); err != nil {
 		return nil, err
 	}
 	if _, err := f.cluster.Kubectl(f.ctx, "get", "--raw", "/livez", "--request-timeout=1s"); err == nil {

@@ -90,7 +90,7 @@ type testCluster struct {
 	gossipKey string
 
 	podCount atomic.Int32
-	// rebootMu is write-locked while Cluster.Restart replaces a node's process, and read-locked by whileNoReboot.
+	// rebootMu is write-locked while Cluster.PowerCycle replaces a node's process, and read-locked by whileNoReboot.
 	rebootMu sync.RWMutex
 }
 
@@ -115,7 +115,7 @@ func startUnderTraffic(t *testing.T, topology topology, plans map[int]faultPlan)
 			t.Fatalf("%s: got NAT %q, which the plan does not expect", member.Name, member.NAT)
 		}
 		n := newNode(i, member.Name, topology.nodes[i])
-		route, err := l.cluster.ExecRun(n.name, "ip", "route", "show", "default")
+		route, err := l.cluster.ExecOutput(n.name, "ip", "route", "show", "default")
 		fixture.Must(t, err)
 		n.ip, n.gateway = member.Addresses[0], strings.Fields(route)[2]
 		if n.kind&gatewayKinds != 0 {
@@ -371,7 +371,7 @@ func (c *testCluster) powerCycle(n *node) error {
 	}
 	c.closeNodeSockets(n)
 	c.rebootMu.Lock()
-	err = c.cluster.Restart(n.name)
+	err = c.cluster.PowerCycle(n.name)
 	c.rebootMu.Unlock()
 	if err != nil {
 		return err
@@ -395,7 +395,7 @@ func (c *testCluster) runOnNode(n *node, script string) error {
 }
 
 func (c *testCluster) outputOnNode(n *node, script string) (out string, err error) {
-	if err = c.whileNoReboot(func() error { out, err = c.cluster.ExecRun(n.name, "sh", "-ec", script); return err }); err != nil {
+	if err = c.whileNoReboot(func() error { out, err = c.cluster.ExecOutput(n.name, "sh", "-ec", script); return err }); err != nil {
 		return out, fmt.Errorf("%q on %s: %w", script, n.name, err)
 	}
 	return out, nil

@@ -40,7 +40,7 @@ func (t topology) actions() []*action {
 const fullSeedCount = 11
 
 var (
-	seedsFlag    = fixture.Flag(flag.String, "seeds", "KITH_FAULT_SEEDS", fmt.Sprintf("%d-%d", fixture.Seed(), fixture.Seed()+fixture.Count(1, fullSeedCount)-1), "seeds, such as 1-3,7")
+	seedsFlag    = fixture.Flag(flag.String, "seeds", "KITH_FAULT_SEEDS", fmt.Sprintf("%d-%d", fixture.Seed(), fixture.Seed()+fixture.ScaledCount(1, fullSeedCount)-1), "seeds, such as 1-3,7")
 	actionsFlag  = fixture.Flag(flag.Int, "actions", "KITH_FAULT_ACTIONS", fixture.ShortOrFull(15, 30), "actions per seed")
 	topologyFlag = fixture.Flag(flag.String, "topology", "KITH_FAULT_TOPOLOGY", fixture.ShortOrFull("flat", ""), "flat, nat, or empty for both")
 	roundsFlag   = fixture.Flag(flag.String, "rounds", "KITH_FAULT_ROUNDS", "", "rounds to replay, such as 2-3")
@@ -153,7 +153,7 @@ func (c *testCluster) runSeed(t *testing.T, o runOptions, topology topology, see
 		// A delayed error is normally caught by a later round. The last round of a full run has no successor, so it
 		// keeps watching for a while instead.
 		var minQuiet time.Duration
-		if fixture.Full() && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
+		if fixture.IsFullScale() && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
 			minQuiet = healthyLimit
 		}
 		logDir := filepath.Join(c.cluster.RepoRoot, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))

@@ -27,7 +27,7 @@ func reuseIPWithoutAPIServer(f *runningFault) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	stranger, sockets, err := f.replaceWithUntrustedPod(previous, ip)
+	untrusted, sockets, err := f.replaceWithUntrustedPod(previous, ip)
 	if err != nil {
 		return reconnect, err
 	}
@@ -38,7 +38,7 @@ func reuseIPWithoutAPIServer(f *runningFault) (func() error, error) {
 		public := f.traffic.findUDPFlow(f.target.next.untrustedPod, f.target.trustedPod, publicPort)
 		return errors.Join(f.awaitEcho(sockets.netnsPath, public), stopProbing())
 	})
-	f.afterRepair(f.deletePod(stranger))
+	f.afterRepair(f.deletePod(untrusted))
 	// As a control, the new pod must reach a pod without policies on the target.
 	before := f.nodes[(f.target.index+len(f.nodes)-1)%len(f.nodes)]
 	return reconnect, f.awaitEcho(sockets.netnsPath, f.traffic.findUDPFlow(before.hostNetwork, f.target.untrustedPod, publicPort))
@@ -138,10 +138,10 @@ func (c *testCluster) skipToLastFreedIP(n *node) error {
 
 // sendDeniedProbes probes the denied flows between the target's trusted pod and the next node's untrusted pod, with
 // stranger in place of the untrusted pod.
-func (f *runningFault) sendDeniedProbes(stranger *endpointSockets) {
+func (f *runningFault) sendDeniedProbes(untrusted *endpointSockets) {
 	sockets := map[*endpoint]*endpointSockets{
 		f.target.trustedPod:        f.traffic.socketsOf(f.target.trustedPod),
-		f.target.next.untrustedPod: stranger,
+		f.target.next.untrustedPod: untrusted,
 	}
 	for _, flow := range f.traffic.flows {
 		if flow.verdict == denied {

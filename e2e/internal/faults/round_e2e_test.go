@@ -193,7 +193,7 @@ func (r *roundRun) snapshotHistory() (*roundHistory, error) {
 	}
 	r.mu.Unlock()
 	r.traffic.addToHistory(h)
-	h.foreignSources = r.sources.Others(r.egressIPs()...)
+	h.foreignSources = r.sources.UnexpectedSources(r.egressIPs()...)
 	return h, r.sandboxes.addToHistory(h)
 }
 
@@ -236,7 +236,7 @@ func (c *testCluster) sendControlMarkers() (err error) {
 	return err
 }
 
-func (c *testCluster) readCapture(search *cluster.Search, h *roundHistory) error {
+func (c *testCluster) readCapture(search *cluster.PayloadSearch, h *roundHistory) error {
 	// send the markers again, in case an outage held up the ones sent at the start of the round
 	controlErr := c.sendControlMarkers()
 	found, err := search.Stop()
@@ -262,7 +262,7 @@ func (r *roundRun) dumpNodes(name string) {
 	const script = `date -u; for c in "ip address" "ip rule" "ip route show table all" "ip neighbor" "nft list ruleset" "conntrack -L"; do echo "# $c"; $c 2>&1; done`
 	for _, n := range r.nodes {
 		_ = r.whileNoReboot(func() error {
-			out, err := r.cluster.ExecRun(n.name, "sh", "-c", script)
+			out, err := r.cluster.ExecOutput(n.name, "sh", "-c", script)
 			r.saveLogFile(fmt.Sprintf("%s-%s.txt", n.name, name), fmt.Sprintln(out, err))
 			return nil
 		})

@@ -84,7 +84,7 @@ func delayAPIResponses(f *runningFault) (func() error, error) {
 	}
 	proxy.SetDelay(10 * time.Second)
 	repair := func() error { return f.whileNoReboot(proxy.Close) }
-	return repair, f.await("the agent uses the proxy", func() error { return f.whileNoReboot(proxy.CaptureAgent) })
+	return repair, f.await("the agent uses the proxy", func() error { return f.whileNoReboot(proxy.RedirectAgent) })
 }
 
 // refuseWatches revokes the agents' permissions for NetworkPolicies. It then resets the target agent's connections,

@@ -49,7 +49,7 @@ type dial struct{ from, member, port string }
 // checkDefaultDenySteps takes the three steps of the guide to a default deny, and then fails a database over. The
 // stage databases follows the guide itself, with real programs.
 func checkDefaultDenySteps(c *fixture.Cluster) {
-	const client, stranger, primary, standby = "front/front", "stranger/stranger", "primary-0", "standby-0"
+	const client, unlistedClient, primary, standby = "front/front", "stranger/stranger", "primary-0", "standby-0"
 	since := time.Now().UTC().Format(time.RFC3339)
 	c.MustKubectl("create", "namespace", "store")
 	defer c.MustKubectl("delete", "namespace", "--wait=false", "store", "front", "stranger")
@@ -58,18 +58,18 @@ func checkDefaultDenySteps(c *fixture.Cluster) {
 	for _, namespace := range []string{"front", "stranger"} {
 		c.KubectlWithTimeout("-n", namespace, "wait", "--for=condition=Ready", "pod", "--all")
 	}
-	lead := func(leader, replica string) {
+	setLeader := func(leader, replica string) {
 		c.MustKubectl("-n", "store", "label", "--overwrite", "pod", leader, "role=master")
 		c.MustKubectl("-n", "store", "label", "--overwrite", "pod", replica, "role=replica")
 	}
 	awaitMembers(c)
-	lead(primary, standby)
+	setLeader(primary, standby)
 	recorded := []dial{{client, primary, dataPort}, {"store/" + standby, primary, dataPort}}
 	for range 3 {
 		c.Await("the recorded connections succeed", func() error { return checkDials(c, connected, recorded...) })
 	}
 
-	unwanted := []dial{{stranger, primary, dataPort}, {stranger, standby, electionPort}, {client, primary, electionPort}}
+	unwanted := []dial{{unlistedClient, primary, dataPort}, {unlistedClient, standby, electionPort}, {client, primary, electionPort}}
 	step := func(args, wantedPolicy string) {
 		// A busy node may lose records. The dials below fail if a needed one is among them.
 		policies := c.MustKith("policy suggest store front --source agents --allow-gaps --since-time "+since+" "+args, 0, "name: "+wantedPolicy)
@@ -88,7 +88,7 @@ func checkDefaultDenySteps(c *fixture.Cluster) {
 	awaitMembers(c)
 	election := []dial{{"store/" + primary, standby, electionPort}, {"store/" + standby, primary, electionPort}}
 	c.Await("the members reach each other", func() error { return checkDials(c, connected, election...) })
-	lead(standby, primary)
+	setLeader(standby, primary)
 	c.MustKith("status --wait", 0)
 	c.Must(checkDials(c, connected, append(election, dial{client, standby, dataPort}, dial{"store/" + primary, standby, dataPort})...))
 	c.Must(checkDials(c, timedOut, append(unwanted, dial{client, standby, electionPort})...))

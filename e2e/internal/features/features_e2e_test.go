@@ -33,13 +33,13 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	c.Step("preflight", checkPreflight)
 	migrate(c, fmt.Sprintf("flows: {history: true}\nconnections: {resetAfter: %s}", resetAfter))
 
-	servers := echo.On(c)
+	servers := echo.NewCluster(c)
 	c.LoadImage("flows")
 	c.Step("no pod payload is readable", cleartext.Check)
 	servers.StartServers()
 	servers.StartEchoServer(c.OutsideNetns(), externalPort)
 	servers.CheckOnlyNodeTrafficIsCleartext()
-	c.Step("kith why for Services", func(c *fixture.Cluster) { whyservices.Create(c, whyservices.Selection()).Compare(c) })
+	c.Step("kith why for Services", func(c *fixture.Cluster) { whyservices.Create(c, whyservices.ShortCases()).Compare(c) })
 	enableNodeEncryption(servers)
 	// The tenant connects now, so that the agents write its history while the other subtests run.
 	startTenant(c)
@@ -143,7 +143,7 @@ func checkFirewalld(c *echo.Cluster) {
 // checkEndedConnections runs a selection of the stage ends, which also checks the delays.
 func checkEndedConnections(c *fixture.Cluster) {
 	ends.LoadImage(c)
-	ends.Scenario{Events: []ends.Event{ends.Nothing, ends.SlowForceDeletion, ends.Denial}, Node: 1, ResetAfter: resetAfter, Untimed: true}.Run(c)
+	ends.Scenario{Events: []ends.Event{ends.NoEvent, ends.SlowForceDeletion, ends.Denial}, Node: 1, ResetAfter: resetAfter, Untimed: true}.Run(c)
 }
 
 func tcpPath(clientNetns string, ip netip.Addr, port int) echo.Path {

@@ -35,12 +35,12 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	c.RunOnNode(1, fmt.Sprintf("ip address add %s/24 dev eth0; ip address add %s/64 dev eth0 nodad", own[0], own[1]))
 	awaitAdmitted()
 	c.AwaitKith(fmt.Sprintf("why node/%s %s", c.NodeName(1), kubelet(own[1])), 0)
-	c.AwaitKith(fmt.Sprintf("why %s %s", c.strangers[0], netip.AddrPortFrom(own[0], 10250)), 1, "no rule of NodeFirewall web allows it")
+	c.AwaitKith(fmt.Sprintf("why %s %s", c.unlistedIPs[0], netip.AddrPortFrom(own[0], 10250)), 1, "no rule of NodeFirewall web allows it")
 
 	t.Log("a node cannot claim a stranger's address")
-	c.RunOnNode(1, fmt.Sprintf("echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip link add claim up type bridge; ip address add %s dev claim; ip address add %s dev claim nodad preferred_lft 0", c.strangers[0], c.strangers[1]))
-	c.AwaitKubectlOutput("get node "+c.NodeName(1)+" -o jsonpath={.metadata.annotations}", c.strangers[0].String(), c.strangers[1].String())
-	for _, a := range c.strangers {
+	c.RunOnNode(1, fmt.Sprintf("echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip link add claim up type bridge; ip address add %s dev claim; ip address add %s dev claim nodad preferred_lft 0", c.unlistedIPs[0], c.unlistedIPs[1]))
+	c.AwaitKubectlOutput("get node "+c.NodeName(1)+" -o jsonpath={.metadata.annotations}", c.unlistedIPs[0].String(), c.unlistedIPs[1].String())
+	for _, a := range c.unlistedIPs {
 		c.requireScan(kubelet(a).Addr(), 22, 80, 443, 6443, 9345)
 	}
 	c.RunOnNode(1, "ip link del claim")
@@ -63,15 +63,15 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	})
 
 	t.Log("an address that cannot be proved is reported")
-	unproved := c.SpareAddresses(2)[0]
-	c.RunOnNode(1, fmt.Sprintf("nft 'table inet early { chain in { type filter hook prerouting priority -400; ip daddr %s ip protocol icmp drop; }; }'; ip address add %[1]s/24 dev eth0", unproved))
+	unconfirmedIP := c.SpareAddresses(2)[0]
+	c.RunOnNode(1, fmt.Sprintf("nft 'table inet early { chain in { type filter hook prerouting priority -400; ip daddr %s ip protocol icmp drop; }; }'; ip address add %[1]s/24 dev eth0", unconfirmedIP))
 	c.Await("kith status reports the address", func() error {
-		c.Must(checkConnects(node, unproved, kubelet(unproved), false))
-		_, err := c.CheckKith("status", 1, "NodeAddressUnproved", unproved.String())
+		c.Must(checkConnects(node, unconfirmedIP, kubelet(unconfirmedIP), false))
+		_, err := c.CheckKith("status", 1, "NodeAddressUnproved", unconfirmedIP.String())
 		return err
 	})
 	c.RunOnNode(1, "nft delete table inet early")
-	c.Await("the next denial leads to a proof", func() error { return checkConnects(node, unproved, kubelet(unproved), true) })
+	c.Await("the next denial leads to a proof", func() error { return checkConnects(node, unconfirmedIP, kubelet(unconfirmedIP), true) })
 
 	t.Log("many load balancer IPs do not displace the address of another interface")
 	second := c.SpareAddresses(3)[0]
@@ -81,13 +81,13 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	c.Await("the kubelet admits the other interface", func() error { return checkConnects(node, second, kubelet(second), true) })
 
 	t.Log("the proofs of a dead node expire")
-	c.Must(c.Cut(c.NodeName(1)))
+	c.Must(c.Disconnect(c.NodeName(1)))
 	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", second))
 	c.RunOnNode(0, "ip neighbor flush to "+second.String())
 	c.Await("the address's new host is denied", func() error { return checkConnects(c.OutsideNetns(), second, kubelet(second), false) })
 	c.Must(checkConnects(c.OutsideNetns(), second, c.nodePort(0, 6443), true)) // so the host has a path to the node
 	c.AwaitKith("status", 1, "AgentUnavailable")
-	c.Must(c.Heal(c.NodeName(1)))
+	c.Must(c.Reconnect(c.NodeName(1)))
 	c.RunOnNode(1, "ip link del eth1")
 	c.MustKith("status --wait", 0)
 
@@ -95,7 +95,7 @@ func TestSecondaryAddressesBelongToTheirNode(t *testing.T) {
 	c.MustKith("config set flows.export=denied flows.exportFirewall=true encryptNodes=true", 0)
 	c.Await("the export has a denial of the firewall", func() error {
 		c.Must(c.checkPort("tcp", kubelet(own[0]), false))
-		return fixture.Contains(c.MustKubectl("-n", "kith-system", "logs", "-l", "app.kubernetes.io/name=kith", "-c", "flows", "--tail=100"), `"firewall":`, c.strangers[0].String())
+		return fixture.Contains(c.MustKubectl("-n", "kith-system", "logs", "-l", "app.kubernetes.io/name=kith", "-c", "flows", "--tail=100"), `"firewall":`, c.unlistedIPs[0].String())
 	})
 
 	t.Log("an outside host does not become a node by routing through its tunnel")

@@ -23,8 +23,8 @@ import (
 
 type testCluster struct {
 	*fixture.Cluster
-	// strangers are further addresses of the external host, one per IP family. No management.from list contains them.
-	strangers []netip.Addr
+	// unlistedIPs are further addresses of the external host, one per IP family. No management.from list contains them.
+	unlistedIPs []netip.Addr
 }
 
 // withExternalOperator installs Kith and adds the strangers. From then on, the CLI runs on the external host and
@@ -33,8 +33,8 @@ func withExternalOperator(base *fixture.Cluster) *testCluster {
 	c := &testCluster{Cluster: base}
 	c.CLI.Outside, c.CLI.Stdin = true, "y\n"
 	c.Must(c.InstallKith(c.T.Context(), "policy: {reopenManagementAfter: 40s}"))
-	c.strangers = c.SpareAddresses(0)
-	for _, a := range c.strangers {
+	c.unlistedIPs = c.SpareAddresses(0)
+	for _, a := range c.unlistedIPs {
 		c.onOutside(fmt.Sprintf("ip address add %s dev eth0 nodad preferred_lft 0", a))
 	}
 	c.MustKith("status --wait", 0)
@@ -110,13 +110,13 @@ func (c *testCluster) serve(netns string, ports ...int) {
 	}))
 }
 
-func (c *testCluster) stranger(to netip.Addr) netip.Addr { return c.strangers[to.BitLen()/128] }
+func (c *testCluster) unlistedIP(to netip.Addr) netip.Addr { return c.unlistedIPs[to.BitLen()/128] }
 
 // dial connects from a stranger.
 func (c *testCluster) dial(protocol string, to netip.AddrPort) (conn net.Conn, err error) {
-	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: c.stranger(to.Addr()).AsSlice()}}
+	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: c.unlistedIP(to.Addr()).AsSlice()}}
 	if protocol == "udp" {
-		d.LocalAddr = &net.UDPAddr{IP: c.stranger(to.Addr()).AsSlice()}
+		d.LocalAddr = &net.UDPAddr{IP: c.unlistedIP(to.Addr()).AsSlice()}
 	}
 	err = nsenter.Path(c.OutsideNetns(), func() error { conn, err = d.Dial(protocol, to.String()); return err })
 	return conn, err
@@ -159,7 +159,7 @@ func (c *testCluster) scan(to netip.Addr) (responding []int) {
 			sockets := make([]unix.PollFd, batch)
 			for i := range sockets {
 				fd, err := unix.Socket([]int{unix.AF_INET, unix.AF_INET6}[to.BitLen()/128], unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-				if err = errors.Join(err, unix.Bind(fd, sockaddr(c.stranger(to), 0))); err != nil {
+				if err = errors.Join(err, unix.Bind(fd, sockaddr(c.unlistedIP(to), 0))); err != nil {
 					return err
 				}
 				unix.Connect(fd, sockaddr(to, first+i))

@@ -134,7 +134,7 @@ func (c *testCluster) draftAndAudit(allOpen func() error) {
 // checkDiagnostics checks kith why, kith flows and the metrics. It runs after the port scans, whose flow records must
 // not have displaced the earlier records.
 func (c *testCluster) checkDiagnostics() {
-	for family, client := range c.strangers {
+	for family, client := range c.unlistedIPs {
 		c.MustKith(fmt.Sprintf("why %s node/%s:80", client, c.NodeName(1)), 0, "rule 0 of NodeFirewall web allows it")
 		for _, to := range []string{"node/" + c.NodeName(0) + ":30080", "node/" + c.NodeName(1) + ":8081", "node/" + c.NodeName(1) + ":10250"} {
 			c.MustKith(fmt.Sprintf("why %s %s", client, to), 1, "no rule of NodeFirewall web allows it")

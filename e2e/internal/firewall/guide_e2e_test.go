@@ -131,8 +131,8 @@ func (c *guideCluster) withListEntry(entry string) string {
 	return strings.Replace(c.committed, "[10.8.0.0/24", "["+entry, 1)
 }
 
-// whileStrangerIsDenied fails the test if a stranger reaches SSH or the API server at any time during do.
-func (c *guideCluster) whileStrangerIsDenied(do func()) {
+// whileUnlistedClientIsDenied fails the test if a stranger reaches SSH or the API server at any time during do.
+func (c *guideCluster) whileUnlistedClientIsDenied(do func()) {
 	done, result := make(chan struct{}), make(chan error, 1)
 	go func() {
 		for {
@@ -154,7 +154,7 @@ func (c *guideCluster) whileStrangerIsDenied(do func()) {
 
 func (c *guideCluster) addAddress() {
 	c.T.Log("an added address applies at once, which is also the rescue through Git")
-	c.whileStrangerIsDenied(func() {
+	c.whileUnlistedClientIsDenied(func() {
 		c.push(c.withListEntry(fmt.Sprintf("%s/32, 10.8.0.0/24", c.OutsideAddresses()[0])))
 		c.awaitReasons("web", "Accepted Enforced Confirmed")
 		c.awaitSSH(false, true)
@@ -166,7 +166,7 @@ func (c *guideCluster) addAddress() {
 
 func (c *guideCluster) replaceAddress() {
 	c.T.Log("a removal without a trial keeps the confirmed addresses")
-	c.whileStrangerIsDenied(func() {
+	c.whileUnlistedClientIsDenied(func() {
 		c.push(c.withListEntry(c.OutsideAddresses()[0].String() + "/32"))
 		c.awaitReasons("web", "Accepted Enforced Unconfirmed")
 		c.awaitSSH(false, true)
@@ -202,7 +202,7 @@ func (c *guideCluster) revertTrialThroughGit() {
 	c.T.Log("Git takes over a trial's change, and reverts it")
 	edited := strings.Replace(c.withListEntry("10.8.0.0/25"), "{port: 80}", "{port: 9000}", 1)
 	edited = strings.Replace(edited, "  management:\n", "  management:\n    ports: [2200]\n", 1)
-	c.whileStrangerIsDenied(func() {
+	c.whileUnlistedClientIsDenied(func() {
 		c.push(c.try(edited))
 		c.requireVPNOnly()
 		c.awaitPort(c.nodePort(1, 9000), true)
@@ -224,7 +224,7 @@ func (c *guideCluster) publishGitServer() {
 	c.MustKubectl("patch", "service", "git", "--subresource=status", "-p", fmt.Sprintf(`{"status":{"loadBalancer":{"ingress":[{"ip":"%s"}]}}}`, balancer.Addr()))
 	c.onOutside(fmt.Sprintf("ip route add %s via %s", balancer.Addr(), c.Members[0].Addresses[0]))
 	rule := strings.Replace(c.example("To publish a Git server"), "192.0.2.100", balancer.Addr().String(), 1)
-	c.whileStrangerIsDenied(func() {
+	c.whileUnlistedClientIsDenied(func() {
 		c.push(strings.Replace(c.committed, "  management:\n", rule+"  management:\n", 1))
 		c.awaitPort(balancer, true)
 		c.requireVPNOnly()
@@ -267,14 +267,14 @@ func (c *guideCluster) tryWithDeadNodeAndSocket() {
 	defer dead.Close()
 	c.Must(dead.(*net.TCPConn).SetKeepAlive(false))
 	silent := time.After(30 * time.Second) // a socket counts as dead after 20 idle seconds
-	c.onOutside(fmt.Sprintf("ip address del %s dev eth0", c.strangers[0]))
-	c.Must(c.Cut(c.NodeName(2)))
+	c.onOutside(fmt.Sprintf("ip address del %s dev eth0", c.unlistedIPs[0]))
+	c.Must(c.Disconnect(c.NodeName(2)))
 	c.MustKubectl("wait", "--for=condition=Ready=Unknown", "--timeout=5m", "node/"+c.NodeName(2))
 	<-silent
 	c.MustKith("policy apply --yes-if-quiet --confirm 1m -f "+fixture.WriteTempFile(c.T, c.withListEntry("10.8.0.0/26")), 0,
 		"its client did not answer", "Policies kept on all nodes except those that are down: "+c.NodeName(2))
-	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", c.strangers[0]))
-	c.Must(c.Heal(c.NodeName(2)))
+	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", c.unlistedIPs[0]))
+	c.Must(c.Reconnect(c.NodeName(2)))
 	c.awaitReasons("web", "Accepted Enforced Confirmed")
 	c.requireScan(c.Members[2].Addresses[0], 80, 443)
 }

@@ -130,7 +130,7 @@ func (c *testCluster) reachesAPIServer(node int) error {
 
 // newNodeJoins removes a node from the cluster, and adds it again with the object that the manual shows.
 func (c *testCluster) newNodeJoins(node int, publicIP netip.Addr) {
-	c.Must(c.Cut(c.NodeName(node)))
+	c.Must(c.Disconnect(c.NodeName(node)))
 	c.MustKubectl("delete", "node", c.NodeName(node))
 	c.MustKubectl("delete", "pods", "-A", "--force", "--field-selector", "spec.nodeName="+c.NodeName(node))
 	connectionSets := regexp.MustCompile(`(?s)\n\tset (cut|picked_up|outbound)\w* \{.*?\n\t\}`) // their elements admit nothing
@@ -143,7 +143,7 @@ func (c *testCluster) newNodeJoins(node int, publicIP netip.Addr) {
 		return nil
 	})
 	c.awaitReasons("web", "Accepted Enforced Confirmed")
-	c.Must(c.Restart(c.NodeName(node)))
+	c.Must(c.PowerCycle(c.NodeName(node)))
 	if c.reachesAPIServer(node) == nil {
 		c.T.Fatal("a machine without a Node reaches the restricted API server")
 	}
@@ -171,10 +171,10 @@ func TestNodesBehindNATKeepTheAPIServer(t *testing.T) {
 	c.awaitReasons("web", "Accepted Enforced Confirmed")
 
 	t.Log("the site loses power, and returns with another address")
-	c.Must(c.Cut(c.NodeName(1)))
+	c.Must(c.Disconnect(c.NodeName(1)))
 	c.awaitReasons("web", "Accepted AgentUnresponsive PortsOpen")
 	c.requireScan(c.Members[0].Addresses[0], 80, 443, 6443, 9345)
-	c.Must(c.Restart(c.NodeName(1)))
+	c.Must(c.PowerCycle(c.NodeName(1)))
 	c.MustKith("status --wait", 0)
 	c.awaitReasons("web", "Accepted Enforced Confirmed")
 	c.requireScan(c.Members[0].Addresses[0], 80, 443)

@@ -25,8 +25,8 @@ func TestReleasedObjectsKeepTheirEffect(t *testing.T) {
 	const serverPort, gateway = 9000, 1
 	c := &testCluster{Cluster: fixture.Start(t, cluster.Spec{Name: "fwup", Nodes: 3, Stack: cluster.IPv4})}
 	c.installRelease(artifacts.LatestRelease())
-	c.strangers = c.SpareAddresses(0)
-	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", c.strangers[0]))
+	c.unlistedIPs = c.SpareAddresses(0)
+	c.onOutside(fmt.Sprintf("ip address add %s dev eth0", c.unlistedIPs[0]))
 	server, source := netip.AddrPortFrom(c.OutsideAddresses()[0], serverPort), c.SpareAddresses(1)[0]
 	c.RunOnNode(gateway, fmt.Sprintf("ip address add %s dev eth0", source))
 	c.serve(c.OutsideNetns(), serverPort)
@@ -67,7 +67,7 @@ func TestReleasedObjectsKeepTheirEffect(t *testing.T) {
 				t.Fatalf("the open connection of the pod on %s was lost", node.Name)
 			}
 		}
-		if others := sources.Others(source); len(others) > 0 {
+		if others := sources.UnexpectedSources(source); len(others) > 0 {
 			t.Fatalf("the server saw packets from %q, want only %s", others, source)
 		}
 	}
@@ -96,6 +96,6 @@ func TestReleasedObjectsKeepTheirEffect(t *testing.T) {
 func (c *testCluster) installRelease(release artifacts.Release) {
 	ctx, dir := c.T.Context(), c.T.TempDir()
 	archive, err := c.Builder.ReleaseImage(ctx, release)
-	c.Must(errors.Join(err, c.Builder.Export(ctx, release.Commit, dir, "deploy/kith.yaml")))
+	c.Must(errors.Join(err, c.Builder.ExportCommit(ctx, release.Commit, dir, "deploy/kith.yaml")))
 	c.Must(c.Install(ctx, archive, filepath.Join(dir, "deploy", "kith.yaml")))
 }

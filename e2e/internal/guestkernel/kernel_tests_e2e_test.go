@@ -47,7 +47,7 @@ func TestKernelTestsPassInGuest(t *testing.T) {
 	tree.addNft("bullseye")
 	tree.addNft("trixie")
 	fixture.Must(t, guest.PrepareMachine(t.Context(), builder, kernel, dir))
-	builder.Say("booting %s; its shell will be at %s", kernel.Package, filepath.Join(dir, "shell.sock"))
+	builder.Logf("booting %s; its shell will be at %s", kernel.Package, filepath.Join(dir, "shell.sock"))
 	machine, err := guest.Boot(t.Context(), kernel, dir)
 	fixture.Must(t, err)
 	defer machine.Stop()

@@ -52,7 +52,7 @@ func (g guestTree) runOnHost(args ...string) {
 func (g guestTree) addTests(packages []testPackage) {
 	checkout := filepath.Join(g.root, guestCheckout)
 	for _, p := range packages {
-		g.builder.Say("compiling the tests of %s", p.dir)
+		g.builder.Logf("compiling the tests of %s", p.dir)
 		g.write(filepath.Join(guestCheckout, p.dir, "kernel.pattern"), "^("+strings.Join(p.tests, "|")+")$")
 		g.runOnHost("go", "test", "-c", "-vet=off", "-tags=kernel", "-ldflags=-s -w", "-o", filepath.Join(checkout, p.dir, "kernel.test"), "./"+p.dir)
 	}

@@ -81,7 +81,7 @@ func bootGuest(t *testing.T) labGuest {
 		}
 	})
 	fixture.RaiseEmulatorPriority(t, machine.PID())
-	builder.Say("%s has booted; its shell is at %s", kernel.Package, filepath.Join(dir, "shell.sock"))
+	builder.Logf("%s has booted; its shell is at %s", kernel.Package, filepath.Join(dir, "shell.sock"))
 	return labGuest{machine}
 }
 

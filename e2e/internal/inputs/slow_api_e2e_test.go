@@ -65,7 +65,7 @@ func TestSlowAPIServerOnlyDelaysChanges(t *testing.T) {
 	n.proxy, err = c.StartAPIProxy(t.Context(), n.name)
 	c.Must(err)
 	defer func() { c.Must(n.proxy.Close()) }()
-	c.Await("the agent uses the proxy", n.proxy.CaptureAgent)
+	c.Await("the agent uses the proxy", n.proxy.RedirectAgent)
 	n.changePolicy(c)
 	n.clientNetns = n.startPod(c, "client")
 	n.startPod(c, "server")
@@ -199,7 +199,7 @@ func (n *slowNode) checkRestart(c *fixture.Cluster) {
 
 // countFullLists returns how often a node's agents have listed each resource, except for lists of a single object.
 func countFullLists(c *fixture.Cluster, node string) map[string]int {
-	uris, err := c.AgentLists(node)
+	uris, err := c.AgentListRequests(node)
 	c.Must(err)
 	counts := map[string]int{}
 	for _, uri := range uris {

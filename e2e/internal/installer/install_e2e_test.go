@@ -78,8 +78,8 @@ func followInstallGuide(c *fixture.Cluster) {
 	path := strings.Join([]string{filepath.Dir(c.CLI.Path), filepath.Dir(c.Set.Bin("kubectl")), os.Getenv("PATH")}, ":")
 	term := fixture.NewTerminal(c.T, []string{"PATH=" + path, "KUBECONFIG=" + c.Kubeconfig(), "image=" + c.Image})
 	page := fixture.ReadPage(c.T, "docs/install/README.md").Replace("3 nodes", "2 nodes", "install-n3  yes    kith0 ...\n", "")
-	term.Follow(page.Section("Install with the CLI"))
-	term.Follow(page.Section("Verify the installation"))
+	term.RunPage(page.Section("Install with the CLI"))
+	term.RunPage(page.Section("Verify the installation"))
 }
 
 // allTemplateKeysConfig is an agent configuration that sets every key that the chart's templates read. The WireGuard
@@ -152,7 +152,7 @@ func TestInstallUpgradesManifestButRefusesHelmRelease(t *testing.T) {
 	builder, dir, release := l.Builder, t.TempDir(), artifacts.LatestRelease()
 	old, err := builder.ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
-	fixture.Must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
+	fixture.Must(t, builder.ExportCommit(t.Context(), release.Commit, dir, "deploy"))
 	fixture.Must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
 
 	fixture.CheckContains(t, l.RunKith(0, "install", "--image", l.Image), "0 errors, 0 warnings", "applied with kubectl")

@@ -73,7 +73,7 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 			return err
 		}
 	}
-	b.Say("building the benchmarks")
+	b.Logf("building the benchmarks")
 	build := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags=kernel", "-ldflags=-s -w", "-o", j.Program, "./"+benchmarkPackage)
 	build.Dir, build.Stderr = root, os.Stderr
 	if err := errors.Join(build.Run(), j.AddTool(ctx, "nft"), j.AddTool(ctx, "ipset"), j.AddTool(ctx, "iptables-nft-restore")); err != nil {
@@ -91,10 +91,10 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 	return writeRanges(out, results.String())
 }
 
-// writeScenarios runs Inside in a child process, and writes its result to path.
+// writeScenarios runs ChildMain in a child process, and writes its result to path.
 func writeScenarios(ctx context.Context, b *artifacts.Builder, path string) (err error) {
 	j := job{Cluster: scale.ClusterOptions{Manifest: filepath.Join(b.Module, "..", "deploy", "kith.yaml")}}
-	if j.Cluster.Set, err = b.Cluster(ctx, artifacts.Tests); err != nil {
+	if j.Cluster.Set, err = b.ClusterSet(ctx, artifacts.Tests); err != nil {
 		return err
 	}
 	if j.KubeRouter, err = b.Program(ctx, "kube-router"); err != nil {
@@ -103,9 +103,9 @@ func writeScenarios(ctx context.Context, b *artifacts.Builder, path string) (err
 	if err := b.EnsurePackages(ctx, "ipset", "iptables"); err != nil {
 		return err
 	}
-	b.Say("running flannel and kube-router")
+	b.Logf("running flannel and kube-router")
 	var scenarios json.RawMessage
-	err = scale.Child{Nodes: nodeCount, Limit: 15 * time.Minute, Output: filepath.Dir(path)}.Run(ctx, func(dir, logs string) any {
+	err = scale.Child{Nodes: nodeCount, Timeout: 15 * time.Minute, Output: filepath.Dir(path)}.Run(ctx, func(dir, logs string) any {
 		j.Cluster.Dir, j.Cluster.Logs = dir, logs
 		return j
 	}, &scenarios)

@@ -42,9 +42,9 @@ type scenario struct {
 	Nodes    [nodeCount]nodeRules
 }
 
-// Inside is the child process. It writes a scenario for each number of pods per node, as JSON.
-func Inside(ctx context.Context, encoded string, out io.Writer) error {
-	return scale.RunInside(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
+// ChildMain is the child process. It writes a scenario for each number of pods per node, as JSON.
+func ChildMain(ctx context.Context, encoded string, out io.Writer) error {
+	return scale.ServeChildJob(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
 		cluster, err := scale.StartCluster(ctx, j.Cluster)
 		if err != nil {
 			return nil, err

@@ -39,8 +39,8 @@ func TestKithWorksWithIPVSOnOldestKernel(t *testing.T) {
 		t.Fatalf("%s runs Linux %s, want %s", w.name, got, guest.OldestSeries)
 	}
 
-	matrix.Run(c, matrix.Row{Guest: w.name, Check: w.checkIPVSCarriedTraffic, Disturb: w.reboot, Finally: func(c *fixture.Cluster) {
-		t.Run("a default deny closes the own node", func(t *testing.T) { basics.OwnNode(t, c, w.name) })
+	matrix.Run(c, matrix.Environment{Guest: w.name, Check: w.checkIPVSCarriedTraffic, Disturb: w.reboot, Finally: func(c *fixture.Cluster) {
+		t.Run("a default deny closes the own node", func(t *testing.T) { basics.CheckOwnNodeDenied(t, c, w.name) })
 		w.checkEndedConnections(c)
 	}})
 	left := w.run(c, "nft list tables && ip -br link && ip -4 rule && ip -6 rule && ip route show table all")
@@ -94,7 +94,7 @@ func (w worker) checkEndedConnections(c *fixture.Cluster) {
 	fixture.CheckContains(c.T, w.run(c, "ip -br link show type wireguard"), "kith0")
 	c.MustApply(`{apiVersion: kith.network/v1alpha1, kind: NodeFirewall, metadata: {name: node-ports},
   spec: {nodeSelector: {}, ingress: [{ports: [{port: 30000, endPort: 32767}]}]}}`)
-	events := []ends.Event{ends.Nothing, ends.SlowForceDeletion, ends.Uninstall, ends.Denial}
+	events := []ends.Event{ends.NoEvent, ends.SlowForceDeletion, ends.Uninstall, ends.Denial}
 	c.Step("connections of the guest's pods end", ends.Scenario{Events: events, Node: 1, Gateway: true, Untimed: true}.Run)
 	c.Step("connections of the other node's pods end", ends.Scenario{Events: events, Node: 0, Gateway: true, Untimed: true}.Run)
 }

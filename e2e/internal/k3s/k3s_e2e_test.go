@@ -46,7 +46,7 @@ func (c k3sCluster) step(name string, run func(k3sCluster)) bool {
 // CNI directories of a containerd template, removes it, and installs it again with the default directories.
 func TestKithInstallsOnK3sProfile(t *testing.T) {
 	c := newK3sCluster(t)
-	if !c.step("ProfileHasTraitsOfK3s", k3sCluster.checkTraits) {
+	if !c.step("ProfileHasTraitsOfK3s", k3sCluster.checkProfile) {
 		return
 	}
 	c.step("PreflightPasses", func(c k3sCluster) { c.CheckPreflight(0, nil, "--config", c.defaultDirsConfig) })
@@ -73,7 +73,7 @@ func TestKithInstallsOnK3sProfile(t *testing.T) {
 	})
 }
 
-func (c k3sCluster) checkTraits() {
+func (c k3sCluster) checkProfile() {
 	for i := range c.Members {
 		titles := c.RunOnNode(i, `for p in /proc/[0-9]*; do tr '\0' '\n' < $p/cmdline | head -1; done 2>/dev/null`)
 		if !strings.Contains(titles, "\ncontainerd \n") || regexp.MustCompile(`(?m)(kubelet|kube-proxy|containerd)$`).MatchString(titles) {
@@ -90,7 +90,7 @@ func (c k3sCluster) checkTraits() {
 func (c k3sCluster) awaitOnNode(i int, script string) {
 	c.T.Helper()
 	fixture.Eventually(c.T, func() error {
-		_, err := c.ExecRun(c.NodeName(i), "sh", "-ec", script)
+		_, err := c.ExecOutput(c.NodeName(i), "sh", "-ec", script)
 		return err
 	})
 }
@@ -110,7 +110,7 @@ func (c k3sCluster) checkPolicyController() {
 		c.CheckPreflight(1, []fixture.ExpectedProblem{{Code: "OtherPolicyEngine", Node: c.NodeName(1), Detail: "KUBE-ROUTER"}}, "--config", c.defaultDirsConfig)
 	})
 	c.RunOnNode(0, "PATH=$PATH:"+cluster.K3sToolDir+"; iptables-save | grep -v KUBE-ROUTER | iptables-restore")
-	c.Must(c.Restart(c.NodeName(1)))
+	c.Must(c.PowerCycle(c.NodeName(1)))
 	c.WaitForNodes()
 }
 

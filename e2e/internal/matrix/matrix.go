@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// Row is what one environment adds to the scenario. Every field is optional.
-type Row struct {
+// Environment is what one environment adds to the scenario. Every field is optional.
+type Environment struct {
 	// Config has further lines of the agents' configuration.
 	Config string
 	// Check runs after the scenario's own checks, both before and after Disturb.
@@ -33,29 +33,29 @@ func Spec(name string) cluster.Spec { return cluster.Spec{Name: name, Nodes: 2, 
 // row's disturbance. It then uninstalls Kith, which must leave the nodes as they were.
 //
 // The cluster needs two nodes with Kith's image, as from fixture.StartForInstaller. c.Poller.Timeout limits each step.
-func Run(c *fixture.Cluster, row Row) {
+func Run(c *fixture.Cluster, environment Environment) {
 	c.T.Helper()
-	before := withoutNode(c, row.Guest).Snapshot()
-	c.RunKith(0, "install", timeoutFlag(c), requestTimeoutFlag, "--image", c.Image, "--config", fixture.WriteTempFile(c.T, "encryptNodes: true\n"+row.Config))
+	before := withoutNode(c, environment.Guest).Snapshot()
+	c.RunKith(0, "install", timeoutFlag(c), requestTimeoutFlag, "--image", c.Image, "--config", fixture.WriteTempFile(c.T, "encryptNodes: true\n"+environment.Config))
 	c.Must(fixture.CheckFlowSchema(c.T.Context(), c.Kubeconfig()))
 	applyFeatures(c)
-	row.verify(c)
+	environment.verify(c)
 
-	if row.Disturb == nil {
-		row.Disturb = Reboot
+	if environment.Disturb == nil {
+		environment.Disturb = Reboot
 	}
-	row.Disturb(c)
-	row.verify(c)
+	environment.Disturb(c)
+	environment.verify(c)
 	c.Must(c.CheckNoDisagreement(c.T.Context(), ""))
-	if row.Finally != nil {
-		row.Finally(c)
+	if environment.Finally != nil {
+		environment.Finally(c)
 	}
 
 	c.RunKith(0, "uninstall", timeoutFlag(c), requestTimeoutFlag, "--cleanup", "--yes")
-	withoutNode(c, row.Guest).CheckSnapshotUnchanged("kith install and kith uninstall --cleanup", before)
+	withoutNode(c, environment.Guest).CheckSnapshotUnchanged("kith install and kith uninstall --cleanup", before)
 }
 
-func (r Row) verify(c *fixture.Cluster) {
+func (r Environment) verify(c *fixture.Cluster) {
 	c.T.Helper()
 	AwaitFeatures(c)
 	c.RunKith(0, "test", timeoutFlag(c), requestTimeoutFlag)
@@ -68,7 +68,7 @@ func (r Row) verify(c *fixture.Cluster) {
 // Reboot power-cycles the last node.
 func Reboot(c *fixture.Cluster) {
 	c.T.Helper()
-	c.Must(c.Restart(c.NodeName(len(c.Members) - 1)))
+	c.Must(c.PowerCycle(c.NodeName(len(c.Members) - 1)))
 }
 
 // requestTimeoutFlag leaves time for an exec into a pod on an emulated CPU.

@@ -21,7 +21,7 @@ func (o Options) build(ctx context.Context, builder *artifacts.Builder, commit s
 			return "", err
 		}
 		defer os.RemoveAll(source)
-		if err := builder.Export(ctx, commit, source); err != nil {
+		if err := builder.ExportCommit(ctx, commit, source); err != nil {
 			return "", err
 		}
 	}

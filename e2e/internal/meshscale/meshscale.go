@@ -29,11 +29,11 @@ import (
 
 // Options configures a benchmark run.
 type Options struct {
-	Sizes  []int         // mesh sizes to measure, in nodes
-	Limit  time.Duration // timeout for each size
-	Agent  string        // path of kith-agent; empty: build it
-	Output string        // directory for logs and profiles; empty: discard logs, and do not profile
-	Phases string        // regular expression that selects the phases after the cold start; empty: all
+	Sizes   []int         // mesh sizes to measure, in nodes
+	Timeout time.Duration // timeout for each size
+	Agent   string        // path of kith-agent; empty: build it
+	Output  string        // directory for logs and profiles; empty: discard logs, and do not profile
+	Phases  string        // regular expression that selects the phases after the cold start; empty: all
 
 	Simulate bool   // simulate all nodes but two
 	Compare  string // a commit to measure after the checkout; may be empty
@@ -74,10 +74,10 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 		return err
 	}
 	j := job{Phases: phases, Profile: o.Output != "", Cluster: scale.ClusterOptions{Agent: o.Agent}}
-	if j.Cluster.Set, err = builder.Cluster(ctx, artifacts.Tests); err != nil {
+	if j.Cluster.Set, err = builder.ClusterSet(ctx, artifacts.Tests); err != nil {
 		return err
 	}
-	builder.Say("building Kith")
+	builder.Logf("building Kith")
 	commits, bins := slices.Compact([]string{"", o.Compare}), map[string]string{}
 	for _, commit := range commits {
 		if bins[commit], err = o.build(ctx, builder, commit); err != nil {
@@ -88,7 +88,7 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 	for _, nodes := range o.Sizes {
 		for _, commit := range commits {
 			subject := fmt.Sprintf("%d nodes of %s", nodes, cmp.Or(commit, "the checkout"))
-			builder.Say("measuring %s", subject)
+			builder.Logf("measuring %s", subject)
 			j.Cluster.Bin, j.Cluster.Manifest = bins[commit], filepath.Join(bins[commit], "kith.yaml")
 			c, failed := j.runChild(ctx, o, nodes, commit)
 			if columns = append(columns, c); failed != nil {
@@ -96,7 +96,7 @@ func Run(ctx context.Context, o Options, out io.Writer) error {
 			}
 		}
 	}
-	builder.Say("done")
+	builder.Logf("done")
 	return errors.Join(err, o.writeTable(out, columns))
 }
 
@@ -109,7 +109,7 @@ func (j job) runChild(ctx context.Context, o Options, nodes int, commit string) 
 	if o.Output != "" {
 		o.Output = filepath.Join(o.Output, commit)
 	}
-	err = scale.Child{Nodes: nodes, Limit: o.Limit, Output: o.Output}.Run(ctx, func(dir, logs string) any {
+	err = scale.Child{Nodes: nodes, Timeout: o.Timeout, Output: o.Output}.Run(ctx, func(dir, logs string) any {
 		j.Cluster.Dir, j.Cluster.Logs = dir, logs
 		return j
 	}, &c)
@@ -117,9 +117,9 @@ func (j job) runChild(ctx context.Context, o Options, nodes int, commit string) 
 	return c, err
 }
 
-// Inside is the child process: it builds one mesh, measures it, and writes the results as JSON.
-func Inside(ctx context.Context, encoded string, out io.Writer) error {
-	return scale.RunInside(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
+// ChildMain is the child process: it builds one mesh, measures it, and writes the results as JSON.
+func ChildMain(ctx context.Context, encoded string, out io.Writer) error {
+	return scale.ServeChildJob(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
 		m := &mesh{job: j, started: time.Now()}
 		run := m.run
 		if j.Cluster.Simulated > 0 {

@@ -30,8 +30,8 @@ const (
 	// concurrentStarts limits how many agents are starting at once. Fifty at once overload two cores for so long that
 	// their requests time out and are repeated, which nodes with their own cores would not cause.
 	concurrentStarts = 4
-	// islandBridge holds the nodes that the partition cuts off.
-	islandBridge = "island"
+	// partitionBridge holds the nodes that the partition cuts off.
+	partitionBridge = "island"
 )
 
 // mesh holds the nodes of one size, and the results measured on them.
@@ -145,8 +145,8 @@ func (m *mesh) rotate(ctx context.Context) error {
 // partition cuts half of the nodes off from the other half and from the API server. No link goes down, so the nodes
 // notice only that packets are lost.
 func (m *mesh) partition(ctx context.Context) error {
-	err := scale.RunIP(ctx, "link add "+islandBridge+" type bridge", "link set "+islandBridge+" up")
-	if err := errors.Join(err, m.moveHalfTo(islandBridge)(ctx), sleep(ctx, partitionTime)); err != nil {
+	err := scale.RunIP(ctx, "link add "+partitionBridge+" type bridge", "link set "+partitionBridge+" up")
+	if err := errors.Join(err, m.moveHalfTo(partitionBridge)(ctx), sleep(ctx, partitionTime)); err != nil {
 		return err
 	}
 	s, err := m.nodes[0].status(ctx)

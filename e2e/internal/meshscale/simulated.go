@@ -41,7 +41,7 @@ func (m *mesh) runAmongSimulatedPeers(ctx context.Context) (err error) {
 	for i, phase := range []struct {
 		name string
 		run  func(context.Context) error
-	}{{"start", m.startBystander}, {"idle", m.measureIdleBystander}, {"join", m.measureJoin}, {"pods", m.measureAnnouncements}} {
+	}{{"start", m.startMeasuredNode}, {"idle", m.measureIdleNode}, {"join", m.measureJoin}, {"pods", m.measureAnnouncements}} {
 		if i > 0 && !m.Phases.MatchString(phase.name) {
 			continue
 		}
@@ -64,7 +64,7 @@ func writeOldKeys(stateDir string) error {
 	return errors.Join(os.MkdirAll(stateDir, 0o700), os.WriteFile(filepath.Join(stateDir, "wireguard.keys"), text, 0o600))
 }
 
-func (m *mesh) startBystander(ctx context.Context) error {
+func (m *mesh) startMeasuredNode(ctx context.Context) error {
 	if err := m.addNodesUpTo(1)(ctx); err != nil {
 		return err
 	}
@@ -111,8 +111,8 @@ func (m *mesh) awaitQuietGossip(ctx context.Context) error {
 	}
 }
 
-// measureBystander runs work, and returns what the bystander used meanwhile. It records the bystander's peak memory.
-func (m *mesh) measureBystander(ctx context.Context, name string, work func() error) (usage, error) {
+// measureNodeUsage runs work, and returns what the bystander used meanwhile. It records the bystander's peak memory.
+func (m *mesh) measureNodeUsage(ctx context.Context, name string, work func() error) (usage, error) {
 	if err := m.nodes[0].ResetPeakMemory(); err != nil {
 		return usage{}, err
 	}
@@ -132,8 +132,8 @@ func (m *mesh) addPeakMemory(name string, n *node) error {
 	return err
 }
 
-func (m *mesh) measureIdleBystander(ctx context.Context) error {
-	used, err := m.measureBystander(ctx, "Idle", func() error { return sleep(ctx, simulatedIdleTime) })
+func (m *mesh) measureIdleNode(ctx context.Context) error {
+	used, err := m.measureNodeUsage(ctx, "Idle", func() error { return sleep(ctx, simulatedIdleTime) })
 	if err == nil {
 		m.addIdleUsage(used, simulatedIdleTime)
 	}
@@ -142,7 +142,7 @@ func (m *mesh) measureIdleBystander(ctx context.Context) error {
 
 // measureJoin measures from the creation of the new Node until gossip has spread all claims that the join caused.
 func (m *mesh) measureJoin(ctx context.Context) error {
-	used, err := m.measureBystander(ctx, "Join", func() error {
+	used, err := m.measureNodeUsage(ctx, "Join", func() error {
 		start := time.Now()
 		if err := m.addNodesUpTo(realNodes)(ctx); err != nil {
 			return err

@@ -204,7 +204,7 @@ func (d drainTest) deadNodeIsSkipped() {
 	dead, alive := d.NodeName(1), d.NodeName(2)
 	d.KubectlWithTimeout("delete", "statefulset/db", "--cascade=foreground")
 	d.KubectlWithTimeout("rollout", "status", "daemonset/csi")
-	d.Must(d.Cut(dead))
+	d.Must(d.Disconnect(dead))
 
 	// The Node is still Ready at first, so the command notices the dead node only during the drain.
 	const timeout = 3 * time.Minute
@@ -221,7 +221,7 @@ func (d drainTest) deadNodeIsSkipped() {
 	d.checkNodeState(2, "")
 	d.checkNodeState(1, "migrated tainted cordoned")
 
-	d.Must(d.Heal(dead))
+	d.Must(d.Reconnect(dead))
 	d.KubectlWithTimeout("wait", "node/"+dead, "--for=condition=Ready")
 	d.RunKith(0, "migrate", "rollback", "--yes")
 	d.checkNodeState(1, "")

@@ -166,7 +166,7 @@ func loadProgramImage(c *fixture.Cluster, name string) string {
 	c.Must(image.Write(archive, image.Image{
 		Names: []string{"docker.io/library/" + name + ":local"}, Entrypoint: []string{"/" + name}, Files: []image.File{{Path: "/" + name, Source: program}},
 	}))
-	c.Must(c.Load(c.T.Context(), archive))
+	c.Must(c.LoadImageArchive(c.T.Context(), archive))
 	return program
 }
 

@@ -45,7 +45,7 @@ func addMacvlan(c *fixture.Cluster, podNetns string, spare int) {
 }
 
 func checkClients(base *fixture.Cluster) {
-	c := echo.On(base)
+	c := echo.NewCluster(base)
 	c.StartServers()
 	server := c.Servers[0]
 	paths := echo.PathsBetween(c.Servers[1], server)

@@ -109,7 +109,7 @@ func checkReservedHostPort(c *fixture.Cluster) {
 		defer c.MustKubectl("delete", "pod", name, "--force")
 		uid := c.MustKubectl("get", "pod", name, "-o", "jsonpath={.metadata.uid}")
 		// The shell's network namespace is the sandbox. The exit keeps the shell from replacing itself with nsenter.
-		_, err := c.ExecRun(node, "unshare", "--net", "sh", "-c", fmt.Sprintf(
+		_, err := c.ExecOutput(node, "unshare", "--net", "sh", "-c", fmt.Sprintf(
 			"nsenter --net=/proc/1/ns/net %s /etc/cni/net.d /run/crio-test run %s %s /proc/$$/ns/net; exit $?", crio, name, uid))
 		return err
 	}

@@ -135,11 +135,11 @@ func (n *Neighbor) mountRoot() error {
 	root := filepath.Join(node.ConfigDir, string(n.Program))
 	// A booting node sees the host's files until it has entered its own root, and it starts containerd only after that.
 	err := n.cluster.Poller.Until(context.Background(), func() error {
-		_, err := n.cluster.ExecRun(n.Node, "test", "-d", root, "-a", "-d", "/run/containerd")
+		_, err := n.cluster.ExecOutput(n.Node, "test", "-d", root, "-a", "-d", "/run/containerd")
 		return err
 	})
 	if err == nil {
-		_, err = n.cluster.ExecRun(n.Node, "unshare", "--mount", "--propagation=private", "sh", "-ec", mountRootScript, "-", root, n.pidFile(), node.BinDir)
+		_, err = n.cluster.ExecOutput(n.Node, "unshare", "--mount", "--propagation=private", "sh", "-ec", mountRootScript, "-", root, n.pidFile(), node.BinDir)
 	}
 	if err != nil {
 		return fmt.Errorf("mount the root of %s on %s: %w", n.Program, n.Node, err)
@@ -153,7 +153,7 @@ func (n *Neighbor) Run(script string) (string, error) {
 	const enter = `read -r pid <"$1"
 exec setpriv --bounding-set=-sys_module,-sys_time,-sys_boot,-mac_admin nsenter --target "$pid" --mount \
 	/busybox/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin:/busybox LC_ALL=C.UTF-8 /bin/sh -ec "$2"`
-	out, err := n.cluster.ExecRun(n.Node, "sh", "-ec", enter, "-", n.pidFile(), prelude+script)
+	out, err := n.cluster.ExecOutput(n.Node, "sh", "-ec", enter, "-", n.pidFile(), prelude+script)
 	if err != nil {
 		return out, fmt.Errorf("%s on %s: run %q: %w\n%s", n.Program, n.Node, script, err, out)
 	}

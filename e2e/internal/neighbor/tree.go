@@ -59,7 +59,7 @@ func unpack(ctx context.Context, b *artifacts.Builder, release Release, packages
 	if _, err := os.Stat(tree); err == nil {
 		return tree, nil
 	}
-	b.Say("downloading %s of Debian %s", packages, release)
+	b.Logf("downloading %s of Debian %s", packages, release)
 	partial := tree + ".new"
 	if err := errors.Join(os.RemoveAll(partial), debian.UnpackRelease(ctx, partial, string(release), packages...)); err != nil {
 		return "", err

@@ -34,8 +34,8 @@ type row struct {
 	program neighbor.Program
 	// builds has one entry for each node. The scenario is symmetric, so one cluster can test two releases.
 	builds [2]build
-	// acts shows that the program has its usual effect. It runs before the installation and after the uninstall.
-	acts check
+	// checkEffect shows that the program has its usual effect. It runs before the installation and after the uninstall.
+	checkEffect check
 	// finally runs once, before the uninstall.
 	finally []check
 }
@@ -48,11 +48,11 @@ func bothReleases(debian12, debian13 string) [2]build {
 // a fault beside another.
 func TestKithWorksBeside(t *testing.T) {
 	for _, r := range []row{
-		{program: neighbor.Firewalld, builds: bothReleases("1.3.", "2.3."), acts: checkFirewallsFilter, finally: []check{checkFirewalldRemedy}},
-		{program: neighbor.UFW, builds: bothReleases("ufw 0.36", "ufw 0.36"), acts: checkFirewallsFilter, finally: []check{checkUFWRules}},
-		{program: neighbor.Networkd, builds: bothReleases("systemd 252", "systemd 257"), acts: checkRoutesAreManaged},
-		{program: neighbor.NetworkManager, builds: bothReleases("1.42.", "1.52."), acts: checkRoutesAreManaged},
-		{program: neighbor.Docker, builds: bothReleases("Docker version 20.10.", "Docker version 26.1."), acts: checkDockerForwards,
+		{program: neighbor.Firewalld, builds: bothReleases("1.3.", "2.3."), checkEffect: checkFirewallsFilter, finally: []check{checkFirewalldRemedy}},
+		{program: neighbor.UFW, builds: bothReleases("ufw 0.36", "ufw 0.36"), checkEffect: checkFirewallsFilter, finally: []check{checkUFWRules}},
+		{program: neighbor.Networkd, builds: bothReleases("systemd 252", "systemd 257"), checkEffect: checkRoutesAreManaged},
+		{program: neighbor.NetworkManager, builds: bothReleases("1.42.", "1.52."), checkEffect: checkRoutesAreManaged},
+		{program: neighbor.Docker, builds: bothReleases("Docker version 20.10.", "Docker version 26.1."), checkEffect: checkDockerForwards,
 			finally: []check{checkDockerForwards}},
 	} {
 		t.Run(string(r.program), r.run)
@@ -74,8 +74,8 @@ func (r row) run(t *testing.T) {
 	for _, n := range nodes {
 		serveNodePorts(servers, n.Node)
 	}
-	r.acts(c, nodes)
-	matrix.Run(c, matrix.Row{
+	r.checkEffect(c, nodes)
+	matrix.Run(c, matrix.Environment{
 		// The Enforced conditions then depend on the agents' messages inside the tunnel.
 		Config:  "policy: {directDigests: true}",
 		Check:   func(*fixture.Cluster) { checkAllPaths(servers) },
@@ -86,7 +86,7 @@ func (r row) run(t *testing.T) {
 			}
 		},
 	})
-	r.acts(c, nodes)
+	r.checkEffect(c, nodes)
 }
 
 func serveNodePorts(c *echo.Cluster, node string) {

@@ -50,7 +50,7 @@ func checkFirewalldRemedy(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 	old := c.MustKubectl("get", "node", worker, podCIDRs)
 	moveCoreDNSOff(c, worker)
 	c.MustKubectl("delete", "node", worker)
-	c.Must(c.Restart(worker))
+	c.Must(c.PowerCycle(worker))
 	c.Must(nodes[1].Boot())
 	serveNodePorts(&echo.Cluster{Cluster: c}, worker)
 	c.Await("the worker has other pod CIDRs", func() error {
@@ -62,7 +62,7 @@ func checkFirewalldRemedy(c *fixture.Cluster, nodes []*neighbor.Neighbor) {
 	// firewalld starts after kube-proxy here, unlike on a real host. It can cut kube-proxy's connection to the API
 	// server, and kube-proxy then needs 45 s to reconnect.
 	c.Await("the worker has kube-proxy's rules", func() error {
-		_, err := c.ExecRun(worker, "nft", "list", "table", "ip", "kube-proxy")
+		_, err := c.ExecOutput(worker, "nft", "list", "table", "ip", "kube-proxy")
 		return err
 	})
 	awaitNoProblem(c, "Firewall")

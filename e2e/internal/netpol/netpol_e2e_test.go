@@ -92,8 +92,8 @@ func TestNetworkPolicyConformsToUpstream(t *testing.T) {
 	if runErr != nil {
 		t.Errorf("ginkgo: %v", runErr)
 	}
-	if seen.Leaks != 0 || seen.MissedAt != 0 {
-		t.Errorf("%d packets with a pod address on the underlay, %d not seen", seen.Leaks, seen.MissedAt)
+	if seen.Leaks != 0 || seen.MissedLeaks != 0 {
+		t.Errorf("%d packets with a pod address on the underlay, %d not seen", seen.Leaks, seen.MissedLeaks)
 	}
 	if n := seen.Classes[cluster.WireGuardClass]; n == 0 {
 		t.Error("no WireGuard packet on the underlay: the capture did not see the cluster")

@@ -28,7 +28,7 @@ spec:
 // TestNodeTrafficIsEncryptedOnlyWithEncryptNodes turns the setting encryptNodes on and off on a dual-stack cluster,
 // whose first node runs the control plane.
 func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
-	l := echo.On(fixture.Start(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))}))
+	l := echo.NewCluster(fixture.Start(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))}))
 	l.Must(l.InstallKith(t.Context()))
 	l.StartServers()
 	first, worker := l.Servers[0], l.Servers[2]
@@ -78,7 +78,7 @@ func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	l.AwaitPeers("the rebooted node has rejoined", echo.IsFullyEncrypted)
 	l.CheckNoCleartext("after a reboot", func() {})
 	l.MustExec(worker.Name, "sh", "-c", "rm -rf /var/lib/kith/*")
-	l.Must(l.Restart(worker.Name))
+	l.Must(l.PowerCycle(worker.Name))
 	l.EnableStrictRPFilter(worker.Name)
 	l.AwaitKith("status", fixture.AnyExitCode, "SigningKeyChanged")
 	l.Await("the new key is accepted", func() error { _, err := l.KithOutput("mesh", "accept", worker.Name); return err })

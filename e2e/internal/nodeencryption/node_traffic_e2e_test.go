@@ -99,7 +99,7 @@ func rebootBehindProxy(c *echo.Cluster, m, proxy *echo.Node) {
 	c.T.Helper()
 	server := netip.AddrPortFrom(c.Servers[0].Addresses[0], 6443).String()
 	at := netip.AddrPortFrom(proxy.Addresses[0], proxyPort).String()
-	path, err := c.KubeletConfig(m.Name)
+	path, err := c.KubeletKubeconfig(m.Name)
 	c.Must(err)
 	config, err := os.ReadFile(path)
 	c.Must(err)
@@ -107,7 +107,7 @@ func rebootBehindProxy(c *echo.Cluster, m, proxy *echo.Node) {
 		c.T.Fatalf("%s does not name the API server %s", path, server)
 	}
 	c.Must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
-	c.Must(c.Restart(m.Name))
+	c.Must(c.PowerCycle(m.Name))
 	c.Must(os.WriteFile(path, config, 0o600)) // restore the file now: the restarted node has made its own copy
 	c.EnableStrictRPFilter(m.Name)
 

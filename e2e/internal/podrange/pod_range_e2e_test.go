@@ -20,11 +20,11 @@ import (
 
 const (
 	podSubnet = "192.168.0.0/16,fd00:10:244::/56"
-	// homeHost and nearHost are in a part of podSubnet that no Node has, and nearHost is in the allocator's next blocks.
+	// lanHost and hostInNextBlocks are in a part of podSubnet that no Node has, and hostInNextBlocks is in the allocator's next blocks.
 	// The nodes reach them through their default route.
-	homeHost = "192.168.200.5"
-	nearHost = "192.168.7.5"
-	marker   = "readable:"
+	lanHost          = "192.168.200.5"
+	hostInNextBlocks = "192.168.7.5"
+	marker           = "readable:"
 )
 
 func kubeadmConfig(podSubnet string) string {
@@ -37,7 +37,7 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 	assigned := strings.Fields(c.MustKubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.podCIDRs[*]}"))
 	c.MustApply(kubeadmConfig(strings.Join(assigned, ",")))
 	c.Must(c.InstallKith(t.Context()))
-	for _, host := range []string{homeHost, nearHost} {
+	for _, host := range []string{lanHost, hostInNextBlocks} {
 		_, err := c.OutsideRun(t.Context(), "ip", "address", "add", host+"/32", "dev", "lo")
 		c.Must(err)
 	}
@@ -46,7 +46,7 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 	}
 	c.MustApply(fixture.IdlePod("client", c.NodeName(0)))
 	client := c.PodNetns(c.NodeName(0), "client")
-	reachesHomeHost := func() error { return connect(client, homeHost, 2*time.Second) }
+	reachesLANHost := func() error { return connect(client, lanHost, 2*time.Second) }
 
 	c.Step("a node outside podSubnet starts no pod until the range grows", func(c *fixture.Cluster) {
 		rejoin(c)
@@ -66,12 +66,12 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 	// The node's own DNS to the next blocks is not guarded. It also shows that the capture finds a leak.
 	onlyNodeDNS := []string{"node/IPv4/53"}
 	c.Step("a range that home networks use is guarded only while the agent is stopped", func(c *fixture.Cluster) {
-		c.Await("the pod reaches the host", reachesHomeHost)
-		c.Must(connect(client, nearHost, 2*time.Second))
+		c.Await("the pod reaches the host", reachesLANHost)
+		c.Must(connect(client, hostInNextBlocks, 2*time.Second))
 		if got := joinBesideStoppedAgent(c, client, "first"); !slices.Equal(got, onlyNodeDNS) {
 			c.T.Errorf("got readable packets of %v, want %v", got, onlyNodeDNS)
 		}
-		c.Await("the pod reaches the host in the next blocks", func() error { return connect(client, nearHost, 2*time.Second) })
+		c.Await("the pod reaches the host in the next blocks", func() error { return connect(client, hostInNextBlocks, 2*time.Second) })
 	})
 	c.Step("kube-proxy gives the range without kubeadm", func(c *fixture.Cluster) {
 		c.MustKubectl("-n", "kube-system", "delete", "configmap", "kubeadm-config")
@@ -90,18 +90,18 @@ func TestPodRangeIsGuardedWithoutCuttingRealHosts(t *testing.T) {
 		c.MustKubectl("delete", "pod", "waiting", "first", "without-kubeadm")                                                 // their IPs are in earlier pod CIDRs
 		c.MustKubectl("-n", "kube-system", "delete", "pods", "--field-selector=spec.nodeName="+c.NodeName(1), "--wait=false") // CoreDNS may be there
 		c.Await("status names the host", func() error {
-			if reachesHomeHost() == nil {
+			if reachesLANHost() == nil {
 				c.T.Fatal("the pod reaches a host in podCIDRs without a route")
 			}
-			_, err := c.CheckKith("status", 0, "PodRangeDropsHost", homeHost, "Add a route")
+			_, err := c.CheckKith("status", 0, "PodRangeDropsHost", lanHost, "Add a route")
 			return err
 		})
-		why := "why default/client " + homeHost + ":8080"
+		why := "why default/client " + lanHost + ":8080"
 		if out := c.MustKith(why, 1, "add a route to its network"); strings.Contains(out, "drops traffic that the policies allow") {
 			c.T.Errorf("got an alarm about the kernel, want none:\n%s", out)
 		}
 		c.RunOnNode(0, "ip route add 192.168.200.0/24 via "+c.OutsideAddresses()[0].String())
-		c.Await("the pod reaches the host", reachesHomeHost)
+		c.Await("the pod reaches the host", reachesLANHost)
 		c.AwaitKith(why+" --probe", 0)
 	})
 	c.Must(c.CheckNoDisagreement(t.Context(), ""))

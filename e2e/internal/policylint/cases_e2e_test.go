@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// mistake is a set of policies that wrongly denies one connection. Its objects are in the namespace shop.
-type mistake struct {
+// denialCase is a set of policies that wrongly denies one connection. Its objects are in the namespace shop.
+type denialCase struct {
 	code, variant string
 	declarations  string // the objects that declare the connection, if the policies do not
 	policies      string
@@ -26,7 +26,7 @@ type mistake struct {
 	hiddenFromTenant bool
 }
 
-func (m mistake) name() string { return m.code + " " + m.variant }
+func (m denialCase) name() string { return m.code + " " + m.variant }
 
 // Parts of a policy's rules.
 const (
@@ -94,7 +94,7 @@ webhooks:
   timeoutSeconds: 2
 `
 
-func allMistakes(ips addresses) []mistake {
+func denialCases(ips addresses) []denialCase {
 	webToAPI, edgeToAPI := dialFromPod("shop", "web", "api", "80"), dialFromPod("edge", "client", "api.shop", "80")
 	webToAPIServer := dialFromPod("shop", "web", ips.kubernetesService, "443")
 	onlyWeb, onlyDNS := apiIngress("{"+fromWeb+"}"), webEgress(allowDNS)
@@ -105,7 +105,7 @@ func allMistakes(ips addresses) []mistake {
 	const apiServer = "{podSelector: {matchLabels: {kith.network/peer: api-server}}}"
 	admitEdge := admit("{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: edge}}}")
 	toAPIServer := networkPolicy("advised", "podSelector: {matchLabels: {app: web}}, policyTypes: [Egress], egress: [{to: ["+apiServer+"]}]")
-	return []mistake{
+	return []denialCase{
 		{code: "AddressDenied", variant: "at both ends", probe: webToAPI,
 			declarations: webConfig("api"), policies: onlyDNS + apiIngress("")},
 		{code: "AddressDenied", variant: "by an outdated port", probe: webToAPI,
@@ -148,10 +148,10 @@ func allMistakes(ips addresses) []mistake {
 func TestEveryCodeThatPredictsADenialHasACase(t *testing.T) {
 	// A finding with one of these codes has neither a connection nor an edit.
 	got := []string{"DependsOnReceivingNode", "LabelWithoutValue", "MisspelledNamespace", "MisspelledPeerKey", "PriorityConflict"}
-	for _, o := range allOpenings() {
+	for _, o := range exposureCases() {
 		got = append(got, o.code)
 	}
-	for _, m := range allMistakes(addresses{}) {
+	for _, m := range denialCases(addresses{}) {
 		got = append(got, m.code)
 	}
 	page, err := os.ReadFile(fixture.RepoPath(t, "docs/reference/lint-codes.md"))

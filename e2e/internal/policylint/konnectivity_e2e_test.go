@@ -64,7 +64,7 @@ func TestWhyAndLintAgreeWithWebhookCallsThroughKonnectivity(t *testing.T) {
 	server, agentImage, err := fixture.NewBuilder(t).Konnectivity(t.Context())
 	fixture.Must(t, err)
 	c := fixture.StartForInstaller(t, cluster.Spec{Name: "konn", Nodes: 3, KonnectivityServer: server})
-	c.Must(c.Load(t.Context(), agentImage))
+	c.Must(c.LoadImageArchive(t.Context(), agentImage))
 	c.Must(c.InstallKith(t.Context()))
 	c.MustKubectl("create", "namespace", "shop")
 	c.MustApply(apiService + fmt.Sprintf(workload, "shop", "api", c.NodeName(2)) + "---" + webhook)

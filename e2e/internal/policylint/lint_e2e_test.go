@@ -37,9 +37,9 @@ type edit struct {
 // Kith, and checks those findings against real connections.
 func TestLintPredictsDenialsAndItsEditsFixThem(t *testing.T) {
 	c := fixture.StartForInstaller(t, cluster.Spec{Name: "lint", Nodes: 2})
-	mistakes := allMistakes(createApplication(c))
+	cases := denialCases(createApplication(c))
 	withoutKith := map[string]finding{}
-	for _, m := range mistakes {
+	for _, m := range cases {
 		c.Step(m.name()+" without Kith", func(c *fixture.Cluster) {
 			createForTest(c, m.declarations+m.policies)
 			withoutKith[m.name()] = onlyFinding(c, adminLint, m.code)
@@ -48,17 +48,17 @@ func TestLintPredictsDenialsAndItsEditsFixThem(t *testing.T) {
 
 	c.Must(c.InstallKith(t.Context()))
 	c.KubectlWithTimeout("wait", "deployment", "--all", "--all-namespaces", "--for=condition=Available")
-	for _, m := range mistakes {
+	for _, m := range cases {
 		c.Step(m.name(), func(c *fixture.Cluster) { confirm(c, m, withoutKith[m.name()]) })
 	}
-	for _, o := range allOpenings() {
+	for _, o := range exposureCases() {
 		c.Step(o.code, o.confirm)
 	}
 	c.Step("guide", followGuide)
 }
 
 // confirm checks that a mistake denies its connection, and that the administrator's and the tenant's fixes both work.
-func confirm(c *fixture.Cluster, m mistake, withoutKith finding) {
+func confirm(c *fixture.Cluster, m denialCase, withoutKith finding) {
 	createForTest(c, m.declarations)
 	m.probe.awaitSuccess(c) // so only the policies can cause the denial
 	createForTest(c, m.policies)
@@ -126,5 +126,5 @@ func (e edit) apply(c *fixture.Cluster) {
 func followGuide(c *fixture.Cluster) {
 	createForTest(c, webConfig("api")+apiIngress("{"+fromWeb+"}")+webEgress(allowDNS+", {"+toAPI+"}"))
 	env := []string{"KUBECONFIG=" + c.Kubeconfig(), "PATH=" + filepath.Dir(c.CLI.Path) + ":" + os.Getenv("PATH")}
-	fixture.NewTerminal(c.T, env).Follow(fixture.ReadPage(c.T, "docs/policy/lint.md").Section("4. Check a cluster"))
+	fixture.NewTerminal(c.T, env).RunPage(fixture.ReadPage(c.T, "docs/policy/lint.md").Section("4. Check a cluster"))
 }

@@ -41,7 +41,7 @@ func TestGuidesInstallUpgradeAndRollBackWithoutRegistry(t *testing.T) {
 	install, images := fixture.ReadPage(t, installPage), fixture.ReadPage(t, imagesPage)
 	upgrade := fixture.ReadPage(t, "docs/install/upgrade.md")
 
-	term.Follow(install)
+	term.RunPage(install)
 	oldTag := builtTag()
 	checkAgentVersions(c, oldTag)
 
@@ -50,7 +50,7 @@ func TestGuidesInstallUpgradeAndRollBackWithoutRegistry(t *testing.T) {
 	// The new version has other sources, and the VERSION that make derives from a Git tag.
 	run("echo '// The next version.' >>cmd/kith/main.go; VERSION=" + artifacts.KithVersion)
 	for _, section := range []string{"Get the CLI", "Build the image", "Import the image"} {
-		term.Follow(install.Section(section))
+		term.RunPage(install.Section(section))
 	}
 	run(`test "$image" != "$previous"`)
 	for _, step := range steps[1:] {
@@ -60,15 +60,15 @@ func TestGuidesInstallUpgradeAndRollBackWithoutRegistry(t *testing.T) {
 	checkAgentVersions(c, newTag)
 
 	c.Must(fixture.Contains(collectImages(c, artifacts.BusyboxImage), oldTag, newTag))
-	term.Follow(upgrade.Section("Roll back"))
+	term.RunPage(upgrade.Section("Roll back"))
 	checkAgentVersions(c, oldTag)
 
 	run("previous=$image")
-	term.Follow(images.Section("Keep and remove images"))
+	term.RunPage(images.Section("Keep and remove images"))
 	collectImages(c, newTag)
 
 	// These nodes do not import from a directory, so only the copy is checked.
-	term.Follow(images.Section("Copy to a directory"))
+	term.RunPage(images.Section("Copy to a directory"))
 	run("ssh node3 sudo cmp - " + cluster.K3sDataDir + "/agent/images/kith-" + newTag + ".tar <$archive")
 }
 
@@ -109,9 +109,9 @@ func TestInstallGuideBuildsAndPushesImage(t *testing.T) {
 	// The registry has no TLS. A function that bash imports from the environment passes that setting to skopeo.
 	term := fixture.NewTerminal(t, []string{`BASH_FUNC_skopeo%%=() { command skopeo --registries-conf=` + plainHTTP + ` "$@"; }`})
 	page := fixture.ReadPage(t, installPage)
-	term.Follow(page.Section("Get the CLI"))
-	term.Follow(page.Section("Build the image"))
-	term.Follow(fixture.ReadPage(t, imagesPage).Section("Push to a registry").Replace("registry.example.com", r.address))
+	term.RunPage(page.Section("Get the CLI"))
+	term.RunPage(page.Section("Build the image"))
+	term.RunPage(fixture.ReadPage(t, imagesPage).Section("Push to a registry").Replace("registry.example.com", r.address))
 	fixture.Must(t, term.Run(t.Context(), fixture.Command{Script: `test "$(type -P kith)" = "$PWD/bin/kith"
 skopeo inspect --raw docker://$image | grep arm64`}))
 }

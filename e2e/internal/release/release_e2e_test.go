@@ -98,9 +98,9 @@ func TestGoInstallBuildsPullRequestTools(t *testing.T) {
 func installImportedRelease(c *fixture.Cluster, dir string) {
 	const remedy = "Import the image's archive"
 	term := newTerminal(c, dir)
-	term.Follow(fixture.ReadPage(c.T, imagesPage).Section("Use a release's archive"))
+	term.RunPage(fixture.ReadPage(c.T, imagesPage).Section("Use a release's archive"))
 	importOn := func(node string) {
-		term.Follow(fixture.ReadPage(c.T, installPage).Section("Import the image").Replace(exampleNodes, node))
+		term.RunPage(fixture.ReadPage(c.T, installPage).Section("Import the image").Replace(exampleNodes, node))
 	}
 	first, second := c.NodeName(0), c.NodeName(1)
 	fixture.CheckContains(c.T, c.RunKith(1, "install"), "Nodes:  "+first+", "+second+"\n", remedy, "nothing was changed")

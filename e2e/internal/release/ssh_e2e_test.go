@@ -34,10 +34,10 @@ func newTerminal(c *fixture.Cluster, dir string) fixture.Terminal {
 	config := fmt.Sprintf("User kith-admin\nIdentityFile %q\nIdentityAgent none\n", key) +
 		"BatchMode yes\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\n"
 	for i, n := range c.Members {
-		prepare, err := c.Exec(n.Name, "sh", "-ec", prepareLogin, fixture.RunCommand(t, "", nil, "cat", key+".pub"))
+		prepare, err := c.NodeCommand(n.Name, "sh", "-ec", prepareLogin, fixture.RunCommand(t, "", nil, "cat", key+".pub"))
 		c.Must(err)
 		fixture.RunCommand(t, packages, nil, append([]string{"sh", "-c", `tar -c . | "$@"`, "sh"}, prepare.Args...)...)
-		sshd, err := c.Exec(n.Name, "/usr/sbin/sshd", "-i", "-f", "/dev/null", "-h", "/run/host_key", "-E", "/var/log/sshd.log")
+		sshd, err := c.NodeCommand(n.Name, "/usr/sbin/sshd", "-i", "-f", "/dev/null", "-h", "/run/host_key", "-E", "/var/log/sshd.log")
 		c.Must(err)
 		config += fmt.Sprintf("Host node%d %s\nProxyCommand %s\n", i+1, n.Name, strings.Join(sshd.Args, " "))
 	}

@@ -47,7 +47,7 @@ func TestNodeStartsPodsAfterReregisteringWithNewPodCIDR(t *testing.T) {
 	})
 	fresh := startPod("fresh", fixture.WebServerPod("fresh", node))
 	c.Await("the other node connects to a new pod", func() error {
-		_, err := c.ExecRun(c.NodeName(0), "nc", "-z", "-w", "1", fresh.String(), "8080")
+		_, err := c.ExecOutput(c.NodeName(0), "nc", "-z", "-w", "1", fresh.String(), "8080")
 		return err
 	})
 	c.AwaitKubectlOutput("get events -A --field-selector=reason=PodOutsideCIDR", node)

@@ -130,9 +130,9 @@ func checkBlockedPortStopsRollout(c *fixture.Cluster) {
 	}
 
 	// A node that reboots while the change is stopped must not receive it.
-	c.Must(c.Restart(c.NodeName(untouched[1])))
+	c.Must(c.PowerCycle(c.NodeName(untouched[1])))
 	fixture.Eventually(c.T, func() error {
-		_, err := c.ExecRun(c.NodeName(untouched[1]), "sh", "-c", "ss -Hlun | grep :51820")
+		_, err := c.ExecOutput(c.NodeName(untouched[1]), "sh", "-c", "ss -Hlun | grep :51820")
 		return err
 	})
 	c.RunOnNode(untouched[1], "nft add table inet blocker") // the reboot removed the table that the deferred call deletes
@@ -160,7 +160,7 @@ func checkMissingImageReplacesNoAgent(c *fixture.Cluster) {
 
 func checkDeadNodeDoesNotBlock(c *fixture.Cluster) {
 	dead := c.NodeName(2)
-	c.Must(c.Cut(dead))
+	c.Must(c.Disconnect(dead))
 	c.KubectlWithTimeout("wait", "node", dead, "--for=condition=Ready=Unknown")
 	c.MustKubectl("-n", "kith-system", "set", "resources", "daemonset/kith", "-c", "agent", "--limits=memory=3Gi")
 
@@ -175,7 +175,7 @@ func checkDeadNodeDoesNotBlock(c *fixture.Cluster) {
 	}
 	checkWebPodsConnect(c, 0, 1)
 
-	c.Must(c.Heal(dead))
+	c.Must(c.Reconnect(dead))
 	c.RunKith(0, "status", "--wait")
 	c.RunOnNode(2, "ss -Hlun | grep :52000")
 	checkWebPodsConnect(c, 2, 0)

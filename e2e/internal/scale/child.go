@@ -14,15 +14,15 @@ import (
 	"time"
 )
 
-// InsideCommand is the subcommand with which Child.Run re-executes the program. When main sees it as the first
-// argument, main must call its benchmark's Inside with the second argument.
-const InsideCommand = "inside"
+// ChildCommand is the subcommand with which Child.Run re-executes the program. When main sees it as the first
+// argument, main must call its benchmark's ChildMain with the second argument.
+const ChildCommand = "inside"
 
 // Child describes a process that measures one size of a benchmark, in new PID, mount and network namespaces.
 type Child struct {
-	Nodes  int
-	Limit  time.Duration
-	Output string // directory for the logs of all sizes; empty: discard logs
+	Nodes   int
+	Timeout time.Duration
+	Output  string // directory for the logs of all sizes; empty: discard logs
 }
 
 // childInput is the argument of the child process.
@@ -32,7 +32,7 @@ type childInput[Job any] struct {
 }
 
 // Run runs the child process, and decodes its results, which may be partial if it fails. newJob returns the input for
-// RunInside, given a scratch directory and a directory for logs.
+// ServeChildJob, given a scratch directory and a directory for logs.
 func (c Child) Run(ctx context.Context, newJob func(dir, logs string) any, results any) (err error) {
 	dir, err := os.MkdirTemp("", "kith-scale-")
 	if err != nil {
@@ -48,9 +48,9 @@ func (c Child) Run(ctx context.Context, newJob func(dir, logs string) any, resul
 		return err
 	}
 	// The child enforces c.Limit itself, so that it can return partial results. This later timeout is a backstop.
-	ctx, cancel := context.WithTimeout(ctx, c.Limit+time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout+time.Minute)
 	defer cancel()
-	child := exec.CommandContext(ctx, "/proc/self/exe", InsideCommand, string(encoded))
+	child := exec.CommandContext(ctx, "/proc/self/exe", ChildCommand, string(encoded))
 	child.Stderr = os.Stderr
 	child.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Setpgid: true,
@@ -66,9 +66,9 @@ func (c Child) Run(ctx context.Context, newJob func(dir, logs string) any, resul
 	return err
 }
 
-// RunInside is the child's side of Child.Run. It decodes the job, calls measure, and writes the results as JSON even if
+// ServeChildJob is the child's side of Child.Run. It decodes the job, calls measure, and writes the results as JSON even if
 // measure fails.
-func RunInside[Job any](ctx context.Context, encoded string, out io.Writer, measure func(context.Context, Job) (any, error)) error {
+func ServeChildJob[Job any](ctx context.Context, encoded string, out io.Writer, measure func(context.Context, Job) (any, error)) error {
 	if os.Getpid() != 1 {
 		return errors.New("this command is internal: it must be the first process of a new PID namespace")
 	}
@@ -76,7 +76,7 @@ func RunInside[Job any](ctx context.Context, encoded string, out io.Writer, meas
 	if err := json.Unmarshal([]byte(encoded), &input); err != nil {
 		return fmt.Errorf("decode job: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, input.Limit)
+	ctx, cancel := context.WithTimeout(ctx, input.Timeout)
 	defer cancel()
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin) // returns when the parent has exited

@@ -31,7 +31,7 @@ type Options struct {
 	Agents, Rounds int
 	RepeatFor      time.Duration // a phase starts no new round after running this long
 	RepeatUntil    time.Time     // after this time, no phase is repeated
-	Limit          time.Duration // timeout for each cluster size
+	Timeout        time.Duration // timeout for each cluster size
 	Phases         string        // regular expression that selects the phases to run
 	Kubernetes     string        // minor release of the API server; empty: the default of the tests
 	Agent          string        // path of kith-agent; empty: build it
@@ -80,10 +80,10 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	}
 	root := filepath.Dir(builder.Module)
 	j := job{Options: o, Bin: filepath.Join(root, "build", "scale"), Manifest: filepath.Join(root, "deploy", "kith.yaml")}
-	if j.Set, err = builder.ClusterVariant(ctx, artifacts.Tests, o.variant()); err != nil {
+	if j.Set, err = builder.VariantSet(ctx, artifacts.Tests, o.variant()); err != nil {
 		return err
 	}
-	builder.Say("building Kith")
+	builder.Logf("building Kith")
 	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./policy/history/simulate")
 	if o.needsAgents() {
 		build.Args = append(build.Args, "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./overlay/internal/fakeclaims")
@@ -94,28 +94,28 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	}
 	var columns []results
 	for _, j.Nodes = range o.Sizes {
-		builder.Say("measuring %d nodes", j.Nodes)
+		builder.Logf("measuring %d nodes", j.Nodes)
 		column, failed := j.runChild(ctx)
 		if columns = append(columns, column); failed != nil {
 			err = errors.Join(err, fmt.Errorf("measure %d nodes: %w", j.Nodes, failed))
 		}
 	}
-	builder.Say("done")
+	builder.Logf("done")
 	return errors.Join(err, writeTable(out, o, columns))
 }
 
 // runChild measures one cluster size in a child process with new namespaces, and returns its results.
 func (j job) runChild(ctx context.Context) (r results, err error) {
-	err = Child{Nodes: j.Nodes, Limit: j.Limit, Output: j.Output}.Run(ctx, func(dir, logs string) any {
+	err = Child{Nodes: j.Nodes, Timeout: j.Timeout, Output: j.Output}.Run(ctx, func(dir, logs string) any {
 		j.Dir, j.Logs = dir, logs
 		return j
 	}, &r)
 	return r, err
 }
 
-// Inside is the child process: it builds one cluster, measures it, and writes the results as JSON.
-func Inside(ctx context.Context, encoded string, out io.Writer) error {
-	return RunInside(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
+// ChildMain is the child process: it builds one cluster, measures it, and writes the results as JSON.
+func ChildMain(ctx context.Context, encoded string, out io.Writer) error {
+	return ServeChildJob(ctx, encoded, out, func(ctx context.Context, j job) (any, error) {
 		b := &bench{job: j, startTime: time.Now(), results: results{}}
 		err := b.run(ctx)
 		return b.results, err

@@ -20,7 +20,7 @@ import (
 // and a site behind symmetric NAT, with encryptNodes on. Neither the underlay nor the hub may see relayed traffic
 // unencrypted.
 func TestHubsRelayBetweenNATSites(t *testing.T) {
-	l := echo.On(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites}))
+	l := echo.NewCluster(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites}))
 	l.Must(l.InstallKith(t.Context(), "encryptNodes: true"))
 	l.StartServers()
 	home, symmetric := l.Servers[1], l.Servers[2]
@@ -73,7 +73,7 @@ func awaitRelay(c *echo.Cluster, a, b *echo.Node) (hub string) {
 // NAT, and disrupts the network while connections are open.
 func TestConnectionsSurviveNATAndHubFaults(t *testing.T) {
 	fixture.SkipUnlessFull(t, "needs five nodes for several minutes")
-	l := echo.On(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites}))
+	l := echo.NewCluster(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites}))
 	l.MustKubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
 	l.MustKubectl("label", "nodes", "--all", "kith.network/site-")
 	l.LoadKith()
@@ -116,9 +116,9 @@ func TestConnectionsSurviveNATAndHubFaults(t *testing.T) {
 	l.CheckStreamsSurvive("a duplicate address", streams)
 
 	hub = awaitRelay(l, home, symmetric)
-	l.Must(l.Cut(hub))
+	l.Must(l.Disconnect(hub))
 	l.CheckStreamsSurvive("the hub was cut off", echo.StreamsWithoutNode(streams, hub))
-	l.Must(l.Heal(hub))
+	l.Must(l.Reconnect(hub))
 	if now := awaitRelay(l, home, symmetric); now == hub {
 		t.Errorf("the relay is still %s", hub)
 	}

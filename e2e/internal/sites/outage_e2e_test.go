@@ -21,16 +21,16 @@ const recoveryLimit = 15 * time.Second
 // to the other site must recover promptly, and no node may change its stored preshared keys.
 func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 	fixture.SkipUnlessFull(t, "waits out eight minutes of outages")
-	l := echo.On(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites}))
+	l := echo.NewCluster(fixture.Start(t, cluster.Spec{Name: "sites", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites}))
 	l.Must(l.InstallKith(t.Context(), "encryptNodes: true"))
 	l.StartServers()
 	home, symmetric := l.Servers[1], l.Servers[2]
 	awaitRelay(l, home, symmetric)
 	keys := stablePresharedKeyChecksums(l)
 	for _, length := range []time.Duration{25 * time.Second, 50 * time.Second, 120 * time.Second, 300 * time.Second} {
-		l.Must(l.Cut(home.Name))
+		l.Must(l.Disconnect(home.Name))
 		time.Sleep(length)
-		l.Must(l.Heal(home.Name))
+		l.Must(l.Reconnect(home.Name))
 		recovery := measureRecovery(l)
 		t.Logf("after an outage of %s, all pairs carry traffic after %s", length, recovery.Round(100*time.Millisecond))
 		if recovery > recoveryLimit {

@@ -154,7 +154,7 @@ func (c *statusCluster) checkWrongConfDir(t *testing.T) {
 func (c *statusCluster) checkWrongBinDir(t *testing.T) {
 	const file, conflist = "/etc/cni/net.d/99-old.conflist", `{"cniVersion":"1.0.0","name":"kith","plugins":[{"type":"kith-cni"}]}`
 	for _, n := range c.Members {
-		_, err := c.ExecRun(n.Name, "sh", "-ec", "echo '"+conflist+"' >"+file)
+		_, err := c.ExecOutput(n.Name, "sh", "-ec", "echo '"+conflist+"' >"+file)
 		fixture.Must(t, err)
 	}
 	c.kubectl(t, "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=5m")
@@ -242,7 +242,7 @@ func (c *statusCluster) checkForgottenSiteLabel(t *testing.T) {
 }
 
 func (c *statusCluster) checkLostState(t *testing.T) {
-	_, err := c.ExecRun(c.office, "sh", "-ec", "cd /var/lib/kith && rm signing.key wireguard.keys claim preshared mesh")
+	_, err := c.ExecOutput(c.office, "sh", "-ec", "cd /var/lib/kith && rm signing.key wireguard.keys claim preshared mesh")
 	fixture.Must(t, err)
 	fixture.Must(t, c.Kill(c.office, "kith-agent"))
 	c.awaitDiagnosis(t, "SigningKeyChanged", "mesh accept "+c.office)
@@ -252,12 +252,12 @@ func (c *statusCluster) checkLostState(t *testing.T) {
 
 // checkRoutingRule adds a rule that Kith can neither precede nor evaluate.
 func (c *statusCluster) checkRoutingRule(t *testing.T) {
-	_, err := c.ExecRun(c.hub, "ip", "rule", "add", "priority", "2", "ipproto", "tcp", "dport", "50100-50200", "table", "main")
+	_, err := c.ExecOutput(c.hub, "ip", "rule", "add", "priority", "2", "ipproto", "tcp", "dport", "50100-50200", "table", "main")
 	fixture.Must(t, err)
 	if out, _ := c.TryKith("status", "--node", c.hub); !strings.Contains(out, "NodeTrafficUnencrypted: the kernel does not route") {
 		t.Errorf("want the problem NodeTrafficUnencrypted:\n%s", out)
 	}
-	_, err = c.ExecRun(c.hub, "ip", "rule", "del", "priority", "2")
+	_, err = c.ExecOutput(c.hub, "ip", "rule", "del", "priority", "2")
 	fixture.Must(t, err)
 }
 
@@ -265,7 +265,7 @@ func (c *statusCluster) checkRoutingRule(t *testing.T) {
 // agent still reaches the API server at its endpoints, so it reports the missing rules themselves.
 func (c *statusCluster) checkFlushedRuleset(t *testing.T) {
 	fixture.Must(t, c.Signal(c.hub, "kube-proxy", unix.SIGSTOP))
-	_, err := c.ExecRun(c.hub, "nft", "flush", "ruleset")
+	_, err := c.ExecOutput(c.hub, "nft", "flush", "ruleset")
 	fixture.Must(t, errors.Join(err, exec.Command("nsenter", "--net="+fixture.NodeNetns(c.hub), "conntrack", "-F").Run()))
 	err = fixture.Poller{Timeout: diagnosisTimeout, Interval: 2 * time.Second}.Until(t.Context(), func() error {
 		if out, exit := c.TryKith("status", "--node", c.hub); exit != 1 || !strings.Contains(out, "ServiceRulesDeleted") {

@@ -19,7 +19,7 @@ import (
 // TestKithInstallsEncryptsAndEnforcesPolicies installs Kith with its default settings, and runs the demo's ingress and
 // egress policies while it captures the packets between the nodes.
 func TestKithInstallsEncryptsAndEnforcesPolicies(t *testing.T) {
-	c := fixture.StartLikeDemo(t, cluster.Spec{Name: "smoke", Nodes: 2})
+	c := fixture.StartWithDemoPrograms(t, cluster.Spec{Name: "smoke", Nodes: 2})
 	capture, err := c.Capture()
 	c.Must(err)
 	if !c.Step("installation", install) {

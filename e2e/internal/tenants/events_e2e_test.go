@@ -51,8 +51,8 @@ items:
 - {apiVersion: v1, kind: Pod, metadata: {name: locked, namespace: denial-client, labels: {app: locked}}, spec: *client}
 `
 
-// denialScene holds the deployed denialManifest, and a user with the role view in each namespace.
-type denialScene struct {
+// denialFixture holds the deployed denialManifest, and a user with the role view in each namespace.
+type denialFixture struct {
 	clientUser, serverUser user
 	podIP, serviceIP       string
 }
@@ -61,7 +61,7 @@ func TestDenialsAppearInEventsFlowsAndExport(t *testing.T) {
 	createNamespace(t, "denial-client")
 	createNamespace(t, "denial-server")
 	shared.For(t).MustApply(fmt.Sprintf(denialManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
-	s := denialScene{clientUser: namespaceUser(t, "denial-client", "view"), serverUser: namespaceUser(t, "denial-server", "view")}
+	s := denialFixture{clientUser: namespaceUser(t, "denial-client", "view"), serverUser: namespaceUser(t, "denial-server", "view")}
 	awaitPods(t, "denial-client")
 	awaitPods(t, "denial-server")
 	s.podIP = kubectl(t, "-n", "denial-server", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
@@ -91,7 +91,7 @@ func awaitDenialEvent(t *testing.T, u user, pod, message string, connect func() 
 	return description
 }
 
-func (s denialScene) testEvents(t *testing.T) {
+func (s denialFixture) testEvents(t *testing.T) {
 	clusterAdmin().cli(t).RunKith(1, "why", "denial-client/web", "denial-server/db:7777", "--probe")
 	scan := func() error {
 		_, err := shared.Kubectl(t.Context(), "-n", "denial-client", "exec", "scanner", "--",
@@ -126,7 +126,7 @@ func (s denialScene) testEvents(t *testing.T) {
 	}
 }
 
-func (s denialScene) testServiceName(t *testing.T) {
+func (s denialFixture) testServiceName(t *testing.T) {
 	for client, decision := range map[string]string{"friend": "allowed at egress", "web": "denied at ingress", "locked": "denied at egress"} {
 		query := []string{"flows", "--pod", "denial-client/" + client, "--port", "8080"}
 		fixture.Eventually(t, func() error {
@@ -145,7 +145,7 @@ func (s denialScene) testServiceName(t *testing.T) {
 	}
 }
 
-func (s denialScene) testExport(t *testing.T) {
+func (s denialFixture) testExport(t *testing.T) {
 	t.Cleanup(func() {
 		unset := exec.CommandContext(context.Background(), shared.CLI.Path, "config", "unset", "flows.export", "--kubeconfig", shared.Kubeconfig())
 		if out, err := unset.CombinedOutput(); err != nil {

@@ -28,7 +28,7 @@ func TestSuggestedPoliciesHoldForGeneratedApplications(t *testing.T) {
 	useNewIPs := serveRotatingDNS(t)
 	upgrade := runLatestRelease(t)
 	var apps generatedApps
-	for i := range fixture.Count(2, 10) {
+	for i := range fixture.ScaledCount(2, 10) {
 		a := generateApp(fixture.Seed() + i)
 		createNamespace(t, a.namespace)
 		a.admin, apps = namespaceUser(t, a.namespace, "admin"), append(apps, a)
@@ -67,7 +67,7 @@ func runLatestRelease(t *testing.T) (upgrade func()) {
 	release := artifacts.LatestRelease()
 	archive, err := shared.Builder.ReleaseImage(t.Context(), release)
 	fixture.Must(t, err)
-	fixture.Must(t, shared.Load(t.Context(), archive))
+	fixture.Must(t, shared.LoadImageArchive(t.Context(), archive))
 	setImage := func(image string) {
 		for _, args := range [][]string{{"set", "image", "daemonset/kith", "*=" + image}, {"rollout", "status", "daemonset/kith", "--timeout=10m"}} {
 			_, err := shared.Kubectl(context.Background(), append([]string{"-n", "kith-system"}, args...)...)

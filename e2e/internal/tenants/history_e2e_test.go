@@ -71,8 +71,8 @@ func (h storedHistory) hasGap(node, cause string, at time.Time) bool {
 	return slices.ContainsFunc(h.Gaps, func(g storedGap) bool { return g.Node == node && g.Cause == cause && g.Until.After(at) })
 }
 
-// historyScene holds the deployed historyManifest, and a user with the role view.
-type historyScene struct {
+// historyFixture holds the deployed historyManifest, and a user with the role view.
+type historyFixture struct {
 	viewer   user
 	serverIP string
 }
@@ -80,7 +80,7 @@ type historyScene struct {
 func TestTrafficHistoryIsCompleteOrHasGaps(t *testing.T) {
 	createNamespace(t, "history")
 	shared.For(t).MustApply(fmt.Sprintf(historyManifest, artifacts.AgnhostImage, shared.Members[0].Name, shared.Members[1].Name))
-	s := historyScene{viewer: namespaceUser(t, "history", "view")}
+	s := historyFixture{viewer: namespaceUser(t, "history", "view")}
 	awaitPods(t, "history")
 	s.serverIP = kubectl(t, "-n", "history", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
 	if !t.Run("new connection", s.testNewConnection) {
@@ -93,12 +93,12 @@ func TestTrafficHistoryIsCompleteOrHasGaps(t *testing.T) {
 }
 
 // inClient runs a shell script in the pod web, with the server's IP as $0.
-func (s historyScene) inClient(t *testing.T, script string) error {
+func (s historyFixture) inClient(t *testing.T, script string) error {
 	_, err := shared.Kubectl(t.Context(), "-n", "history", "exec", "web", "--", "sh", "-c", script, s.serverIP)
 	return err
 }
 
-func (s historyScene) awaitHistory(t *testing.T, condition string, met func(storedHistory) bool) (h storedHistory) {
+func (s historyFixture) awaitHistory(t *testing.T, condition string, met func(storedHistory) bool) (h storedHistory) {
 	t.Helper()
 	fixture.Poller{Timeout: fixture.WaitTimeout, Interval: 2 * time.Second}.Require(t, func() error {
 		text, err := s.viewer.kubectl(t, "get", "--raw", "/apis/kith.network/v1alpha1/namespaces/history/traffichistories/kith")
@@ -114,7 +114,7 @@ func (s historyScene) awaitHistory(t *testing.T, condition string, met func(stor
 	return h
 }
 
-func (s historyScene) testNewConnection(t *testing.T) {
+func (s historyFixture) testNewConnection(t *testing.T) {
 	fixture.Eventually(t, func() error { return s.inClient(t, "nc -z -w 2 $0 8080") })
 	connected := time.Now()
 	h := s.awaitHistory(t, "a history that is complete after the connection", func(h storedHistory) bool { return h.CompleteUntil.After(connected) })
@@ -127,7 +127,7 @@ func (s historyScene) testNewConnection(t *testing.T) {
 	fixture.CheckContains(t, table, "COMPLETE-UNTIL", "kith")
 }
 
-func (s historyScene) testWriteAccess(t *testing.T) {
+func (s historyFixture) testWriteAccess(t *testing.T) {
 	admin := namespaceUser(t, "history", "admin")
 	for _, u := range []user{s.viewer, admin} {
 		for _, args := range [][]string{{"label", "traffichistory", "kith", "a=b"}, {"delete", "traffichistory", "kith"}, {"get", "traffichistories", "-n", "kube-system"}} {
@@ -162,7 +162,7 @@ func (s historyScene) testWriteAccess(t *testing.T) {
 	kubectl(t, "-n", "history-empty", "delete", "traffichistory", "kith")
 }
 
-func (s historyScene) testRestart(t *testing.T) {
+func (s historyFixture) testRestart(t *testing.T) {
 	// The connection to port 8443 stays open. The client sends no request, and the server's idle timeout starts only
 	// after a request.
 	fixture.Must(t, s.inClient(t, "(sleep 900 | nc $0 8443) >/dev/null 2>&1 & nc -z -w 2 $0 9000"))
@@ -183,7 +183,7 @@ func (s historyScene) testRestart(t *testing.T) {
 	fixture.CheckContains(t, clusterAdmin().cli(t).RunKith(0, "flows", "-n", "history", "-o", "json"), `"alreadyOpen":true`, `"port":8443`)
 }
 
-func (s historyScene) testPortScan(t *testing.T) {
+func (s historyFixture) testPortScan(t *testing.T) {
 	fixture.Must(t, s.inClient(t, "nc -z -w 1 $0 10000-12000; true"))
 	scanned := time.Now()
 	h := s.awaitHistory(t, "a history that is complete after the scan", func(h storedHistory) bool { return h.CompleteUntil.After(scanned) })
@@ -194,7 +194,7 @@ func (s historyScene) testPortScan(t *testing.T) {
 }
 
 // testQuota deletes the object while a quota prevents a new one, and then removes the quota.
-func (s historyScene) testQuota(t *testing.T) {
+func (s historyFixture) testQuota(t *testing.T) {
 	const resource = "count/traffichistories.kith.network"
 	kubectl(t, "-n", "history", "create", "quota", "none", "--hard="+resource+"=0")
 	t.Cleanup(func() {

@@ -95,7 +95,7 @@ func waitForNoKithPods(c *fixture.Cluster) {
 
 // connectNodes connects from one node to kube-proxy on the other, whose port is not exempt from node encryption.
 func connectNodes(c *fixture.Cluster, from int) error {
-	_, err := c.ExecRun(c.NodeName(from), "curl", "-sS", "-m", "10", fmt.Sprintf("http://%s:10256/healthz", c.Members[1-from].Addresses[0]))
+	_, err := c.ExecOutput(c.NodeName(from), "curl", "-sS", "-m", "10", fmt.Sprintf("http://%s:10256/healthz", c.Members[1-from].Addresses[0]))
 	return err
 }
 
@@ -217,9 +217,9 @@ func checkCleanupWithDeadNode(c *fixture.Cluster) {
 	rollOutManifest(c, renderManifest(c, "encryptNodes: true"))
 	waitForNodeTrafficInTunnel(c)
 	dead := c.NodeName(1)
-	c.Must(c.Cut(dead))
+	c.Must(c.Disconnect(dead))
 	out, code := c.TryKith("uninstall", "--cleanup", "--yes", "--timeout=90s")
-	c.Must(c.Heal(dead))
+	c.Must(c.Reconnect(dead))
 	if c.T.Log(out); code != 1 {
 		c.T.Errorf("got exit code %d with a dead node, want 1", code)
 	}
@@ -317,7 +317,7 @@ func checkDirectoryChangesByManifest(c *fixture.Cluster) {
 	c.MustKubectl("delete", "pod/a", "pod/b", "--force")
 	c.MustKubectl("delete", "-f", fixture.RepoPath(c.T, "deploy/uninstall.yaml"), "--ignore-not-found")
 	waitForNoKithPods(c)
-	c.Must(c.Restart(c.NodeName(1)))
+	c.Must(c.PowerCycle(c.NodeName(1)))
 	c.WaitForNodes()
 	c.RunKith(0, "uninstall", "--cleanup", "--yes", "--image", c.Image)
 	checkClusterIsClean(c)

@@ -21,7 +21,7 @@ import (
 // agent, one beside upgraded agents, and one beside a dead node.
 func TestNewNodesJoinRotatedCluster(t *testing.T) {
 	fixture.SkipUnlessFull(t, "the mesh simulation covers joins")
-	image, err := fixture.NewBuilder(t).Kith(t.Context())
+	image, err := fixture.NewBuilder(t).BuildKithImage(t.Context())
 	fixture.Must(t, err)
 	latest := artifacts.LatestRelease()
 	s := &joinScenario{upgradeScenario: newScenario(t, latest, image, 4)}
@@ -53,14 +53,14 @@ func TestNewNodesJoinRotatedCluster(t *testing.T) {
 		t.Errorf("got the epochs %v on the other nodes, want %v as before the join", got, before)
 	}
 
-	fixture.Must(t, s.Cut(s.Members[1].Name))
+	fixture.Must(t, s.Disconnect(s.Members[1].Name))
 	s.pods = s.pods[:len(s.pods)-1]
 	s.join(t, s.Members[3])
 }
 
 type joinScenario struct {
 	*upgradeScenario
-	pods []*window.End // one on each healthy node
+	pods []*window.Endpoint // one on each healthy node
 }
 
 // applyToLabeledNodes applies a manifest whose DaemonSets run only on the nodes that have joined, and replace no pod.
@@ -91,7 +91,7 @@ func (s *joinScenario) join(t *testing.T, node cluster.Node) {
 		s.traffic.startAllowedFlows(t, other, pod)
 	}
 	for _, f := range s.traffic.udp {
-		if f.Count().Lost.After(start) {
+		if f.Stats().LastEarlyLoss.After(start) {
 			t.Errorf("%s lost its first packets", f)
 		}
 	}

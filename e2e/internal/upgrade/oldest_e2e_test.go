@@ -110,7 +110,7 @@ func startOldestAPIServer(t *testing.T) clusterTool {
 // startCurrentAPIServer runs the API server of the test clusters, which needs nothing from conda-forge.
 func startCurrentAPIServer(t *testing.T) clusterTool {
 	t.Helper()
-	set, err := fixture.NewBuilder(t).Cluster(t.Context(), artifacts.Demo)
+	set, err := fixture.NewBuilder(t).ClusterSet(t.Context(), artifacts.Demo)
 	fixture.Must(t, err)
 	return startAPIServer(t, set.Bin("etcd"), set.Bin("kube-apiserver"), set.Bin("kubectl"))
 }

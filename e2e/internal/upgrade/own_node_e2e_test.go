@@ -34,7 +34,7 @@ func (s *upgradeScenario) previewOwnNodeDenial(t *testing.T, cliPath string) (ch
 	}
 	cli := clusterTool{cliPath, s.Kubeconfig()}
 	fixture.Eventually(t, func() error {
-		if err := pod.Inside(dial); err != nil {
+		if err := pod.InNetns(dial); err != nil {
 			return err
 		}
 		out, err := cli.tryRun(t, "", "policy", "dry-run", "--own-node")
@@ -45,7 +45,7 @@ func (s *upgradeScenario) previewOwnNodeDenial(t *testing.T, cliPath string) (ch
 	})
 	return func() {
 		t.Helper()
-		if pod.Inside(dial) == nil {
+		if pod.InNetns(dial) == nil {
 			t.Error("the isolated pod still reaches its kubelet after the upgrade")
 		}
 	}

@@ -117,7 +117,7 @@ func (c clusterTool) checkUninstalled(t *testing.T) {
 func exportRelease(t *testing.T, r artifacts.Release) string {
 	t.Helper()
 	dir := t.TempDir()
-	fixture.Must(t, fixture.NewBuilder(t).Export(t.Context(), r.Commit, dir, "deploy"))
+	fixture.Must(t, fixture.NewBuilder(t).ExportCommit(t.Context(), r.Commit, dir, "deploy"))
 	return dir
 }
 

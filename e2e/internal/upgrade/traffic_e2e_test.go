@@ -60,33 +60,33 @@ spec: {nodeName: %s, automountServiceAccountToken: false, containers: [{name: pa
 // trafficGenerator sends a packet every 20 ms on each flow, from sockets in the pods' network namespaces.
 type trafficGenerator struct {
 	kubectl          clusterTool
-	sender           *window.Lab
-	podsByIP         sync.Map // maps a pod IP to the pod's network namespace (*window.End)
+	sender           *window.Sender
+	podsByIP         sync.Map // maps a pod IP to the pod's network namespace (*window.Endpoint)
 	udp, tcp, denied []*window.Flow
 }
 
 func newTrafficGenerator(t *testing.T, c *cluster.Cluster, kubectl clusterTool) *trafficGenerator {
 	t.Helper()
-	tr := &trafficGenerator{kubectl: kubectl, sender: window.Start(t.Context(), 20*time.Millisecond)}
+	tr := &trafficGenerator{kubectl: kubectl, sender: window.StartSender(t.Context(), 20*time.Millisecond)}
 	for _, node := range c.Members {
-		root, err := c.Root(node.Name)
+		root, err := c.NodeRootDir(node.Name)
 		fixture.Must(t, err)
-		site := window.Site{Node: node.Name, Root: root, Family: unix.AF_INET}
-		fixture.Must(t, window.Spy(t.Context(), site, func(e *window.End) { tr.podsByIP.Store(e.Address.String(), e) }))
+		site := window.WatchedNode{Node: node.Name, Root: root, Family: unix.AF_INET}
+		fixture.Must(t, window.WatchPods(t.Context(), site, func(e *window.Endpoint) { tr.podsByIP.Store(e.Address.String(), e) }))
 	}
 	t.Cleanup(func() {
 		for _, f := range slices.Concat(tr.udp, tr.tcp, tr.denied) {
 			f.Stop()
 		}
 		for _, e := range tr.podsByIP.Range {
-			fixture.Must(t, e.(*window.End).Close())
+			fixture.Must(t, e.(*window.Endpoint).Close())
 		}
 	})
 	return tr
 }
 
 // awaitPod waits until a pod is ready, and returns its network namespace.
-func (tr *trafficGenerator) awaitPod(t *testing.T, name string) (end *window.End) {
+func (tr *trafficGenerator) awaitPod(t *testing.T, name string) (end *window.Endpoint) {
 	t.Helper()
 	fixture.Eventually(t, func() error {
 		ip := tr.kubectl.run(t, "wait", "pod/"+name, "--for=condition=Ready", "--timeout="+fixture.WaitTimeout.String(), "-o", "jsonpath={.status.podIP}")
@@ -94,28 +94,28 @@ func (tr *trafficGenerator) awaitPod(t *testing.T, name string) (end *window.End
 		if !ok {
 			return fmt.Errorf("pod %s: no network namespace has the IP %q", name, ip)
 		}
-		end = e.(*window.End)
+		end = e.(*window.Endpoint)
 		return nil
 	})
 	return end
 }
 
 // startAllowedFlows starts a UDP flow and a TCP connection that the policies allow.
-func (tr *trafficGenerator) startAllowedFlows(t *testing.T, from, to *window.End) {
+func (tr *trafficGenerator) startAllowedFlows(t *testing.T, from, to *window.Endpoint) {
 	t.Helper()
-	udp, err := tr.sender.Flow(from, to)
+	udp, err := tr.sender.StartUDPFlow(from, to)
 	fixture.Must(t, err)
 	tr.udp = append(tr.udp, udp)
 	waitDelivered(t, "UDP", udp)
-	tcp, err := tr.sender.Stream(from, to)
+	tcp, err := tr.sender.StartTCPFlow(from, to)
 	fixture.Must(t, err)
 	tr.tcp = append(tr.tcp, tcp)
 }
 
 // startDeniedFlow starts a UDP flow that the policies deny.
-func (tr *trafficGenerator) startDeniedFlow(t *testing.T, from, to *window.End) {
+func (tr *trafficGenerator) startDeniedFlow(t *testing.T, from, to *window.Endpoint) {
 	t.Helper()
-	f, err := tr.sender.Flow(from, to)
+	f, err := tr.sender.StartUDPFlow(from, to)
 	fixture.Must(t, err)
 	tr.denied = append(tr.denied, f)
 }
@@ -127,8 +127,8 @@ func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 	now := time.Now()
 	fixture.Eventually(t, func() error {
 		for _, f := range flows {
-			if !f.Count().LastSent.After(now) {
-				return fmt.Errorf("%s flow %s has stopped: %+v", protocol, f, f.Count())
+			if !f.Stats().LastDeliveredSentAt.After(now) {
+				return fmt.Errorf("%s flow %s has stopped: %+v", protocol, f, f.Stats())
 			}
 		}
 		return nil
@@ -141,7 +141,7 @@ func (tr *trafficGenerator) checkDuringRollout(t *testing.T, name string, rollou
 	t.Helper()
 	start := time.Now()
 	for _, f := range tr.udp {
-		f.Mark(start)
+		f.ResetStats(start)
 	}
 	waitDelivered(t, "UDP", tr.udp...)
 	rollout()
@@ -150,9 +150,9 @@ func (tr *trafficGenerator) checkDuringRollout(t *testing.T, name string, rollou
 	var local, remote time.Duration
 	for _, f := range tr.udp {
 		if f.From.Node == f.To.Node {
-			local = max(local, f.Count().Gap)
+			local = max(local, f.Stats().LongestGap)
 		} else {
-			remote = max(remote, f.Count().Gap)
+			remote = max(remote, f.Stats().LongestGap)
 		}
 	}
 	t.Logf("%s took %.0f s; longest gap: %.2f s between nodes, %.2f s within a node", name, time.Since(start).Seconds(), remote.Seconds(), local.Seconds())
@@ -170,10 +170,10 @@ func (tr *trafficGenerator) checkNoDelayedReset(t *testing.T) {
 func (tr *trafficGenerator) checkDenied(t *testing.T, step string) (sent int) {
 	t.Helper()
 	for _, f := range tr.denied {
-		count := f.Count()
+		count := f.Stats()
 		sent += count.Sent
 		if count.Delivered > 0 {
-			t.Errorf("%s: %s delivered %d of %d denied packets, the first at %s", step, f, count.Delivered, count.Sent, count.First)
+			t.Errorf("%s: %s delivered %d of %d denied packets, the first at %s", step, f, count.Delivered, count.Sent, count.FirstArrival)
 		}
 	}
 	return sent

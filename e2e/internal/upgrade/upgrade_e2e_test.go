@@ -21,7 +21,7 @@ import (
 // versions. With KITH_SCALE=full the test also uses Helm, rolls back, and runs each CLI with the other
 // version's agents.
 func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
-	image, err := fixture.NewBuilder(t).Kith(t.Context())
+	image, err := fixture.NewBuilder(t).BuildKithImage(t.Context())
 	fixture.Must(t, err)
 	release, isFull := artifacts.LatestRelease(), fixture.ShortOrFull(false, true)
 	cli := filepath.Join(filepath.Dir(image), "image", "kith")
@@ -67,7 +67,7 @@ type upgradeScenario struct {
 	*cluster.Cluster
 	kubectl                   clusterTool
 	traffic                   *trafficGenerator
-	appPod, bannedPod         *window.End // both on the first node
+	appPod, bannedPod         *window.Endpoint // both on the first node
 	checkUserObjectsUnchanged func()
 }
 
@@ -84,8 +84,8 @@ func newScenario(t *testing.T, release artifacts.Release, image string, nodes in
 	})
 	s := &upgradeScenario{Cluster: c, kubectl: clusterTool{c.Set.Bin("kubectl"), c.Kubeconfig()}}
 	s.kubectl.run(t, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
-	fixture.Must(t, c.Load(t.Context(), old))
-	fixture.Must(t, c.Load(t.Context(), image))
+	fixture.Must(t, c.LoadImageArchive(t.Context(), old))
+	fixture.Must(t, c.LoadImageArchive(t.Context(), image))
 	return s
 }
 
@@ -146,10 +146,10 @@ func (s *upgradeScenario) startWorkloads(t *testing.T) {
 	s.appPod, s.bannedPod = s.traffic.awaitPod(t, "app1"), s.traffic.awaitPod(t, "banned")
 	remote, unlisted := s.traffic.awaitPod(t, "app2"), s.traffic.awaitPod(t, "unlisted")
 	// The allowed flow from "banned" to "unlisted" is a control: it shows that the pod "banned" can send at all.
-	for _, pair := range [][2]*window.End{{s.appPod, remote}, {remote, s.appPod}, {s.appPod, s.bannedPod}, {s.bannedPod, unlisted}} {
+	for _, pair := range [][2]*window.Endpoint{{s.appPod, remote}, {remote, s.appPod}, {s.appPod, s.bannedPod}, {s.bannedPod, unlisted}} {
 		s.traffic.startAllowedFlows(t, pair[0], pair[1])
 	}
-	for _, app := range []*window.End{s.appPod, remote} {
+	for _, app := range []*window.Endpoint{s.appPod, remote} {
 		s.traffic.startDeniedFlow(t, s.bannedPod, app)
 		s.traffic.startDeniedFlow(t, unlisted, app)
 	}
@@ -206,7 +206,7 @@ func (s *upgradeScenario) checkRestart(t *testing.T) {
 	t.Helper()
 	onNodes := func(command string) {
 		for _, node := range s.Members {
-			_, err := s.ExecRun(node.Name, "sh", "-c", command)
+			_, err := s.ExecOutput(node.Name, "sh", "-c", command)
 			fixture.Must(t, err)
 		}
 	}

@@ -27,14 +27,14 @@ func TestKithWorksOnKine(t *testing.T) {
 	spec := matrix.Spec("kine")
 	spec.Variant.Datastore = artifacts.Kine
 	c := fixture.StartForInstaller(t, spec)
-	matrix.Run(c, matrix.Row{Finally: orderingTest("."), Disturb: func(c *fixture.Cluster) {
+	matrix.Run(c, matrix.Environment{Finally: orderingTest("."), Disturb: func(c *fixture.Cluster) {
 		c.MustApply(denyAll)
 		c.AwaitKith("status", 0)
 		if !c.Step("Compaction", deletePolicyUnseen) {
 			t.FailNow()
 		}
 		matrix.AwaitFeatures(c)
-		c.Must(c.Restart(c.NodeName(0))) // kine runs on this node
+		c.Must(c.PowerCycle(c.NodeName(0))) // kine runs on this node
 		c.AwaitKubectlOutput("get --raw /readyz", "ok")
 	}})
 }

@@ -22,7 +22,7 @@ func TestKithWorksOnEachKubernetesRelease(t *testing.T) {
 		if minor < "1.33" { // the release in which the nftables mode became stable
 			spec.Proxy = cluster.IPTables
 		}
-		var row matrix.Row
+		var row matrix.Environment
 		if minor == artifacts.KubernetesMinors()[0] {
 			// Older releases delete a namespace's policies before its pods, and their watch cache advances differently.
 			row.Finally = orderingTest("Flips|NamespaceEnds")

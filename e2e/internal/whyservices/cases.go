@@ -19,11 +19,11 @@ const (
 	serviceFamilies
 	listener     // the families in which the backend listens, or the only pod that listens
 	policy       // the families that the backend's NetworkPolicy admits
-	entry        // the node that has the NodePort, load balancer IP or external IP
+	entryNode    // the node that has the NodePort, load balancer IP or external IP
 	sourceRanges // the clients that loadBalancerSourceRanges lists
-	form         // how the question names the target
+	targetForm   // how the question names the target
 	feature      // only in listed cases
-	dimensions
+	dimensionCount
 )
 
 func (d dimension) String() string {
@@ -65,7 +65,7 @@ const (
 
 // values returns the values that the generator combines.
 func (d dimension) values() []string {
-	return [dimensions][]string{
+	return [dimensionCount][]string{
 		client:          {localPod, remotePod, localHost, remoteHost, outside},
 		target:          {pod, hostPort, clusterIP, headless, nodePort, loadBalancer, rangedLoadBalancer, externalIP, noSelector, externalName},
 		internalPolicy:  {clusterWide, nodeLocal},
@@ -74,20 +74,20 @@ func (d dimension) values() []string {
 		serviceFamilies: {both, ipv6First, ipv4, ipv6},
 		listener:        {both, ipv4, ipv6},
 		policy:          {both, ipv4, ipv6},
-		entry:           {localNode, remoteNode},
+		entryNode:       {localNode, remoteNode},
 		sourceRanges:    {allClients, noClient, noIPv4Client, outsideV6},
-		form:            {byName, byIP},
+		targetForm:      {byName, byIP},
 		feature:         {""},
 	}[d]
 }
 
 // Case has a value for each dimension that applies to its target.
-type Case [dimensions]string
+type Case [dimensionCount]string
 
 // String lists the values, as in "client=outside target=NodePort".
 func (c Case) String() string {
 	var parts []string
-	for d := range dimensions {
+	for d := range dimensionCount {
 		if c[d] != "" {
 			parts = append(parts, d.String()+"="+c[d])
 		}
@@ -104,11 +104,11 @@ func (c Case) has(d dimension) bool {
 	switch d {
 	case internalPolicy, serviceFamilies:
 		return c.hasService()
-	case externalPolicy, entry: // the API server rejects externalTrafficPolicy on other Services
+	case externalPolicy, entryNode: // the API server rejects externalTrafficPolicy on other Services
 		return c.hasExternalIP() || c[target] == nodePort
 	case sourceRanges:
 		return c[target] == rangedLoadBalancer
-	case form:
+	case targetForm:
 		return !c.hasExternalIP() && !c.needsDNS()
 	}
 	return true
@@ -123,7 +123,7 @@ func (c Case) isPossible() bool {
 // withDefaults gives each dimension that a case omits its first value.
 func withDefaults(cases []Case) []Case {
 	for i, c := range cases {
-		for d := range dimensions {
+		for d := range dimensionCount {
 			if c[d] == "" && c.has(d) {
 				cases[i][d] = d.values()[0]
 			}
@@ -132,8 +132,8 @@ func withDefaults(cases []Case) []Case {
 	return cases
 }
 
-// Selection returns the few cases that CI has time for.
-func Selection() []Case {
+// ShortCases returns the few cases that CI has time for.
+func ShortCases() []Case {
 	return withDefaults([]Case{
 		{client: remotePod, target: pod, policy: ipv6},
 		{client: remotePod, target: clusterIP, serviceFamilies: ipv6First, listener: ipv4},
@@ -142,8 +142,8 @@ func Selection() []Case {
 		{client: localPod, target: headless, listener: ipv6},
 		{client: localPod, target: noSelector, serviceFamilies: ipv6},
 		{client: remoteHost, target: hostPort},
-		{client: outside, target: nodePort, externalPolicy: nodeLocal, entry: remoteNode},
-		{client: outside, target: loadBalancer, entry: remoteNode},
+		{client: outside, target: nodePort, externalPolicy: nodeLocal, entryNode: remoteNode},
+		{client: outside, target: loadBalancer, entryNode: remoteNode},
 		{client: outside, target: rangedLoadBalancer, sourceRanges: noIPv4Client},
 	})
 }
@@ -151,7 +151,7 @@ func Selection() []Case {
 // listedCases returns the cases that need more than two particular values, or a value that is not generated.
 func listedCases() []Case {
 	const mixed, spread = terminating + "." + remoteReady, ready + "." + remoteReady
-	cases := append(Selection(), []Case{
+	cases := append(ShortCases(), []Case{
 		// Only one of two endpoints listens, so the connection shows which one kube-proxy chose.
 		{target: clusterIP, endpoints: mixed, listener: terminating},
 		{target: clusterIP, endpoints: mixed, listener: terminating, internalPolicy: nodeLocal},
@@ -173,7 +173,7 @@ func listedCases() []Case {
 	// kube-proxy exempts some clients from externalTrafficPolicy: Local.
 	for _, from := range client.values() {
 		for _, to := range []string{nodePort, externalIP} {
-			cases = append(cases, Case{client: from, target: to, externalPolicy: nodeLocal, entry: remoteNode, serviceFamilies: ipv6First})
+			cases = append(cases, Case{client: from, target: to, externalPolicy: nodeLocal, entryNode: remoteNode, serviceFamilies: ipv6First})
 		}
 	}
 	return withDefaults(cases)

@@ -25,14 +25,14 @@ const (
 // an unknown result. It returns the number of questions with each outcome.
 func (s *Scenario) Compare(c *fixture.Cluster) map[string]int {
 	s.awaitProxies(c)
-	var questions []question
+	var queries []query
 	for _, in := range s.instances {
-		questions = append(questions, s.questions(c, in)...)
+		queries = append(queries, s.queries(c, in)...)
 	}
-	outcomes := make([]string, len(questions))
+	outcomes := make([]string, len(queries))
 	slots := make(chan struct{}, concurrentCommands)
 	var running sync.WaitGroup
-	for i, q := range questions {
+	for i, q := range queries {
 		slots <- struct{}{}
 		running.Go(func() { outcomes[i] = s.compareOne(c, q, slots) })
 	}
@@ -42,11 +42,11 @@ func (s *Scenario) Compare(c *fixture.Cluster) map[string]int {
 	for i, outcome := range outcomes {
 		counts[outcome]++
 		if outcome == unclear {
-			unknownCases[questions[i].instance.name] = true
+			unknownCases[queries[i].instance.name] = true
 		}
 	}
 	c.T.Logf("%d cases, %d questions: %d ✓, %d ✗, %d depend on the family, %d unknown (in %d cases), %d wrong",
-		len(s.instances), len(questions), counts[passes], counts[stops], counts[dependsOnFamily], counts[unclear], len(unknownCases), counts[wrong])
+		len(s.instances), len(queries), counts[passes], counts[blocked], counts[dependsOnFamily], counts[unclear], len(unknownCases), counts[wrong])
 	if len(unknownCases)*10 > len(s.instances) {
 		c.T.Errorf("got %d unknown cases of %d, want at most one in ten", len(unknownCases), len(s.instances))
 	}
@@ -54,18 +54,18 @@ func (s *Scenario) Compare(c *fixture.Cluster) map[string]int {
 }
 
 // compareOne returns the outcome of a question. The caller takes a slot for it, which compareOne frees.
-func (s *Scenario) compareOne(c *fixture.Cluster, q question, slots chan struct{}) string {
+func (s *Scenario) compareOne(c *fixture.Cluster, q query, slots chan struct{}) string {
 	cmd := c.KithCommand(slices.Concat(q.args, []string{"-o", "json"})...)
 	out, runErr := cmd.Output()
 	<-slots
-	var a answer
+	var a response
 	if err := json.Unmarshal(out, &a); err != nil {
 		c.T.Errorf("kith %s: %v", q.args, errors.Join(runErr, err))
 	}
 	works, results := s.connectAll(c, q)
 	err := a.check(cmd.ProcessState.ExitCode(), q.primary, works)
 	outcome := a.outcome()
-	if err == nil && (outcome == passes || outcome == stops) {
+	if err == nil && (outcome == passes || outcome == blocked) {
 		return outcome
 	}
 
@@ -88,7 +88,7 @@ func (s *Scenario) compareOne(c *fixture.Cluster, q question, slots chan struct{
 }
 
 // connectAll makes the real connections of a question, and returns whether each family works.
-func (s *Scenario) connectAll(c *fixture.Cluster, q question) (works map[string]bool, description string) {
+func (s *Scenario) connectAll(c *fixture.Cluster, q query) (works map[string]bool, description string) {
 	ctx, cancel := context.WithCancel(c.T.Context())
 	defer cancel()
 	// A connection counts as dropped only once later ones have crossed the tunnel, so a stall cannot fail it.

@@ -115,7 +115,7 @@ func (s *Scenario) serviceManifest(in instance) string {
 	case noSelector:
 		others = s.sliceManifests(in)
 	case externalName:
-		others = object("v1", "Service", in.askedName(), "", "spec: {type: ExternalName, externalName: "+in.name+domain+"}")
+		others = object("v1", "Service", in.queriedName(), "", "spec: {type: ExternalName, externalName: "+in.name+domain+"}")
 	}
 	switch c[feature] {
 	case affinity:

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// obstacles returns the sets of dimensions whose values are likely to block the connection in both families. They only
+// blockers returns the sets of dimensions whose values are likely to block the connection in both families. They only
 // guide the choice of cases, and never judge a verdict.
-func (c Case) obstacles() (all [][2]dimension) {
+func (c Case) blockers() (all [][2]dimension) {
 	dialsClusterIP := c.is(target, clusterIP, noSelector, externalName)
 	disjoint := func(a, b dimension) bool { return c.is(a, ipv4, ipv6) && c.is(b, ipv4, ipv6) && c[a] != c[b] }
 	// Ranges of one family leave only the other family open to most clients.
@@ -21,7 +21,7 @@ func (c Case) obstacles() (all [][2]dimension) {
 		{endpoints, target, c[endpoints] == terminating && c[target] == headless},
 		{client, target, (dialsClusterIP || c[target] == pod) && c[client] == outside},
 		{client, internalPolicy, dialsClusterIP && c[internalPolicy] == nodeLocal && c.is(client, remotePod, remoteHost)},
-		{entry, externalPolicy, c[externalPolicy] == nodeLocal && c[entry] == remoteNode},
+		{entryNode, externalPolicy, c[externalPolicy] == nodeLocal && c[entryNode] == remoteNode},
 		{serviceFamilies, listener, disjoint(serviceFamilies, listener)},
 		{serviceFamilies, policy, disjoint(serviceFamilies, policy)},
 		{listener, policy, disjoint(listener, policy)},
@@ -43,18 +43,18 @@ type pair struct{ a, b, valueA, valueB int8 }
 // pairs returns the pairs that a case covers. An obstacle in a third dimension would decide the result alone, so the
 // case does not cover such a pair.
 func (c Case) pairs() (all []pair) {
-	var index [dimensions]int8
-	for d := range dimensions {
+	var index [dimensionCount]int8
+	for d := range dimensionCount {
 		index[d] = int8(slices.Index(d.values(), c[d]))
 		if index[d] < 0 && c[d] != "" {
 			return nil // obstacles knows only the generated values
 		}
 	}
-	obstacles := c.obstacles()
+	blockers := c.blockers()
 	for b := range feature {
 		for a := range b {
 			isThird := func(d dimension) bool { return d != a && d != b }
-			masked := slices.ContainsFunc(obstacles, func(o [2]dimension) bool { return isThird(o[0]) || isThird(o[1]) })
+			masked := slices.ContainsFunc(blockers, func(o [2]dimension) bool { return isThird(o[0]) || isThird(o[1]) })
 			if c[a] != "" && c[b] != "" && !masked {
 				all = append(all, pair{int8(a), int8(b), index[a], index[b]})
 			}
@@ -68,7 +68,7 @@ func combinations(c Case, d dimension) (all []Case) {
 	switch {
 	case !c.isPossible():
 		return nil
-	case d == dimensions:
+	case d == dimensionCount:
 		return []Case{c}
 	case !c.has(d):
 		return combinations(c, d+1)
@@ -98,7 +98,7 @@ func Generate(seed int) (cases []Case) {
 	for i, c := range candidates {
 		uncovered[i] = c.pairs()
 	}
-	for gain := int(dimensions * dimensions / 2); gain > 0; gain-- {
+	for gain := int(dimensionCount * dimensionCount / 2); gain > 0; gain-- {
 		for _, i := range order {
 			if len(uncovered[i]) < gain {
 				continue

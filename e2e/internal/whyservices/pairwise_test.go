@@ -16,24 +16,24 @@ func whyImpossible(p Case) string {
 		return "the pod is the target"
 	case p.is(target, pod, hostPort) && p[internalPolicy]+p[serviceFamilies] != "":
 		return "there is no Service"
-	case p.is(target, pod, hostPort, clusterIP, headless, noSelector, externalName) && p[externalPolicy]+p[entry] != "":
+	case p.is(target, pod, hostPort, clusterIP, headless, noSelector, externalName) && p[externalPolicy]+p[entryNode] != "":
 		return "the target is not an external Service"
 	case p[sourceRanges] != "" && !p.is(target, "", rangedLoadBalancer):
 		return "the target has no source ranges"
-	case p[form] != "" && (p[sourceRanges] != "" || !p.is(target, "", pod, hostPort, clusterIP, nodePort, noSelector)):
+	case p[targetForm] != "" && (p[sourceRanges] != "" || !p.is(target, "", pod, hostPort, clusterIP, nodePort, noSelector)):
 		return "the target determines the form"
 	}
 	return ""
 }
 
-func TestCasesCoverEveryPossiblePairWithoutAnotherObstacle(t *testing.T) {
+func TestCasesCoverEveryPossiblePairWithoutAnotherBlocker(t *testing.T) {
 	cases := Generate(fixture.Seed())
 	t.Logf("%d cases", len(cases))
 	for b := range feature {
 		for a := range b {
 			var p Case
 			covers := func(c Case) bool {
-				masked := slices.ContainsFunc(c.obstacles(), func(o [2]dimension) bool { return p[o[0]] == "" || p[o[1]] == "" })
+				masked := slices.ContainsFunc(c.blockers(), func(o [2]dimension) bool { return p[o[0]] == "" || p[o[1]] == "" })
 				return c[a] == p[a] && c[b] == p[b] && !masked
 			}
 			for _, p[a] = range a.values() {

@@ -70,19 +70,19 @@ func (s *Scenario) externalIPs(c Case) []netip.Addr {
 	if c[feature] == routedIP {
 		first = firstRouted
 	}
-	return inFamilies(s.c.SpareAddresses(first+nodeOf(c[entry])), c.families()...)
+	return inFamilies(s.c.SpareAddresses(first+nodeOf(c[entryNode])), c.families()...)
 }
 
 func (s *Scenario) addExternalIPs() {
-	for _, node := range entry.values() {
-		for _, ip := range s.externalIPs(Case{entry: node, serviceFamilies: both}) {
+	for _, node := range entryNode.values() {
+		for _, ip := range s.externalIPs(Case{entryNode: node, serviceFamilies: both}) {
 			address, options := fmt.Sprintf("%s/%d dev eth0", ip, ip.BitLen()), ""
 			if ip.Is6() {
 				options = " nodad preferred_lft 0" // the node must not choose it as a source IP
 			}
 			s.c.WithNodeChange(nodeOf(node), "ip address replace "+address+options, "ip address delete "+address)
 		}
-		s.routeFromOutside(s.externalIPs(Case{entry: node, serviceFamilies: both, feature: routedIP}), nodeOf(node))
+		s.routeFromOutside(s.externalIPs(Case{entryNode: node, serviceFamilies: both, feature: routedIP}), nodeOf(node))
 	}
 }
 

@@ -63,7 +63,7 @@ func TestWhyEvaluatesIPTablesLegacy(t *testing.T) {
 	s := Create(c, cases)
 	rule := fmt.Sprintf(" FORWARD -p tcp --dport %d -j DROP", cases[0].targetPort())
 	c.WithNodeChange(nodeOf(localNode), "iptables-legacy -A"+rule, "iptables-legacy -D"+rule)
-	if got := s.Compare(c); got[stops] != 1 || got[passes] != 1 {
+	if got := s.Compare(c); got[blocked] != 1 || got[passes] != 1 {
 		t.Errorf("got the outcomes %v, want one that stops and one that passes", got)
 	}
 }

@@ -223,7 +223,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 				t.Errorf("%s: got exit code %d, want %d, and no password or temporary file\n%s", name, code, tt.code, got)
 			}
 			for _, want := range tt.want {
-				if !strings.Contains(got, want) && !strings.Contains(fixture.Unwrapped(got), want) {
+				if !strings.Contains(got, want) && !strings.Contains(fixture.UnwrapLines(got), want) {
 					t.Errorf("%s: got %s\nwant %q", name, got, want)
 				}
 			}
@@ -239,7 +239,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 
 // TestNoDoubtOfARendererHidesAMutant runs the CLI's test of doubts with those that need kubectl and Helm.
 func TestNoDoubtOfARendererHidesAMutant(t *testing.T) {
-	const test = "TestDoubtNeverGivesAMutantTheReportOfItsOriginal"
+	const test = "TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal"
 	path := []string{filepath.Dir(fixture.ToolPath(t, "helm")), filepath.Dir(fixture.ToolPath(t, "kubectl")), os.Getenv("PATH")}
 	env := []string{"PATH=" + strings.Join(path, ":"), "KITH_MUTATION_RENDERERS=1", "KITH_MUTATION_DOUBTS=100"}
 	out := fixture.RunCommand(t, fixture.RepoPath(t), env, "go", "test", "-count=1", "-v", "-run", test, "./cli")

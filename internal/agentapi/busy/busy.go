@@ -13,16 +13,16 @@ import (
 	"github.com/kithnet/kith/internal/task"
 )
 
-// patience is the time after which a refusal is final. It ends the retries within the CLI's default request timeout.
-const patience = 8 * time.Second
+// retryTimeout is the time after which a refusal is final. It ends the retries within the CLI's default request timeout.
+const retryTimeout = 8 * time.Second
 
 // Retry calls attempt until isBusy rejects its result, patience has passed, or ctx is canceled. It returns the last
 // attempt's result.
 func Retry(ctx context.Context, isBusy func(error) bool, attempt func() error) error {
-	backoff := task.Backoff{First: 50 * time.Millisecond, Last: 500 * time.Millisecond}
+	backoff := task.Backoff{Initial: 50 * time.Millisecond, Max: 500 * time.Millisecond}
 	for start := time.Now(); ; {
 		err := attempt()
-		if !isBusy(err) || time.Since(start) >= patience {
+		if !isBusy(err) || time.Since(start) >= retryTimeout {
 			return err
 		}
 		// The jitter keeps requests that were refused together from returning together.

@@ -17,7 +17,7 @@ func TestRetryRepeatsOnlyRefusalsAndOnlyForALimitedTime(t *testing.T) {
 		"free":          {timeout: time.Hour},
 		"another error": {timeout: time.Hour, then: errOther, want: errOther},
 		"briefly busy":  {busyFor: 6 * time.Second, timeout: time.Hour, wantEnd: 6 * time.Second},
-		"always busy":   {busyFor: time.Hour, timeout: time.Hour, wantEnd: patience, want: errBusy},
+		"always busy":   {busyFor: time.Hour, timeout: time.Hour, wantEnd: retryTimeout, want: errBusy},
 		"canceled":      {busyFor: time.Hour, timeout: time.Second, wantEnd: time.Second, want: errBusy},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -40,11 +40,11 @@ func CheckWatches(ctx context.Context, socket string) error {
 	return callJSON(ctx, socket, http.MethodPost, agentapi.CheckWatchesPath, &struct{}{})
 }
 
-// Passage returns the node's trace of a flow: what the node would do with the connection if it were opened now.
-func Passage(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Passage, error) {
-	var passage agentapi.Passage
-	err := callJSON(ctx, socket, http.MethodGet, agentapi.PassagePath+"?"+f.Query().Encode(), &passage)
-	return passage, err
+// NodeTrace returns the node's trace of a flow: what the node would do with the connection if it were opened now.
+func NodeTrace(ctx context.Context, socket string, f agentapi.Flow) (agentapi.NodeTrace, error) {
+	var trace agentapi.NodeTrace
+	err := callJSON(ctx, socket, http.MethodGet, agentapi.NodeTracePath+"?"+f.Query().Encode(), &trace)
+	return trace, err
 }
 
 // Probe makes the agent attempt a real connection from the network namespace of the flow's source.

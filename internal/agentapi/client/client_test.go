@@ -25,9 +25,9 @@ func TestClientDecodesResponsesAndReportsErrors(t *testing.T) {
 	mux.HandleFunc("POST "+agentapi.RotatePath, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(agentapi.Rotation{Generation: 7})
 	})
-	mux.HandleFunc("GET "+agentapi.PassagePath, func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET "+agentapi.NodeTracePath, func(w http.ResponseWriter, r *http.Request) {
 		f, err := agentapi.ParseFlow(r.URL.Query())
-		_ = json.NewEncoder(w).Encode(agentapi.Passage{Passes: err == nil && f.Port == 80})
+		_ = json.NewEncoder(w).Encode(agentapi.NodeTrace{Accepted: err == nil && f.Port == 80})
 	})
 	socket := serveOnSocket(t, mux)
 	if r, err := Status(t.Context(), socket); err != nil || r.Node != "n1" {
@@ -37,7 +37,7 @@ func TestClientDecodesResponsesAndReportsErrors(t *testing.T) {
 		t.Errorf("rotate: %+v, %v", r, err)
 	}
 	flow := agentapi.Flow{Source: netip.IPv6Loopback(), Destination: netip.IPv6Loopback(), Port: 80}
-	if p, err := Passage(t.Context(), socket, flow); err != nil || !p.Passes {
+	if p, err := NodeTrace(t.Context(), socket, flow); err != nil || !p.Accepted {
 		t.Errorf("passage: %+v, %v", p, err)
 	}
 	canceled, cancel := context.WithCancel(t.Context())
@@ -65,7 +65,7 @@ func TestClientRetriesABusyAgent(t *testing.T) {
 		}
 		_, _ = w.Write([]byte("{}"))
 	}))
-	if _, err := Passage(t.Context(), socket, agentapi.Flow{}); err != nil {
+	if _, err := NodeTrace(t.Context(), socket, agentapi.Flow{}); err != nil {
 		t.Errorf("passage: %v", err)
 	}
 	if _, err := Probe(t.Context(), socket, agentapi.Flow{}); err != nil {

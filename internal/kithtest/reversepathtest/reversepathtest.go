@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Form is a rule that drops the packets of both IP families that fail a reverse path check.
-type Form struct {
+// Check is a rule that drops the packets of both IP families that fail a reverse path check.
+type Check struct {
 	Name        string
 	Loose, Mark bool
 	Forward     bool // the rule is in the forward hook instead of prerouting
@@ -23,8 +23,8 @@ type Form struct {
 }
 
 // Compatible returns the forms under which all of Kith's traffic must pass.
-func Compatible() []Form {
-	return []Form{
+func Compatible() []Check {
+	return []Check{
 		{Name: "fib before defragmentation", Mark: true, Priority: -500},
 		{Name: "fib at raw", Mark: true, Priority: -300},
 		{Name: "fib after mangle", Mark: true, Priority: -140},
@@ -39,8 +39,8 @@ func Compatible() []Form {
 }
 
 // Conflicting returns the forms that cannot see Kith's packet mark, and that Kith must report.
-func Conflicting() []Form {
-	return []Form{
+func Conflicting() []Check {
+	return []Check{
 		{Name: "fib after raw without mark", Priority: -290},
 		{Name: "fib after DNAT without mark", Priority: 10},
 		{Name: "fib in forward without mark", Forward: true, Priority: 10},
@@ -51,7 +51,7 @@ func Conflicting() []Form {
 }
 
 // Install adds the check to the network namespace with the given file descriptor, until the test ends.
-func (f Form) Install(tb testing.TB, namespace int) {
+func (f Check) Install(tb testing.TB, namespace int) {
 	tb.Helper()
 	conn, err := nftables.New(nftables.WithNetNSFd(namespace))
 	if err != nil {
@@ -89,7 +89,7 @@ func (f Form) Install(tb testing.TB, namespace int) {
 	})
 }
 
-func (f Form) matchFailure() []expr.Any {
+func (f Check) matchFailure() []expr.Any {
 	if f.IPTables == "" {
 		return []expr.Any{
 			&expr.Fib{Register: 1, FlagSADDR: true, FlagIIF: !f.Loose, FlagMARK: f.Mark, ResultOIF: true, FlagPRESENT: true},

@@ -37,7 +37,7 @@ var errDiverged = errors.New("the API server's objects differ from those that it
 // the store has had since the call.
 type waiter struct {
 	scope  Scope
-	called horizon
+	called deliveryPoint
 	behind time.Time // when the query showed that the store is behind, or zero
 	sums   map[uint64]bool
 	// listStarted and listVersion describe the last list that the store has received since the call.
@@ -53,7 +53,7 @@ func CatchUp[L paging.List](ctx context.Context, s *Source, client paging.Resour
 	s.mu.Lock()
 	monitor := s.monitor
 	s.mu.Unlock()
-	w := &waiter{scope: scope, called: monitor.horizon(), sums: map[uint64]bool{}}
+	w := &waiter{scope: scope, called: monitor.deliveryPoint(), sums: map[uint64]bool{}}
 	s.mu.Lock()
 	s.waiters[w], w.sums[s.digest.sumOf(scope)] = struct{}{}, true
 	s.mu.Unlock()
@@ -67,10 +67,10 @@ func CatchUp[L paging.List](ctx context.Context, s *Source, client paging.Resour
 		byName := fields.OneTermEqualSelector(metav1.ObjectNameField, scope.Name).String()
 		selectors.FieldSelector = strings.TrimSuffix(byName+","+selectors.FieldSelector, ",")
 	}
-	ask := func(ctx context.Context) (listing, error) { return query(ctx, selectingClient[L]{client, selectors}) }
-	listed, err := s.queries.do(ctx, scope, ask)
+	runQuery := func(ctx context.Context) (listing, error) { return query(ctx, selectingClient[L]{client, selectors}) }
+	listed, err := s.queries.do(ctx, scope, runQuery)
 	if err == nil && w.called.mustRepeat(ctx, listed.version) {
-		listed, err = s.queries.do(ctx, scope, ask)
+		listed, err = s.queries.do(ctx, scope, runQuery)
 	}
 	if err != nil {
 		return fmt.Errorf("list %s: %w", s.options.Name, err)

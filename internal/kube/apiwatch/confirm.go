@@ -19,7 +19,7 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	if !task.Sleep(ctx, w.duration-lead) {
 		return
 	}
-	asked := time.Now()
+	requested := time.Now()
 	target, ok := s.awaitVersion(ctx)
 	if !ok {
 		return
@@ -29,23 +29,23 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	// While a list that the store needs keeps failing, resource versions prove nothing.
 	isValid := func() bool { return ctx.Err() == nil && s.listErr == nil }
 	period, progress := pace.period(s.State()), s.progress.Load()
-	answeredLate := time.Until(w.due) < confirmationLead-time.Second
+	respondedLate := time.Until(w.due) < confirmationLead-time.Second
 
 	s.awaitLastBookmark(ctx, w, reached)
 	s.modify(func() {
 		if isValid() && w.ended { // a server need not send bookmarks
-			s.state.Checked = later(s.state.Checked, asked)
+			s.state.Checked = later(s.state.Checked, requested)
 		}
 	})
-	if answeredLate || s.progress.Load() != progress { // the bookmark of a later watch may still reach the target
+	if respondedLate || s.progress.Load() != progress { // the bookmark of a later watch may still reach the target
 		_ = s.await(ctx, period+confirmationLead, reached)
 	}
 	s.modify(func() {
 		switch {
 		case !isValid():
 		case reached():
-			s.state.confirm(asked)
-		case w.isForCheck || s.isAwaitedSince(asked): // a user waits, or a query has shown that the watch withholds a change
+			s.state.confirm(requested)
+		case w.isForCheck || s.isAwaitedSince(requested): // a user waits, or a query has shown that the watch withholds a change
 			s.lists.due = s.lists.slotAfter(time.Now(), pace.shortListSpread(s.digest.Len()))
 		default:
 			s.scheduleList(pace)
@@ -74,14 +74,14 @@ func (s *Source) awaitLastBookmark(ctx context.Context, w *stream, reached func(
 		return
 	}
 	// The server may have slowed down since its answer. Another round trip gives the watch that much more time.
-	s.askVersion(ctx)
+	s.requestVersion(ctx)
 	_ = s.await(ctx, lag+lagTolerance-time.Second, done)
 }
 
-// awaitVersion calls askVersion until it succeeds, or its backoff has reached the limit.
+// awaitVersion calls requestVersion until it succeeds, or its backoff has reached the limit.
 func (s *Source) awaitVersion(ctx context.Context) (version string, ok bool) {
 	for backoff := firstRetryDelay; ; backoff *= 2 {
-		version, ok = s.askVersion(ctx)
+		version, ok = s.requestVersion(ctx)
 		if ok || backoff > maxRetryDelay {
 			return version, ok
 		}
@@ -91,10 +91,10 @@ func (s *Source) awaitVersion(ctx context.Context) (version string, ok bool) {
 	}
 }
 
-// askVersion requests the server's current resource version, and suspends the watch if the store is ahead of it. Since
+// requestVersion requests the server's current resource version, and suspends the watch if the store is ahead of it. Since
 // Kubernetes 1.31, the request also advances the server's watch cache to that version, so that the next bookmark has it.
-func (s *Source) askVersion(ctx context.Context) (version string, ok bool) {
-	reached, asked := s.State().Version, time.Now()
+func (s *Source) requestVersion(ctx context.Context) (version string, ok bool) {
+	reached, requested := s.State().Version, time.Now()
 	list, err := s.client.List(ctx, metav1.ListOptions{Limit: 1})
 	pace := s.monitor.pace()
 	s.modify(func() {
@@ -105,7 +105,7 @@ func (s *Source) askVersion(ctx context.Context) (version string, ok bool) {
 		case isNewerVersion(reached, list.GetResourceVersion()):
 			s.suspendWatch(pace, errAhead)
 		default:
-			s.versionErr, s.roundTrip = nil, time.Since(asked)
+			s.versionErr, s.roundTrip = nil, time.Since(requested)
 			version, ok = list.GetResourceVersion(), true
 		}
 	})

@@ -135,7 +135,7 @@ func TestRequestedCheckCausesNoListBeforeKubernetes131(t *testing.T) {
 				server.write(watch.Added, "a")
 				go server.notifyProgress(t.Context())
 				informer := NewInformer(server, Options{Name: Pods}, func(_, _ any) {})
-				go informer.Run(m.Observe(t.Context()))
+				go informer.Run(m.WithContext(t.Context()))
 				time.Sleep(10*time.Second + time.Duration(phase)*500*time.Millisecond + time.Millisecond)
 				if isRequested {
 					requestUntilConfirmed(m, informer)

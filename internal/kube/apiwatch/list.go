@@ -17,9 +17,9 @@ type listSchedule struct {
 	due       time.Time // zero if no list is needed
 	notBefore time.Time // the end of the backoff after the last attempt
 	backoff   time.Duration
-	// doubted is set if a watch has failed since the running list began. That list may come from a replaced history.
-	doubted bool
-	awaited int // the number of CatchUp calls that wait for the store
+	// mayBeStale is set if a watch has failed since the running list began. That list may come from a replaced history.
+	mayBeStale bool
+	awaited    int // the number of CatchUp calls that wait for the store
 
 	origin time.Time
 	phase  float64 // random, from 0 to 1
@@ -41,7 +41,7 @@ func (s *Source) scheduleList(p pace) {
 	if s.stopWatching == nil {
 		spread = p.shortListSpread(s.digest.Len())
 	} else {
-		s.lists.doubted = true
+		s.lists.mayBeStale = true
 	}
 	if s.lists.due.IsZero() || time.Until(s.lists.due) > spread {
 		s.lists.due = s.lists.slotAfter(time.Now(), spread)
@@ -84,13 +84,13 @@ type snapshot struct {
 // list replaces the content of the store with the server's current objects. The watch continues meanwhile.
 func (s *Source) list(ctx context.Context) {
 	s.storeMu.Lock()
-	s.modify(func() { s.lists.due, s.lists.doubted = time.Time{}, false })
+	s.modify(func() { s.lists.due, s.lists.mayBeStale = time.Time{}, false })
 	started, reached := time.Now(), s.State().Version
 	s.duringList = map[uint64]change{}
 	s.storeMu.Unlock()
 
 	listed, err := s.fetch(ctx)
-	if err == nil && (horizon{started, reached}).mustRepeat(ctx, listed.version) {
+	if err == nil && (deliveryPoint{started, reached}).mustRepeat(ctx, listed.version) {
 		listed, err = s.fetch(ctx)
 	}
 
@@ -102,7 +102,7 @@ func (s *Source) list(ctx context.Context) {
 		listed.advance(s.duringList, s.State().Version)
 	}
 	if err == nil {
-		s.noteDelivery(listed.version)
+		s.recordDelivery(listed.version)
 		err = s.store.Replace(listed.objects, listed.version)
 	}
 	if err != nil && s.options.ListFailed != nil {
@@ -184,7 +184,7 @@ func (s *Source) listSucceeded(ctx context.Context, p pace) {
 		s.running.Go(func() { s.keepWatching(ctx) })
 		s.running.Go(func() { s.checkOnRequest(ctx) })
 	}
-	if s.lists.doubted {
+	if s.lists.mayBeStale {
 		s.scheduleList(p)
 	}
 }
@@ -196,7 +196,7 @@ func (s *Source) listFailed(p pace, started time.Time, err error) {
 		s.state.confirm(started)
 	}
 	retry := time.Now()
-	watchWorks := s.stopWatching != nil && s.watchErr == nil && !s.lists.doubted
+	watchWorks := s.stopWatching != nil && s.watchErr == nil && !s.lists.mayBeStale
 	if watchWorks { // the list is only a precaution, so it can wait longer
 		s.lists.backoff = min(2*s.lists.backoff, p.period(State{}))
 		retry = retry.Add(jitter(s.lists.backoff))

@@ -66,9 +66,9 @@ type Monitor struct {
 
 type monitorKey struct{}
 
-// Observe returns a context under which every Source that runs reports to m. Passing the Monitor in the context ensures
+// WithContext returns a context under which every Source that runs reports to m. Passing the Monitor in the context ensures
 // that no watch is left out. It also keeps this internal type out of the watches' exported constructors.
-func (m *Monitor) Observe(ctx context.Context) context.Context {
+func (m *Monitor) WithContext(ctx context.Context) context.Context {
 	return context.WithValue(ctx, monitorKey{}, m)
 }
 

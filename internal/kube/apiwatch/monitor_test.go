@@ -11,7 +11,7 @@ func TestSourcesOfOneProcessAreCheckedTogether(t *testing.T) {
 		server, _, m := startInformer(t, 3)
 		for _, name := range []string{Nodes, Namespaces, NetworkPolicies} {
 			time.Sleep(7300 * time.Millisecond)
-			go NewInformer(server, Options{Name: name}, func(_, _ any) {}).Run(m.Observe(t.Context()))
+			go NewInformer(server, Options{Name: name}, func(_, _ any) {}).Run(m.WithContext(t.Context()))
 		}
 		time.Sleep(4 * minPeriod)
 		synctest.Wait()

@@ -11,21 +11,21 @@ import (
 // if each has its own kine, which polls the shared database once a second. Lists from etcd never lag.
 const MaxServerLag = 1200 * time.Millisecond
 
-// horizon is what the process knew at some time. It tells whether a later list has all the writes that came before.
-type horizon struct {
+// deliveryPoint is what the process knew at some time. It tells whether a later list has all the writes that came before.
+type deliveryPoint struct {
 	at      time.Time
 	version string // the newest resource version that had been delivered, or ""
 }
 
 // isCoveredBy reports whether a list has every write up to the horizon. A low version alone does not disqualify a list,
 // because versions go back after an etcd restore, and are unrelated if resources are stored in different etcd clusters.
-func (h horizon) isCoveredBy(started time.Time, version string) bool {
+func (h deliveryPoint) isCoveredBy(started time.Time, version string) bool {
 	return started.After(h.at) && !isNewerVersion(h.version, version) || !started.Before(h.at.Add(MaxServerLag))
 }
 
 // mustRepeat reports whether a list that was requested at the horizon may lack earlier writes. If so, it first waits
 // until every server has them.
-func (h horizon) mustRepeat(ctx context.Context, version string) bool {
+func (h deliveryPoint) mustRepeat(ctx context.Context, version string) bool {
 	if !isNewerVersion(h.version, version) {
 		return false
 	}
@@ -33,17 +33,17 @@ func (h horizon) mustRepeat(ctx context.Context, version string) bool {
 	return true
 }
 
-// noteDelivery records the resource version of an event or a list. It must be called before the store receives the
+// recordDelivery records the resource version of an event or a list. It must be called before the store receives the
 // change, because the store's consumer may call CatchUp at once.
-func (s *Source) noteDelivery(version string) {
+func (s *Source) recordDelivery(version string) {
 	if !s.options.Auxiliary {
 		s.delivered.Store(&version)
 	}
 }
 
-// horizon returns the present horizon of all Sources that the nftables rules are compiled from. m may be nil.
-func (m *Monitor) horizon() horizon {
-	h := horizon{at: time.Now()}
+// deliveryPoint returns the present horizon of all Sources that the nftables rules are compiled from. m may be nil.
+func (m *Monitor) deliveryPoint() deliveryPoint {
+	h := deliveryPoint{at: time.Now()}
 	if m == nil {
 		return h
 	}

@@ -66,7 +66,7 @@ type Source struct {
 	running   sync.WaitGroup
 	queries   sharedQueries
 	progress  atomic.Uint64          // counts the events and bookmarks that have advanced a watch
-	delivered atomic.Pointer[string] // see noteDelivery
+	delivered atomic.Pointer[string] // see recordDelivery
 
 	changed        task.Signal // notified after each call of modify
 	listsChanged   task.Signal // notified after a change of lists

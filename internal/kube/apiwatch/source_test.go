@@ -27,7 +27,7 @@ func startInformer(t *testing.T, nodes int) (*modelServer, *Informer, *Monitor) 
 		server.write(watch.Added, strconv.Itoa(i))
 	}
 	informer := NewInformer(server, Options{Name: Pods}, func(_, _ any) {})
-	go informer.Run(m.Observe(t.Context()))
+	go informer.Run(m.WithContext(t.Context()))
 	synctest.Wait()
 	return server, informer, m
 }
@@ -102,7 +102,7 @@ func TestExpiredWatchIsAWarningOnlyIfAListDoesNotHelp(t *testing.T) {
 			m := &Monitor{Log: slog.New(slog.NewTextHandler(&log, nil)), Nodes: func() int { return 3 }}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			NewInformer(c.server, Options{Name: Pods}, func(_, _ any) {}).Run(m.Observe(ctx))
+			NewInformer(c.server, Options{Name: Pods}, func(_, _ any) {}).Run(m.WithContext(ctx))
 			if got := strings.Count(log.String(), "level=WARN"); got != c.want || c.server.fullLists < 2 {
 				t.Errorf("%s: got %d warnings and %d lists, want %d and a second list:\n%s", name, got, c.server.fullLists, c.want, &log)
 			}
@@ -173,7 +173,7 @@ func startLargeInformer(t *testing.T, objects int, faults serverFaults) (*modelS
 		server.write(watch.Added, strconv.Itoa(i))
 	}
 	informer := NewInformer(server, Options{Name: Pods}, func(_, _ any) {})
-	go informer.Run(m.Observe(t.Context()))
+	go informer.Run(m.WithContext(t.Context()))
 	synctest.Wait()
 	return server, informer
 }

@@ -113,15 +113,15 @@ func (s *Source) watch(ctx context.Context, w *stream, checks *sync.WaitGroup) e
 		default:
 			s.modify(func() {
 				w.ended, s.watchLag = true, max(time.Since(w.due), 0)
-				s.watchWorks()
+				s.markWatchHealthy()
 			})
 			return nil
 		}
 	}
 }
 
-// watchWorks must be called with mu held.
-func (s *Source) watchWorks() {
+// markWatchHealthy must be called with mu held.
+func (s *Source) markWatchHealthy() {
 	s.watchErr = nil
 	s.state.ListsWithoutWatch, s.expiredWatches = 0, 0
 }
@@ -189,7 +189,7 @@ func (s *Source) apply(ctx context.Context, w *stream, event watch.Event) error 
 			c.applyTo(&s.digest)
 		}
 		s.state.Version, s.state.Digest = c.version, s.digest.String()
-		s.watchWorks()
+		s.markWatchHealthy()
 		for waiting := range s.waiters {
 			waiting.sums[s.digest.sumOf(waiting.scope)] = true
 		}
@@ -221,7 +221,7 @@ func (s *Source) storeChange(c change, full any) (err error) {
 	if s.duringList != nil {
 		s.duringList[c.key] = c
 	}
-	s.noteDelivery(c.version)
+	s.recordDelivery(c.version)
 	if c.deleted {
 		return s.store.Delete(c.object)
 	}

@@ -34,35 +34,35 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 // stop both TCP and UDP.
 func (f *Firewalls) firstCatchAll(rules []Rule) int {
 	first, isFinal := len(rules), true
-	var run drops
+	var run dropSummary
 	for i, r := range slices.Backward(rules) {
 		switch d := f.dropsOf(r); {
 		case d.specific:
 			return first
 		case d.tcp || d.udp:
-			run = drops{tcp: run.tcp || d.tcp, udp: run.udp || d.udp}
+			run = dropSummary{tcp: run.tcp || d.tcp, udp: run.udp || d.udp}
 			if isFinal || run.tcp && run.udp {
 				first, isFinal = i, true
 			}
 		case d.some:
 			isFinal = false
 		case r.action().isFinal() && !f.dropsAllMatches(r) && !r.IsFromKith():
-			run, isFinal = drops{}, false
+			run, isFinal = dropSummary{}, false
 		}
 	}
 	return first
 }
 
-// drops tells which new unicast connections a rule drops, itself or in the chains that it leads to.
-type drops struct {
+// dropSummary tells which new unicast connections a rule drops, itself or in the chains that it leads to.
+type dropSummary struct {
 	specific      bool // it tells connections apart by more than their protocol, so it is the administrator's
 	tcp, udp, all bool // otherwise, it drops every connection of that kind
 	some          bool // it drops every connection of some protocol, apart from ICMP and IGMP
 }
 
-func (f *Firewalls) dropsOf(rule Rule) drops {
+func (f *Firewalls) dropsOf(rule Rule) dropSummary {
 	if !f.MayDrop(rule) {
-		return drops{}
+		return dropSummary{}
 	}
 	everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	if f.kernel.family == unix.AF_INET6 {
@@ -75,32 +75,32 @@ func (f *Firewalls) dropsOf(rule Rule) drops {
 	case "OUTPUT":
 		base.hook = unix.NF_INET_LOCAL_OUT
 	}
-	var singlesOut, accepts bool
+	var isSpecific, accepts bool
 	var matched, dropped []uint8 // protocols
-	s := search{Firewalls: f, follows: matchesUnknown, omitsMulticast: true, ignoresRates: true}
+	s := search{Firewalls: f, minCoverage: matchesUnknown, omitsMulticast: true, ignoresRates: true}
 	s.wanted = func(r Rule) bool {
 		// Default verdicts treat the types of ICMP differently, and IGMP is multicast.
 		if s.low.Protocol == ICMPFor(everywhere.Addr()) || s.low.Protocol == unix.IPPROTO_IGMP {
 			return false
 		}
 		covered, v := s.match(r)
-		singlesOut = singlesOut || covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
+		isSpecific = isSpecific || covered < matchesAll && f.MayDrop(r) && r.chain.name != shorewallRejectChain
 		accepts = accepts || v.code == verdictAccept
 		matched = append(matched, s.low.Protocol)
 		if r.action().code == verdictDrop {
 			dropped = append(dropped, s.low.Protocol)
 		}
-		s.isDone = singlesOut && len(dropped) > 0
+		s.isDone = isSpecific && len(dropped) > 0
 		return false
 	}
 	passing := s.inBaseChain(Traffic{From: everywhere, To: everywhere, In: "*", Out: "*"}, base, []Rule{rule})
 	passes := func(protocol uint8) bool { return slices.Contains(passing, protocol) }
-	d := drops{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0, some: true}
+	d := dropSummary{tcp: !passes(unix.IPPROTO_TCP), udp: !passes(unix.IPPROTO_UDP), all: len(passing) == 0, some: true}
 	chainChoosesProtocol := d.tcp != d.udp && slices.Contains(matched, unix.IPPROTO_TCP) && slices.Contains(matched, unix.IPPROTO_UDP)
 	if len(dropped) == 0 {
-		return drops{}
-	} else if singlesOut || accepts || slices.ContainsFunc(dropped, passes) || chainChoosesProtocol {
-		return drops{specific: true}
+		return dropSummary{}
+	} else if isSpecific || accepts || slices.ContainsFunc(dropped, passes) || chainChoosesProtocol {
+		return dropSummary{specific: true}
 	}
 	return d
 }

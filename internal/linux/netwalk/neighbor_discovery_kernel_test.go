@@ -27,7 +27,7 @@ func TestWalkNamesDroppedNeighborDiscovery(t *testing.T) {
 	} {
 		client, router := newRoutedTopology(t)
 		runShell(t, router, nftChainScript("filter", "input", 0, rules))
-		kithtest.Inside(t, client, func() {
+		kithtest.InNamespace(t, client, func() {
 			conn, err := net.DialTimeout("tcp", server.String(), map[bool]time.Duration{true: time.Minute, false: time.Second}[works])
 			if err == nil {
 				_ = conn.Close()
@@ -36,7 +36,7 @@ func TestWalkNamesDroppedNeighborDiscovery(t *testing.T) {
 				t.Errorf("%s: a real client got the error %v, want success: %t", rules, err, works)
 			}
 		})
-		kithtest.Inside(t, router, func() {
+		kithtest.InNamespace(t, router, func() {
 			doubts := slices.DeleteFunc(Walk(c), func(c agentapi.Check) bool { return c.Result == agentapi.CheckPassed })
 			if works != (len(doubts) == 0) || !works && !strings.Contains(doubts[0].Detail, "neighbor discovery") {
 				t.Errorf("%s: got the doubts %v, want one about neighbor discovery: %t", rules, doubts, !works)

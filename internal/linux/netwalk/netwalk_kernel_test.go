@@ -22,7 +22,7 @@ import (
 
 func runShell(t *testing.T, ns netns.NsHandle, script string) {
 	t.Helper()
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", script, err, out)
 		}
@@ -51,7 +51,7 @@ route add default via fd00:%[1]d::1
 END`, i+1))
 	}
 	for _, ns := range []netns.NsHandle{router, server} {
-		kithtest.Inside(t, ns, func() {
+		kithtest.InNamespace(t, ns, func() {
 			l, err := net.Listen("tcp", ":80")
 			if err != nil {
 				t.Fatal(err)
@@ -191,7 +191,7 @@ func (w walkCase) run(t *testing.T) {
 		c.Client, client = Side{Local: true}, router
 	}
 	var checks []agentapi.Check
-	kithtest.Inside(t, router, func() { checks = Walk(c) })
+	kithtest.InNamespace(t, router, func() { checks = Walk(c) })
 	if checks[len(checks)-1].Result != w.want || !strings.Contains(fmt.Sprint(checks), w.wantDetail) {
 		t.Errorf("got %v, want %s with %q", checks, w.want, w.wantDetail)
 	}
@@ -199,7 +199,7 @@ func (w walkCase) run(t *testing.T) {
 	if !definite {
 		return
 	}
-	kithtest.Inside(t, client, func() {
+	kithtest.InNamespace(t, client, func() {
 		conn, err := net.DialTimeout("tcp", c.Dialed.String(), timeout)
 		if (err == nil) != (w.want == agentapi.CheckPassed) {
 			t.Errorf("predicted %s, but the connection returned %v", w.want, err)

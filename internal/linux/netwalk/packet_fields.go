@@ -152,7 +152,7 @@ func (e *ruleEval) conntrackValue(key uint32, t tuple) []byte {
 	case unix.NFT_CT_MARK:
 		return nativeEndian32(e.connMark)
 	case unix.NFT_CT_LABELS:
-		if e.base.marksArrivals() { // Kith's labels change nothing for a connection that takes its usual path
+		if e.base.setsReversePathMark() { // Kith's labels change nothing for a connection that takes its usual path
 			return make([]byte, unix.NFT_REG_SIZE)
 		}
 	case unix.NFT_CT_L3PROTOCOL:

@@ -32,9 +32,9 @@ type reversePathCheck struct {
 	iptables bool // the rpfilter match, as opposed to the fib expression
 }
 
-// marksArrivals reports whether o is one of Kith's base chains that set the packet mark for reverse path checks. These
+// setsReversePathMark reports whether o is one of Kith's base chains that set the packet mark for reverse path checks. These
 // chains drop nothing.
-func (o nftObject) marksArrivals() bool {
+func (o nftObject) setsReversePathMark() bool {
 	return o.family == unix.NFPROTO_INET && o.table == "kith" && slices.Contains([]string{
 		"node_origin", "node_arrival", "node_steer", "gateway_origin", "lane_origin", "lane_routing", "lane_forward", "lane_forwarded",
 	}, o.name)
@@ -114,13 +114,13 @@ func (s ReversePathSample) FindChecks() (found ReversePathChecks, err error) {
 	}
 	defer f.Close()
 	k := f.kernel
-	arrivals := []link{f.linkOrStandIn(meshDevices[0])}
+	arrivals := []link{f.linkOrPlaceholder(meshDevices[0])}
 	t := tuple{netip.AddrPortFrom(s.Source, clientPort), netip.AddrPortFrom(s.Destination, clientPort)}
 	if r, err := k.lookupRoute(routeQuery{tuple: tuple{destination: t.source}, mark: underlayMark}); err == nil && !s.TunnelOnly {
 		arrivals = append(arrivals, r.link)
 	}
 	for _, c := range slices.Concat(k.chainsByHook[unix.NF_INET_PRE_ROUTING], k.chainsByHook[unix.NF_INET_LOCAL_IN], k.chainsByHook[unix.NF_INET_FORWARD]) {
-		if c.isNAT || c.marksArrivals() {
+		if c.isNAT || c.setsReversePathMark() {
 			continue
 		}
 		for _, in := range arrivals {

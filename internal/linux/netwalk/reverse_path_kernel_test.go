@@ -34,7 +34,7 @@ func TestReversePathConflictsAreFoundBeforeKithIsInstalled(t *testing.T) {
 			_, router := newRoutedTopology(t)
 			runShell(t, router, tt.script)
 			for family, own := range map[string]netip.Addr{"4": netip.MustParseAddr("10.0.1.1"), "6": netip.MustParseAddr("fd00:1::1")} {
-				kithtest.Inside(t, router, func() {
+				kithtest.InNamespace(t, router, func() {
 					checks, err := ReversePathSample{Source: own.Next(), Destination: own}.FindChecks()
 					got := checks.Conflicts
 					if want := strings.Count(tt.wantFamilies, family); err != nil || len(got) != want {

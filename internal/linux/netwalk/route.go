@@ -67,19 +67,19 @@ func (k *kernelReader) routeTo(a netip.Addr) (route, error) {
 	return k.lookupRoute(routeQuery{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
 }
 
-// Outgoing returns the interface through which the current network namespace sends a locally generated packet from
+// OutgoingInterface returns the interface through which the current network namespace sends a locally generated packet from
 // sourcePort to the given destination.
-func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
-	return OutgoingMarked(protocol, sourcePort, to, 0)
+func OutgoingInterface(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
+	return OutgoingInterfaceForMark(protocol, sourcePort, to, 0)
 }
 
-// OutgoingMarked is like Outgoing, for a packet with a mark.
-func OutgoingMarked(protocol uint8, sourcePort uint16, to netip.AddrPort, mark uint32) (string, error) {
+// OutgoingInterfaceForMark is like OutgoingInterface, for a packet with a mark.
+func OutgoingInterfaceForMark(protocol uint8, sourcePort uint16, to netip.AddrPort, mark uint32) (string, error) {
 	r, err := outgoingRoute(protocol, sourcePort, to, mark)
 	return r.link.name, err
 }
 
-// IsUnroutable reports whether an error of Outgoing means that the kernel has no usable route.
+// IsUnroutable reports whether an error of OutgoingInterface means that the kernel has no usable route.
 func IsUnroutable(err error) bool {
 	return err != nil && checkFromError(err).Result == agentapi.CheckFailed
 }

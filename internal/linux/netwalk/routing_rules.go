@@ -41,8 +41,8 @@ type RoutingRule struct {
 
 	markMask                            uint32
 	lastSourcePort, lastDestinationPort uint16
-	// selectsOthers is set for a condition that no RoutedPacket meets, such as a TOS or a user other than root.
-	selectsOthers, inverted  bool
+	// neverMatches is set for a condition that no RoutedPacket meets, such as a TOS or a user other than root.
+	neverMatches, inverted   bool
 	unresolved               bool  // no rule has the priority that this one jumps to
 	action                   uint8 // FR_ACT_*
 	gotoPriority, suppressed int   // suppressed is the longest prefix length that the rule ignores, or -1
@@ -79,7 +79,7 @@ func parseRoutingRule(m nfnetlink.Message) RoutingRule {
 		To:       netip.PrefixFrom(to, int(header.u8(destinationBits))).Masked(),
 		Selector: Selector{value(unix.FRA_FWMARK).u32(0), m.Text(unix.FRA_IIFNAME), sourcePorts.u16(0), destinationPorts.u16(0)},
 		markMask: value(unix.FRA_FWMASK).u32(0), lastSourcePort: sourcePorts.u16(2), lastDestinationPort: destinationPorts.u16(2),
-		selectsOthers: header.u8(tos) != 0 || value(attrDSCP).u8(0) != 0 || value(unix.FRA_UID_RANGE).u32(0) != 0 ||
+		neverMatches: header.u8(tos) != 0 || value(attrDSCP).u8(0) != 0 || value(unix.FRA_UID_RANGE).u32(0) != 0 ||
 			m.Has(unix.FRA_OIFNAME) || m.Has(unix.FRA_L3MDEV) || m.Has(unix.FRA_TUN_ID),
 		inverted: header.u32(flags)&unix.FIB_RULE_INVERT != 0, action: header.u8(action),
 		unresolved:   header.u32(flags)&unix.FIB_RULE_UNRESOLVED != 0,
@@ -90,7 +90,7 @@ func parseRoutingRule(m nfnetlink.Message) RoutingRule {
 func (r *RoutingRule) matches(p RoutedPacket, to netip.Addr) bool {
 	contains := func(prefix netip.Prefix, a netip.Addr) bool { return !prefix.IsValid() || prefix.Contains(a) }
 	switch {
-	case r.selectsOthers, !contains(r.From, p.Source), !contains(r.To, to), (r.Mark^p.Mark)&r.markMask != 0,
+	case r.neverMatches, !contains(r.From, p.Source), !contains(r.To, to), (r.Mark^p.Mark)&r.markMask != 0,
 		r.Protocol != 0 && r.Protocol != p.Protocol,
 		r.In != "" && r.In != cmp.Or(p.In, "lo"),
 		p.SourcePort < r.SourcePort, r.lastSourcePort != 0 && p.SourcePort > r.lastSourcePort,

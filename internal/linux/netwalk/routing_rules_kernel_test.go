@@ -25,7 +25,7 @@ func TestRoutingRulesAreEvaluatedLikeTheKernel(t *testing.T) {
 		script := "route add default dev r1 table 7;" + strings.NewReplacer("\n", ";", "SERVER", server.String()).Replace(changes)
 		for change := range strings.SplitSeq(script, ";") {
 			runShell(t, router, "ip "+flag+" "+change)
-			kithtest.Inside(t, router, func() { compareLookups(t, server, change) })
+			kithtest.InNamespace(t, router, func() { compareLookups(t, server, change) })
 		}
 	}
 }

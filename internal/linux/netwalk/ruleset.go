@@ -98,7 +98,7 @@ func (k *kernelReader) readBaseChains() error {
 		hasKithName := table == "kith" || strings.HasPrefix(table, "kith_")
 		ours := family == unix.NFPROTO_INET && hasKithName && table != "kith_hostports"
 		for _, c := range chains {
-			wanted := !ours || c.marksArrivals() || c.reservesPorts()
+			wanted := !ours || c.setsReversePathMark() || c.reservesPorts()
 			if c.table == table && wanted {
 				k.addBaseChain(c)
 			}

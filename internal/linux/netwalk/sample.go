@@ -29,8 +29,8 @@ type Sample struct {
 
 // Drop is the rule or chain policy that drops a Sample.
 type Drop struct {
-	// Place describes the rule or policy.
-	Place string
+	// DroppedBy describes the rule or policy.
+	DroppedBy string
 	// Family, Table and Chain name the base chain, in nft's terms.
 	Family, Table, Chain string
 	Hook                 uint32
@@ -118,7 +118,7 @@ func (f *Firewalls) FindWireGuardDrop(peer netip.Addr, firstPort uint16) string 
 		sent := f.Check(Sample{Protocol: unix.IPPROTO_UDP, Client: r.source, ClientPort: port, Server: remote, Out: r.link.name})
 		received := f.Check(Sample{Protocol: unix.IPPROTO_UDP, Client: peer, ClientPort: port, Server: netip.AddrPortFrom(r.source, port), In: r.link.name})
 		if sent.IsCertain() && received.IsCertain() {
-			return fmt.Sprintf("%s drops WireGuard's UDP port %d on %s", sent.Place, port, r.link.name)
+			return fmt.Sprintf("%s drops WireGuard's UDP port %d on %s", sent.DroppedBy, port, r.link.name)
 		}
 	}
 	return ""
@@ -152,15 +152,15 @@ func (f *Firewalls) locate(address netip.Addr, name string) link {
 	} else {
 		f.assumeAddressType(address, unix.RTN_UNICAST)
 	}
-	return f.linkOrStandIn(name)
+	return f.linkOrPlaceholder(name)
 }
 
 func (f *Firewalls) assumeAddressType(address netip.Addr, kind uint8) {
 	f.kernel.routes[routeQuery{tuple: tuple{destination: netip.AddrPortFrom(address, 0)}}] = route{kind: kind}
 }
 
-// linkOrStandIn returns the named interface, or a stand-in if it does not exist.
-func (f *Firewalls) linkOrStandIn(name string) link {
+// linkOrPlaceholder returns the named interface, or a stand-in if it does not exist.
+func (f *Firewalls) linkOrPlaceholder(name string) link {
 	if _, known := f.links[name]; !known {
 		l, err := f.kernel.linkByName(name)
 		if err != nil {
@@ -211,7 +211,7 @@ func (f *Firewalls) findDrop(hook uint32) *Drop {
 // describeDrop describes a drop by the rule r, or by the policy of c if r has no handle.
 func (w *walk) describeDrop(c baseChain, r Rule) *Drop {
 	d := &Drop{
-		Place: r.String(), Family: c.familyName(), Chain: c.name, Hook: c.hook,
+		DroppedBy: r.String(), Family: c.familyName(), Chain: c.name, Hook: c.hook,
 		Reply: w.packet.phase == phaseResponse, ByDefault: r.isUnconditional(),
 	}
 	// The default verdict of a firewalld zone matches the zone's interfaces. Rich rules have chains of their own.
@@ -225,7 +225,7 @@ func (w *walk) describeDrop(c baseChain, r Rule) *Drop {
 		}
 	}
 	if r.Handle == 0 {
-		d.Place = "the policy of " + c.describeChain()
+		d.DroppedBy = "the policy of " + c.describeChain()
 	}
 	return d
 }

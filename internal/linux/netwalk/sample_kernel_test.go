@@ -38,17 +38,17 @@ func TestLegacyRulesAreEvaluatedLikeTheKernel(t *testing.T) {
 				if passes {
 					timeout = 20 * time.Second
 				}
-				kithtest.Inside(t, router, func() {
+				kithtest.InNamespace(t, router, func() {
 					f, err := OpenFirewalls(s.Client)
 					if err != nil {
 						t.Fatal(err)
 					}
 					defer f.Close()
-					if d, err := f.Check(s), f.Err(); err != nil || (d == nil) != passes || d != nil && !strings.Contains(d.Place, tt.wantPlace) {
+					if d, err := f.Check(s), f.Err(); err != nil || (d == nil) != passes || d != nil && !strings.Contains(d.DroppedBy, tt.wantPlace) {
 						t.Errorf("got %+v, %v; want the place %q", d, err, tt.wantPlace)
 					}
 				})
-				kithtest.Inside(t, client, func() {
+				kithtest.InNamespace(t, client, func() {
 					conn, err := net.DialTimeout("tcp", s.Server.String(), timeout)
 					if err == nil {
 						_ = conn.Close()
@@ -65,7 +65,7 @@ func TestLegacyRulesAreEvaluatedLikeTheKernel(t *testing.T) {
 // TestLegacyTableIsReadWhileItChanges replaces the nat table repeatedly, as kube-proxy does.
 func TestLegacyTableIsReadWhileItChanges(t *testing.T) {
 	kithtest.RequireLegacyIPTables(t)
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		writer := exec.Command("iptables-legacy-restore", "-w", "--noflush")
 		writer.Stdin = strings.NewReader(strings.Repeat("*nat\n"+strings.Repeat("-A PREROUTING\n", 20)+"COMMIT\n", 100))
 		if err := writer.Start(); err != nil {

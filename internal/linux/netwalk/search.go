@@ -41,13 +41,13 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 
 // FindRedirects returns the REDIRECT rules that are known to apply to some of t, whose destination is an IP of the node.
 func (f *Firewalls) FindRedirects(t Traffic) []Rule {
-	s := search{Firewalls: f, wanted: Rule.isRedirect, follows: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
+	s := search{Firewalls: f, wanted: Rule.isRedirect, minCoverage: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
 // FindDNAT returns the DNAT rules that are known to apply to some of t, except for those that reserve Kith's ports.
 func (f *Firewalls) FindDNAT(t Traffic) []Rule {
-	s := search{Firewalls: f, follows: matchesSome, includesNAT: true}
+	s := search{Firewalls: f, minCoverage: matchesSome, includesNAT: true}
 	s.wanted = func(r Rule) bool { return r.isDNAT() && !r.chain.reservesPorts() }
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
@@ -55,7 +55,7 @@ func (f *Firewalls) FindDNAT(t Traffic) []Rule {
 // FindPortForwards returns the DNAT and REDIRECT rules that are known to apply to some of t, whose destination is an IP
 // of the node. It may repeat a rule.
 func (f *Firewalls) FindPortForwards(t Traffic) []Rule {
-	s := search{Firewalls: f, follows: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
+	s := search{Firewalls: f, minCoverage: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
 	s.wanted = func(r Rule) bool { return r.isRedirect() || r.isDNAT() && !r.chain.reservesPorts() }
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
@@ -63,9 +63,9 @@ func (f *Firewalls) FindPortForwards(t Traffic) []Rule {
 // FindDrops returns the rules that are known to single out some of t and drop it. An unconditional rule may be a default
 // verdict, so it counts only if one of forwardRules leads to it. Those must precede the default verdict of their chain.
 func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {
-	s := search{Firewalls: f, wanted: f.dropsAllMatches, follows: matchesSome}
+	s := search{Firewalls: f, wanted: f.dropsAllMatches, minCoverage: matchesSome}
 	found := s.inHooks(t, unix.NF_INET_PRE_ROUTING, unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING)
-	s.found, s.omitsDoubtful = slices.DeleteFunc(found, Rule.isUnconditional), true
+	s.found, s.omitsUncertain = slices.DeleteFunc(found, Rule.isUnconditional), true
 	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, forwardRules)
 	return s.found
 }
@@ -73,7 +73,7 @@ func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {
 // FindPossibleDrops returns the administrator's rules that might drop any valid packet of t, if a forward chain
 // consisted of the given rules.
 func (f *Firewalls) FindPossibleDrops(t Traffic, rules []Rule) []Rule {
-	s := search{Firewalls: f, follows: matchesUnknown, skipsGenerated: true, coversAnyPacket: true}
+	s := search{Firewalls: f, minCoverage: matchesUnknown, skipsGenerated: true, coversAnyPacket: true}
 	s.wanted = func(r Rule) bool { return f.dropsAllMatches(r) && !r.isolatesLibvirtBridge() }
 	s.inBaseChain(t, baseChain{hook: unix.NF_INET_FORWARD}, rules)
 	return s.found
@@ -94,13 +94,13 @@ const (
 type search struct {
 	*Firewalls
 	wanted           func(Rule) bool
-	follows          coverage // rules with a lower coverage are ignored
+	minCoverage      coverage // rules with a lower coverage are ignored
 	includesNAT      bool
 	skipsGenerated   bool                  // see isGeneratedChain
 	coversAnyPacket  bool                  // otherwise, the traffic has only the usual first packet of each connection
 	omitsMulticast   bool                  // ends the ranges of IPs before the first multicast address
 	ignoresRates     bool                  // the traffic stays below every rate limit
-	omitsDoubtful    bool                  // omits what a chain does after an ignored rule that may exempt the traffic
+	omitsUncertain   bool                  // omits what a chain does after an ignored rule that may exempt the traffic
 	isDone           bool                  // wanted sets it to end the search
 	nodeIP           netip.Addr            // the destination, if the traffic ends on the node
 	omitsDestination func(netip.Addr) bool // removes single IPs from the traffic; may be nil
@@ -177,7 +177,7 @@ func (s *search) lastAddrPort(p netip.Prefix) netip.AddrPort {
 
 func (s *search) linkBounds(pattern string) (low, high link) {
 	prefix, isWildcard := strings.CutSuffix(pattern, "*")
-	low = s.linkOrStandIn(prefix)
+	low = s.linkOrPlaceholder(prefix)
 	high = low
 	if isWildcard {
 		high.name += strings.Repeat("\xff", unix.IFNAMSIZ)
@@ -203,8 +203,8 @@ func (s *search) inRules(rules []Rule) (mayReturn bool) {
 		covered, v := s.match(r)
 		if s.isDone {
 			return true
-		} else if covered < s.follows {
-			if s.omitsDoubtful && covered == matchesUnknown && s.exemptsFromOwnChain(r) {
+		} else if covered < s.minCoverage {
+			if s.omitsUncertain && covered == matchesUnknown && s.exemptsFromOwnChain(r) {
 				certain = min(certain, len(s.found))
 				mayReturn = mayReturn || r.action().code == unix.NFT_RETURN || r.action().code == unix.NFT_GOTO
 			}
@@ -252,7 +252,7 @@ func (s *search) match(r Rule) (coverage, verdict) {
 			matched = s.assumes.decide(x)
 		}
 		covered = min(covered, matched)
-		if covered < s.follows || low.verdict.isFinal() {
+		if covered < s.minCoverage || low.verdict.isFinal() {
 			break
 		}
 	}
@@ -420,7 +420,7 @@ func (s *search) matchSet(atBounds coverage, low, high *ruleEval, x nfnetlink.Ex
 		return atBounds
 	case !isVerdictMap && len(from.key) == portSize:
 		return matchesSome
-	case isVerdictMap && s.follows == matchesUnknown:
+	case isVerdictMap && s.minCoverage == matchesUnknown:
 		for _, element := range s.elementsOf(from.set) {
 			s.inChain(from.set.inSameTable(parseVerdict(element.Nested(unix.NFTA_SET_ELEM_DATA)).chain))
 		}

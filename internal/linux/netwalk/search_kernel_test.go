@@ -21,7 +21,7 @@ func TestFindProxiesListsNoSetNeedlessly(t *testing.T) {
 		iifname != "kith*" redirect
 	}
 }`
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		if out, err := exec.Command("nft", table).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -25,7 +25,7 @@ func (f *Firewalls) FindProxies(t Traffic, ips NodeIPs) (proxies, undecided []Ru
 	proxies = f.findTPROXY(t)
 	find := func(pass natPass) []Rule { return f.findNATToNode(t, ips.IsLocal, pass) }
 	// Listing a large set takes seconds, so a first pass checks whether any NAT rule is suspect.
-	if suspects := find(natPass{}); len(suspects) == 0 {
+	if candidates := find(natPass{}); len(candidates) == 0 {
 		return proxies, nil
 	}
 	possible := find(natPass{listsSets: true})
@@ -42,7 +42,7 @@ func (f *Firewalls) FindProxies(t Traffic, ips NodeIPs) (proxies, undecided []Ru
 }
 
 func (f *Firewalls) findTPROXY(t Traffic) []Rule {
-	s := search{Firewalls: f, wanted: Rule.isTPROXY, follows: matchesUnknown, includesNAT: true}
+	s := search{Firewalls: f, wanted: Rule.isTPROXY, minCoverage: matchesUnknown, includesNAT: true}
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
@@ -80,7 +80,7 @@ func (a *assumptions) decide(x nfnetlink.Expression) coverage {
 }
 
 func (f *Firewalls) findNATToNode(t Traffic, isLocal func(netip.Addr) bool, pass natPass) []Rule {
-	s := search{Firewalls: f, natPass: pass, follows: matchesUnknown, includesNAT: true}
+	s := search{Firewalls: f, natPass: pass, minCoverage: matchesUnknown, includesNAT: true}
 	s.wanted = func(r Rule) bool { return r.isRedirect() || slices.ContainsFunc(s.dnatTargets(r), isLocal) }
 	s.omitsDestination = func(ip netip.Addr) bool { return isLocal(ip) || ip.IsLinkLocalUnicast() }
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)

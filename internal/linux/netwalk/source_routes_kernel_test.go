@@ -21,7 +21,7 @@ func TestRoutedDifferentlyFollowsSourceRules(t *testing.T) {
 	} {
 		_, router := newRoutedTopology(t)
 		runShell(t, router, "ip route replace default via 10.0.1.2; "+tt.script)
-		kithtest.Inside(t, router, func() {
+		kithtest.InNamespace(t, router, func() {
 			if got, err := RoutedDifferently(netip.MustParseAddr("10.0.2.1"), netip.MustParseAddr("10.0.1.1"), nil); err != nil || fmt.Sprint(got) != tt.want {
 				t.Errorf("%s: got %v (%v), want %s", tt.name, got, err, tt.want)
 			}

@@ -17,7 +17,7 @@ import (
 
 func TestListReturnsSelectedSocketsUpToLimit(t *testing.T) {
 	const sockets, firstPort = 500, 2000 // the dump has several parts
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		for i := range sockets {
 			conn, err := net.ListenUDP("udp4", &net.UDPAddr{Port: firstPort + i})
 			if err != nil {
@@ -51,7 +51,7 @@ func TestListFindsSocketsWithoutDiagModules(t *testing.T) {
 		}
 		t.Cleanup(func() { socket.Close() })
 	}
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -75,8 +75,8 @@ func TestListFindsSocketsWithoutDiagModules(t *testing.T) {
 			}
 		}
 	}
-	kithtest.Inside(t, ns, check)
+	kithtest.InNamespace(t, ns, check)
 	for call, errno := range map[uint32]unix.Errno{unix.SYS_SOCKET: unix.EPROTONOSUPPORT, unix.SYS_RECVFROM: unix.ENOENT} {
-		testsyscall.With(t, testsyscall.Results{call: errno}, func() { kithtest.Inside(t, ns, check) })
+		testsyscall.With(t, testsyscall.Results{call: errno}, func() { kithtest.InNamespace(t, ns, check) })
 	}
 }

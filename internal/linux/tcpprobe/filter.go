@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxAnswerLen fits a segment with all TCP options and no data.
-	maxAnswerLen = ipv6HeaderLen + 60
+	// maxResponseLen fits a segment with all TCP options and no data.
+	maxResponseLen = ipv6HeaderLen + 60
 	// maxFilterKeys limits the filter's cost per packet. A conditional jump skips at most 255 instructions.
 	maxFilterKeys = 250
 	// maxFieldRanges gives a filter of ranges about the same length: two instructions per range, for four fields.
@@ -58,7 +58,7 @@ func (f *Filter) program() []bpf.Instruction {
 		program = append(program, bpf.LoadScratch{Dst: bpf.RegA, N: i})
 		program = append(program, requireRanges(ranges)...)
 	}
-	return append(program, bpf.RetConstant{Val: maxAnswerLen})
+	return append(program, bpf.RetConstant{Val: maxResponseLen})
 }
 
 // keySet is a sorted set, which stops growing once it has overflowed.
@@ -143,7 +143,7 @@ func shortSegments(ipv4, ipv6 []bpf.Instruction) []bpf.Instruction {
 	ipv6 = append(requireTCP(6), ipv6...)
 	ipv4 = append(append(requireTCP(9), ipv4...), bpf.Jump{Skip: uint32(len(ipv6))})
 	program := []bpf.Instruction{
-		bpf.LoadExtension{Num: bpf.ExtLen}, bpf.JumpIf{Cond: bpf.JumpLessOrEqual, Val: maxAnswerLen, SkipTrue: 1}, drop,
+		bpf.LoadExtension{Num: bpf.ExtLen}, bpf.JumpIf{Cond: bpf.JumpLessOrEqual, Val: maxResponseLen, SkipTrue: 1}, drop,
 		bpf.LoadAbsolute{Size: 1}, bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: 6 << 4, SkipTrue: uint8(len(ipv4))},
 	}
 	return append(append(program, ipv4...), ipv6...)
@@ -154,7 +154,7 @@ func passKeys(keys keySet) (program []bpf.Instruction) {
 	for _, key := range keys {
 		program = append(program, bpf.JumpIf{Cond: bpf.JumpEqual, Val: key, SkipTrue: uint8(len(keys) - len(program))})
 	}
-	return append(program, bpf.RetConstant{}, bpf.RetConstant{Val: maxAnswerLen})
+	return append(program, bpf.RetConstant{}, bpf.RetConstant{Val: maxResponseLen})
 }
 
 func attachFilter(fd int, program []bpf.Instruction) error {

@@ -71,42 +71,42 @@ func (p *Prober) Listen(f *Filter) error {
 	return nil
 }
 
-// ProbeServer makes the server of a connection send an Answer.
+// ProbeServer makes the server of a connection send an Response.
 func (p *Prober) ProbeServer(path Path, c Connection) error {
 	return p.send(path, segment{from: c.Remote, to: c.Local, seq: probeSequence, flags: flagSYN})
 }
 
-// ProbeClient makes the client of a connection send an Answer. It sends a SYN-ACK, because conntrack takes a SYN in
+// ProbeClient makes the client of a connection send an Response. It sends a SYN-ACK, because conntrack takes a SYN in
 // that direction for invalid.
 func (p *Prober) ProbeClient(path Path, c Connection) error {
 	return p.send(path, segment{from: c.Remote, to: c.Local, seq: probeSequence, flags: flagSYN | flagACK})
 }
 
-// Reset ends a connection. next is from its Answer.
+// Reset ends a connection. next is from its Response.
 func (p *Prober) Reset(path Path, c Connection, next uint32) error {
 	return p.send(path, segment{from: c.Remote, to: c.Local, seq: next, flags: flagRST})
 }
 
-// Answer is a segment from a probed host.
-type Answer struct {
+// Response is a segment from a probed host.
+type Response struct {
 	Connection
 	// IsOpen means that the host has the connection. IsNew means that it has none, and that a listener has taken the probe
-	// for a new one. In both cases, the host accepts a RST with the sequence number Next.
+	// for a new one. In both cases, the host accepts a RST with the sequence number NextSeq.
 	IsOpen, IsNew bool
-	Next          uint32
+	NextSeq       uint32
 }
 
-// Read waits for the next Answer. It may run concurrently with the other methods.
-func (p *Prober) Read() (Answer, error) {
-	for packet := make([]byte, maxAnswerLen); ; {
+// Read waits for the next Response. It may run concurrently with the other methods.
+func (p *Prober) Read() (Response, error) {
+	for packet := make([]byte, maxResponseLen); ; {
 		n, err := p.file.Read(packet)
 		if err != nil {
-			return Answer{}, err
+			return Response{}, err
 		}
 		s, _ := parseSegment(packet[:n])
 		flags := s.flags & (flagSYN | flagACK | flagRST)
-		a := Answer{
-			Connection: Connection{Local: s.from, Remote: s.to}, Next: s.ack,
+		a := Response{
+			Connection: Connection{Local: s.from, Remote: s.to}, NextSeq: s.ack,
 			IsOpen: flags == flagACK, IsNew: flags == flagSYN|flagACK && s.ack == probeSequence+1,
 		}
 		if a.IsOpen || a.IsNew || flags&flagRST != 0 {

@@ -15,8 +15,8 @@ import (
 // Connection is a TCP connection, as one of its ends sees it.
 type Connection struct{ Local, Remote netip.AddrPort }
 
-// Nudge makes the remote end of a local socket send an ACK, if that end still exists.
-func Nudge(c Connection) (err error) {
+// RequestACK makes the remote end of a local socket send an ACK, if that end still exists.
+func RequestACK(c Connection) (err error) {
 	// The sequence numbers are unknown. One of these segments has both numbers in the past, which is the only kind that
 	// conntrack translates and other stateful firewalls pass.
 	for i := range uint32(4) {

@@ -42,7 +42,7 @@ func TestAttemptsOverlapWithinTheirRateLimit(t *testing.T) {
 			var starts []float64
 			Repeat(ctx, Schedule{
 				MaxInterval: func() time.Duration { return 10 * time.Second },
-				Backoff:     task.Backoff{First: 2 * time.Second, Last: 8 * time.Second}, Outdated: outdated,
+				Backoff:     task.Backoff{Initial: 2 * time.Second, Max: 8 * time.Second}, Outdated: outdated,
 			}, func(ctx context.Context) (struct{}, error) {
 				mu.Lock()
 				starts = append(starts, time.Since(began).Seconds())

@@ -50,7 +50,7 @@ func run(in io.Reader, out io.Writer) error {
 
 func signedAnnotations(name, uid string, endpoint netip.AddrPort) (map[string]string, error) {
 	c := claim.Claim{
-		Node: name, UID: uid, Epoch: 1, Generation: claim.FirstGeneration, Settled: claim.FirstGeneration, Endpoints: []netip.AddrPort{endpoint},
+		Node: name, UID: uid, Epoch: 1, Generation: claim.FirstGeneration, SettledGeneration: claim.FirstGeneration, Endpoints: []netip.AddrPort{endpoint},
 	}
 	var provers [claim.Lanes]claim.Signer
 	for lane := range provers {

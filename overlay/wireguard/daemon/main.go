@@ -26,7 +26,7 @@ func Main() {
 	devices := flag.String("devices", "kith0,kith1", "comma-separated names of the WireGuard devices")
 	file := flag.String("config", "", "the agent's configuration `file`, which selects the WireGuard implementation")
 	mode := flag.String("wireguard", os.Getenv("KITH_WIREGUARD"), "WireGuard implementation: auto, kernel or userspace (overrides the file)")
-	carry := flag.Bool("carry", false, "serve the devices in this process (set by the supervisor)")
+	isWorker := flag.Bool("carry", false, "serve the devices in this process (set by the supervisor)")
 	verbose := flag.Bool("verbose", false, "log every handshake")
 	flag.Parse()
 	level := slog.LevelInfo
@@ -36,7 +36,7 @@ func Main() {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	err := run(ctx, options{strings.Split(*devices, ","), *mode, *file, *carry}, log)
+	err := run(ctx, options{strings.Split(*devices, ","), *mode, *file, *isWorker}, log)
 	if err != nil {
 		log.Error("failed to serve the WireGuard devices", "error", err)
 		os.Exit(1)
@@ -98,7 +98,7 @@ func selectImplementation(name, file string) (wireguard.Mode, error) {
 	}
 	mode, err := wireguard.ParseMode(name)
 	if err == nil && mode == wireguard.Auto {
-		if mode, err = wireguard.Probe(); err != nil {
+		if mode, err = wireguard.DetectMode(); err != nil {
 			err = fmt.Errorf("select the WireGuard implementation: %w", err)
 		}
 	}

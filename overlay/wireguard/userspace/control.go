@@ -95,7 +95,7 @@ func closeWhenUnlinked(ctx context.Context, l *net.UnixListener, path string) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-task.Beat(pollInterval):
+		case <-task.AfterAligned(pollInterval):
 			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 				return
 			}

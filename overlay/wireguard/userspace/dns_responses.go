@@ -9,13 +9,13 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// separateDNSResponses is a TUN device that passes each DNS response to the kernel as its own packet.
+// dnsSplittingTUN is a TUN device that passes each DNS response to the kernel as its own packet.
 //
 // wireguard-go merges the UDP datagrams of one flow in a batch, such as the A and AAAA responses of one lookup. NFLOG
 // does not report where merged datagrams end, so the DNS tap would inspect and deliver only the first response.
-type separateDNSResponses struct{ tun.Device }
+type dnsSplittingTUN struct{ tun.Device }
 
-func (d separateDNSResponses) Write(packets [][]byte, offset int) (total int, err error) {
+func (d dnsSplittingTUN) Write(packets [][]byte, offset int) (total int, err error) {
 	for len(packets) > 0 {
 		// A batch ends with its first DNS response, so it never has two.
 		end := 1 + slices.IndexFunc(packets, func(p []byte) bool { return isDNSResponse(p[offset:]) })

@@ -22,7 +22,7 @@ func TestDNSResponsesOfOneBatchAreNotMerged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		const name, offset = "kithtest", 16
 		device, err := openTUN(name)
 		must(err)
@@ -57,6 +57,6 @@ func emptyResponse(server netip.Addr) []byte {
 		header = []byte{0x60, 0, 0, 0, 0, udpLen, unix.IPPROTO_UDP, 64}
 	}
 	packet := slices.Concat(header, server.AsSlice(), server.Next().AsSlice(), udp)
-	dns.Sum(packet)
+	dns.SetUDPChecksum(packet)
 	return packet
 }

@@ -30,7 +30,7 @@ func keepFragmentationOff(ctx context.Context, log *slog.Logger) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-task.Beat(pollInterval):
+		case <-task.AfterAligned(pollInterval):
 		}
 	}
 }

@@ -45,7 +45,7 @@ func openTUN(name string) (tun.Device, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return separateDNSResponses{dev}, nil
+	return dnsSplittingTUN{dev}, nil
 }
 
 // addTUNRemedy adds advice for the operator to an error from opening the TUN device.

@@ -45,11 +45,11 @@ const (
 	jitterPerNode = 500 * time.Microsecond
 )
 
-// Nodes accesses the report annotation of Node objects. Enforced returns it for every Node that has one, and
-// PublishEnforced sets it on the local Node if it differs.
+// Nodes accesses the report annotation of Node objects. PolicyDigests returns it for every Node that has one, and
+// PublishPolicyDigest sets it on the local Node if it differs.
 type Nodes interface {
-	Enforced() map[string]string
-	PublishEnforced(ctx context.Context, value string) error
+	PolicyDigests() map[string]string
+	PublishPolicyDigest(ctx context.Context, value string) error
 }
 
 // Exchange publishes one agent's report and collects those of other agents. Set its fields before use. Its
@@ -75,12 +75,12 @@ type Exchange struct {
 
 // Publish makes this node's report known to the writer. Call it after each change and every five seconds.
 func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error {
-	annotations, writer := e.Nodes.Enforced(), e.Writer()
+	annotations, writer := e.Nodes.PolicyDigests(), e.Writer()
 	e.trackWriter(writer)
 	e.recordLocal(report, annotations)
 	writerAnnotation := annotations[writer]
 	if !e.isDirect(annotations) || writer != e.Node && writerAnnotation != "" && !isMarker(writerAnnotation) {
-		return e.Nodes.PublishEnforced(ctx, report.String())
+		return e.Nodes.PublishPolicyDigest(ctx, report.String())
 	}
 	if writer != e.Node {
 		if !task.Sleep(ctx, rand.N(time.Duration(1+len(annotations))*jitterPerNode)) {
@@ -88,7 +88,7 @@ func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error 
 		}
 		e.Send(writer, peermessage.EnforcementReport.Encode([]byte(report.String())))
 	}
-	return e.Nodes.PublishEnforced(ctx, markerPrefix+e.Node)
+	return e.Nodes.PublishPolicyDigest(ctx, markerPrefix+e.Node)
 }
 
 func isMarker(annotation string) bool { return strings.HasPrefix(annotation, markerPrefix) }
@@ -160,12 +160,12 @@ func (e *Exchange) Collect(membership func() Membership) ([]conditions.Node, boo
 	for _, name := range slices.Sorted(maps.Keys(reports)) {
 		nodes = append(nodes, conditions.Node{Name: name, Report: reports[name], Live: live[name]})
 	}
-	return nodes, complete && conditions.MostAreLive(nodes) || elapsed >= reportTimeout
+	return nodes, complete && conditions.MajorityIsLive(nodes) || elapsed >= reportTimeout
 }
 
 // latestReports returns the report of each annotated Node. complete is false if a direct report is overdue.
 func (e *Exchange) latestReports() (reports map[string]conditions.Report, complete bool) {
-	annotations := e.Nodes.Enforced()
+	annotations := e.Nodes.PolicyDigests()
 	reports, complete = map[string]conditions.Report{}, true
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -31,7 +31,7 @@ type fakeCluster struct {
 	policyGeneration  int64
 	nodeWrites        int
 	messageCount      int
-	conditions        []string // every Enforced condition written, in order
+	conditions        []string // every PolicyDigests condition written, in order
 }
 
 type fakeAgent struct {
@@ -67,13 +67,13 @@ func runFakeCluster(t *testing.T, size int, r publishMode, test func(*fakeCluste
 	})
 }
 
-func (a *fakeAgent) Enforced() map[string]string {
+func (a *fakeAgent) PolicyDigests() map[string]string {
 	a.cluster.mu.Lock()
 	defer a.cluster.mu.Unlock()
 	return maps.Clone(a.cluster.annotations)
 }
 
-func (a *fakeAgent) PublishEnforced(_ context.Context, value string) error {
+func (a *fakeAgent) PublishPolicyDigest(_ context.Context, value string) error {
 	a.cluster.mu.Lock()
 	defer a.cluster.mu.Unlock()
 	if a.cluster.annotations[a.name] != value {
@@ -95,8 +95,8 @@ func (a *fakeAgent) send(to string, message []byte) {
 }
 
 func (a *fakeAgent) applyGeneration(generation int64) {
-	a.applied.Take(kube.Change{Name: policy.Name{Name: "p"}, Object: &kube.Object{Name: "p", UID: "1", Generation: generation}})
-	a.applied.Written()
+	a.applied.Record(kube.Change{Name: policy.Name{Name: "p"}, ClusterPolicy: &kube.ClusterPolicyState{Name: "p", UID: "1", Generation: generation}})
+	a.applied.MarkCommitted()
 }
 
 // writer returns the agent that a considers the condition writer: the first by name among the agents that a can reach.
@@ -114,7 +114,7 @@ func (a *fakeAgent) membership() Membership {
 	return Membership{Live: live}
 }
 
-func (f *fakeCluster) setStatus(_ context.Context, s kube.Status) error {
+func (f *fakeCluster) setStatus(_ context.Context, s kube.StatusUpdate) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c := s.Conditions[1]
@@ -193,7 +193,7 @@ func (f *fakeCluster) expectEnforcedCount(when string, enforced, all int) {
 
 func (f *fakeCluster) expectDigestsAnnotated(when string) {
 	f.Helper()
-	for node, value := range f.agents[nodeName(0)].Enforced() {
+	for node, value := range f.agents[nodeName(0)].PolicyDigests() {
 		if want := f.agents[node].applied.Digest(); value != want {
 			f.Errorf("%s: %s is annotated %q, want %q", when, node, value, want)
 		}

@@ -69,7 +69,7 @@ func (l *Loop) awaitChange(ctx context.Context) bool {
 	var poll <-chan time.Time
 	var reportsChanged <-chan struct{}
 	if l.Kind.HasObjects() {
-		poll, reportsChanged = task.Beat(pollInterval), l.ReportsChanged
+		poll, reportsChanged = task.AfterAligned(pollInterval), l.ReportsChanged
 	}
 	select {
 	case <-ctx.Done():
@@ -101,7 +101,7 @@ func (l *Loop) write(ctx context.Context) (all error) {
 		return nil
 	}
 	nodes, writes := l.Nodes()
-	if !writes || conditions.MostAreLive(nodes) || time.Since(l.writtenSince) > minorityRepeatInterval {
+	if !writes || conditions.MajorityIsLive(nodes) || time.Since(l.writtenSince) > minorityRepeatInterval {
 		l.written, l.writtenSince = map[string]string{}, time.Now()
 	}
 	if !writes {

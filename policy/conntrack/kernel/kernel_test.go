@@ -11,7 +11,7 @@ import (
 
 func TestTableUsageIsReadFromProcSys(t *testing.T) {
 	dir := t.TempDir()
-	if _, _, err := New(dir).Fill(); !errors.Is(err, conntrack.ErrAbsent) {
+	if _, _, err := New(dir).Usage(); !errors.Is(err, conntrack.ErrUnavailable) {
 		t.Errorf("without conntrack: got %v, want ErrAbsent", err)
 	}
 	netfilterDir := filepath.Join(dir, "net/netfilter")
@@ -23,13 +23,13 @@ func TestTableUsageIsReadFromProcSys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if count, capacity, err := New(dir).Fill(); count != 17 || capacity != 262144 || err != nil {
+	if count, capacity, err := New(dir).Usage(); count != 17 || capacity != 262144 || err != nil {
 		t.Errorf("Fill = %d, %d, %v, want 17, 262144, nil", count, capacity, err)
 	}
 	if err := os.WriteFile(filepath.Join(netfilterDir, "nf_conntrack_max"), []byte("many"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := New(dir).Fill(); err == nil {
+	if _, _, err := New(dir).Usage(); err == nil {
 		t.Error("got no error for a malformed number")
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // FindTCP returns the entry to which a TCP packet with the given addresses belongs, in either direction. It returns zero
 // values if there is none. Unlike a dump, it takes constant time.
-func (Table) FindTCP(from, to netip.AddrPort) (found conntrack.Connection, name conntrack.Name, err error) {
+func (Table) FindTCP(from, to netip.AddrPort) (found conntrack.Connection, name conntrack.EntryKey, err error) {
 	family, source, destination := uint8(unix.AF_INET), nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
 	if from.Addr().Is6() {
 		family, source, destination = unix.AF_INET6, nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
@@ -29,7 +29,7 @@ func (Table) FindTCP(from, to netip.AddrPort) (found conntrack.Connection, name 
 	// The kernel marks its answer as multipart, but does not end it. The acknowledgment does.
 	req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_ACK, family)
 	req.AddData(tuple)
-	err = dump(req, func(c conntrack.Connection, key func() conntrack.Name) { found, name = c, key() })
+	err = dump(req, func(c conntrack.Connection, key func() conntrack.EntryKey) { found, name = c, key() })
 	if errors.Is(err, unix.ENOENT) {
 		err = nil
 	}

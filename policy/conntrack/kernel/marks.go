@@ -24,16 +24,16 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 	}
 	defer socket.Close()
 	shared := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
-	err = forEachMarkedEntry(mask, func(mark uint32, name conntrack.Name) {
+	err = forEachMarkedEntry(mask, func(mark uint32, key conntrack.EntryKey) {
 		if mark&^mask != 0 {
 			return
 		}
 		// Without NLM_F_CREATE, a CT_NEW request only updates an existing entry.
-		req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK, name.Family)
+		req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK, key.Family)
 		req.Sockets = shared
 		req.AddData(nl.NewRtAttr(nl.CTA_MARK, nl.BEUint32Attr(0)))
 		req.AddData(nl.NewRtAttr(attrMarkMask, nl.BEUint32Attr(mask)))
-		req.AddRawData([]byte(name.Attributes))
+		req.AddRawData([]byte(key.Attributes))
 		// Ignore the error: the second dump reports any entry that was not updated.
 		_, _ = req.Execute(unix.NETLINK_NETFILTER, 0)
 	})
@@ -41,13 +41,13 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 		return nil, err
 	}
 	values := map[uint32]struct{}{}
-	err = forEachMarkedEntry(mask, func(mark uint32, _ conntrack.Name) { values[mark&mask] = struct{}{} })
+	err = forEachMarkedEntry(mask, func(mark uint32, _ conntrack.EntryKey) { values[mark&mask] = struct{}{} })
 	return slices.Sorted(maps.Keys(values)), err
 }
 
 // forEachMarkedEntry calls do for each conntrack entry whose mark shares a bit with mask. An incomplete dump is an
 // error.
-func forEachMarkedEntry(mask uint32, do func(mark uint32, name conntrack.Name)) error {
+func forEachMarkedEntry(mask uint32, do func(mark uint32, key conntrack.EntryKey)) error {
 	err := dumpAllRequest().ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
 		if len(msg) < nfnetlink.HeaderLen {
 			return true

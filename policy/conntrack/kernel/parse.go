@@ -9,18 +9,18 @@ import (
 
 // parse decodes a ctnetlink message. It returns the connection, a function that builds the entry's key, and whether the
 // message was valid.
-func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
+func parse(msg []byte) (conntrack.Connection, func() conntrack.EntryKey, bool) {
 	if len(msg) < nfnetlink.HeaderLen {
 		return conntrack.Connection{}, nil, false
 	}
 	body := msg[nfnetlink.HeaderLen:]
 	e := nfnetlink.ParseEntry(body)
 	c := conntrack.Connection{
-		Opener: e.Original.Source.Addr(), Answerer: e.Reply.Source.Addr(), Answered: e.SeenReply, Rest: e.Timeout, Offloaded: e.Offloaded,
-		Class: conntrack.Class{Protocol: e.Original.Protocol, State: e.TCPState, Answered: e.SeenReply},
+		ClientIP: e.Original.Source.Addr(), ServerIP: e.Reply.Source.Addr(), SeenReply: e.SeenReply, Timeout: e.Timeout, Offloaded: e.Offloaded,
+		Class: conntrack.TimeoutClass{Protocol: e.Original.Protocol, State: e.TCPState, SeenReply: e.SeenReply},
 
 		TranslatedSource: e.Reply.Destination.Addr(), Client: e.Original.Source, Dialed: e.Original.Destination,
-		Server: e.Reply.Source, SeenClient: e.Reply.Destination,
+		Server: e.Reply.Source, TranslatedClient: e.Reply.Destination,
 
 		ClientClosedFirst: e.TCPFlags[0]&nfnetlink.TCPClosedFirst != 0,
 		ServerClosedFirst: e.TCPFlags[1]&nfnetlink.TCPClosedFirst != 0,
@@ -29,16 +29,16 @@ func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 	if e.Original.Destination != e.Reply.Source {
 		c.RedirectedFrom = e.Original.Destination
 	}
-	return c, func() conntrack.Name { return entryKey(msg[0], body) }, e.Valid()
+	return c, func() conntrack.EntryKey { return entryKey(msg[0], body) }, e.Valid()
 }
 
 // entryKey returns the key that identifies an entry in later requests: its original tuple, zone and ID attributes.
-func entryKey(family uint8, body []byte) conntrack.Name {
+func entryKey(family uint8, body []byte) conntrack.EntryKey {
 	var attrs []byte
 	for a := range nfnetlink.Attributes(body).All() {
 		if a.Type == nl.CTA_TUPLE_ORIG || a.Type == nl.CTA_ZONE || a.Type == nl.CTA_ID {
 			attrs = append(attrs, a.Raw...)
 		}
 	}
-	return conntrack.Name{Family: family, Attributes: string(attrs)}
+	return conntrack.EntryKey{Family: family, Attributes: string(attrs)}
 }

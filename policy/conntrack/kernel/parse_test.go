@@ -51,21 +51,21 @@ func sampleMessage() []byte {
 func TestParseDecodesConntrackEntry(t *testing.T) {
 	got, name, ok := parse(sampleMessage())
 	want := conntrack.Connection{
-		Opener: netip.MustParseAddr("10.0.0.5"), Answerer: netip.MustParseAddr("10.0.0.9"),
-		Class: conntrack.Class{Protocol: 6, State: 3, Answered: true}, Answered: true, Rest: 90 * time.Second,
+		ClientIP: netip.MustParseAddr("10.0.0.5"), ServerIP: netip.MustParseAddr("10.0.0.9"),
+		Class: conntrack.TimeoutClass{Protocol: 6, State: 3, SeenReply: true}, SeenReply: true, Timeout: 90 * time.Second,
 		RedirectedFrom: netip.MustParseAddrPort("10.96.0.1:80"), TranslatedSource: netip.MustParseAddr("10.0.0.5"),
 		Client: netip.MustParseAddrPort("10.0.0.5:258"), Dialed: netip.MustParseAddrPort("10.96.0.1:80"),
-		Server: netip.MustParseAddrPort("10.0.0.9:258"), SeenClient: netip.MustParseAddrPort("10.0.0.5:80"),
+		Server: netip.MustParseAddrPort("10.0.0.9:258"), TranslatedClient: netip.MustParseAddrPort("10.0.0.5:80"),
 	}
 	if !ok || got != want {
 		t.Errorf("got %+v, %t, want %+v", got, ok, want)
 	}
 	attrs := append(append(netlinkAttr(1<<15|1, tupleAttrs("10.0.0.5", "10.96.0.1")), netlinkAttr(18, []byte{0, 5})...), netlinkAttr(12, []byte{1, 2, 3, 4})...)
-	if got, want := name(), (conntrack.Name{Family: 2, Attributes: string(attrs)}); got != want {
+	if got, want := name(), (conntrack.EntryKey{Family: 2, Attributes: string(attrs)}); got != want {
 		t.Errorf("name %q, want %q", got, want)
 	}
 	six := append([]byte{10, 0, 0, 0}, append(netlinkAttr(1, tupleAttrs("fd00::5", "fd00::6")), netlinkAttr(2, tupleAttrs("fd00::6", "fd00::5"))...)...)
-	if got, _, ok := parse(six); !ok || got.Opener != netip.MustParseAddr("fd00::5") || got.Answerer != netip.MustParseAddr("fd00::6") {
+	if got, _, ok := parse(six); !ok || got.ClientIP != netip.MustParseAddr("fd00::5") || got.ServerIP != netip.MustParseAddr("fd00::6") {
 		t.Errorf("IPv6: got %+v, %t, want fd00::5 to fd00::6", got, ok)
 	}
 }
@@ -81,7 +81,7 @@ func FuzzParse(f *testing.F) {
 		if !ok {
 			return
 		}
-		if !c.Opener.IsValid() || !c.Answerer.IsValid() {
+		if !c.ClientIP.IsValid() || !c.ServerIP.IsValid() {
 			t.Errorf("accepted an entry without an IP: %+v", c)
 		}
 		if n := name(); len(n.Attributes) > len(msg) {

@@ -28,7 +28,7 @@ import (
 
 // Table accesses the conntrack table in the network namespace of the thread that calls its methods.
 type Table struct {
-	// BeforeDelete, if set, is called for each entry that DeleteOf deletes.
+	// BeforeDelete, if set, is called for each entry that DeleteByIP deletes.
 	BeforeDelete func(conntrack.Connection)
 
 	procSys string
@@ -37,16 +37,16 @@ type Table struct {
 // New returns a Table that reads the conntrack sysctls below procSys, usually /proc/sys.
 func New(procSys string) Table { return Table{procSys: procSys} }
 
-// Fill returns the current and the maximum number of conntrack entries. Callers must poll, because the kernel sends
+// Usage returns the current and the maximum number of conntrack entries. Callers must poll, because the kernel sends
 // events only for individual connections, not for table usage.
-func (t Table) Fill() (count, capacity int, err error) {
+func (t Table) Usage() (count, capacity int, err error) {
 	for _, f := range []struct {
 		name string
 		to   *int
 	}{{"nf_conntrack_count", &count}, {"nf_conntrack_max", &capacity}} {
 		text, err := readSysctl(filepath.Join(t.procSys, "net/netfilter", f.name))
 		if errors.Is(err, os.ErrNotExist) {
-			return 0, 0, conntrack.ErrAbsent
+			return 0, 0, conntrack.ErrUnavailable
 		}
 		if err != nil {
 			return 0, 0, fmt.Errorf("read conntrack table usage: %w", err)
@@ -58,7 +58,7 @@ func (t Table) Fill() (count, capacity int, err error) {
 	return count, capacity, nil
 }
 
-// readSysctl reads a short value with three system calls. os.ReadFile needs ten, and Fill is called every second.
+// readSysctl reads a short value with three system calls. os.ReadFile needs ten, and Usage is called every second.
 func readSysctl(path string) ([]byte, error) {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -72,13 +72,13 @@ func readSysctl(path string) ([]byte, error) {
 
 // Each calls do for every conntrack entry. The second argument of do builds the entry's key, and is valid only during
 // that call.
-func (Table) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+func (Table) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	return dump(dumpAllRequest(), do)
 }
 
 // Delete deletes the given entries and returns how many of them still existed.
-func (Table) Delete(names []conntrack.Name) (int, error) {
-	if len(names) == 0 {
+func (Table) Delete(keys []conntrack.EntryKey) (int, error) {
+	if len(keys) == 0 {
 		return 0, nil
 	}
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
@@ -89,7 +89,7 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 	shared := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
 	deleted, failed := 0, 0
 	var last error
-	for _, n := range names {
+	for _, n := range keys {
 		req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, n.Family)
 		req.Sockets = shared
 		req.AddRawData([]byte(n.Attributes))
@@ -101,7 +101,7 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 		}
 	}
 	if failed > 0 {
-		return deleted, fmt.Errorf("delete %d of %d conntrack entries: %w", failed, len(names), last)
+		return deleted, fmt.Errorf("delete %d of %d conntrack entries: %w", failed, len(keys), last)
 	}
 	return deleted, nil
 }
@@ -110,24 +110,24 @@ const (
 	// maxDeleteBatch limits the number of entries deleted between two dumps.
 	maxDeleteBatch = 1 << 14
 	// dumpOverheadEntries is the fixed cost of a dump, expressed as the number of entries that could be transferred in
-	// the same time. Even a filtered dump has this cost, because the kernel walks all hash buckets. DeleteOf uses it to
+	// the same time. Even a filtered dump has this cost, because the kernel walks all hash buckets. DeleteByIP uses it to
 	// choose between several filtered dumps and one full dump.
 	dumpOverheadEntries = 4096
 )
 
-// DeleteOf deletes all entries whose client or server is one of addresses. If it returns nil, none remain, unless new
+// DeleteByIP deletes all entries whose client or server is one of addresses. If it returns nil, none remain, unless new
 // packets have created more.
-func (t Table) DeleteOf(addresses []netip.Addr) error {
+func (t Table) DeleteByIP(addresses []netip.Addr) error {
 	toDelete := map[netip.Addr]bool{}
 	for _, a := range addresses {
 		toDelete[a.Unmap()] = true
 	}
 	requests := filteredDumpRequests(toDelete)
-	if count, _, err := t.Fill(); err == nil && count < (len(requests)-1)*dumpOverheadEntries {
+	if count, _, err := t.Usage(); err == nil && count < (len(requests)-1)*dumpOverheadEntries {
 		requests = []*nl.NetlinkRequest{dumpAllRequest()}
 	}
 	take := func(c conntrack.Connection) bool {
-		matches := toDelete[c.Opener] || toDelete[c.Answerer]
+		matches := toDelete[c.ClientIP] || toDelete[c.ServerIP]
 		if matches {
 			if t.BeforeDelete != nil {
 				t.BeforeDelete(c)
@@ -160,27 +160,27 @@ func (t Table) DeleteMatching(matches func(conntrack.Connection) bool) error {
 // entries per dump, and repeats the dump if it reached that limit.
 func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Connection) bool) error {
 	for {
-		var names []conntrack.Name
-		err := dump(req, func(c conntrack.Connection, name func() conntrack.Name) {
-			if len(names) < maxDeleteBatch && matches(c) {
-				names = append(names, name())
+		var keys []conntrack.EntryKey
+		err := dump(req, func(c conntrack.Connection, name func() conntrack.EntryKey) {
+			if len(keys) < maxDeleteBatch && matches(c) {
+				keys = append(keys, name())
 			}
 		})
 		if err != nil {
 			return err
 		}
-		deleted, err := t.Delete(names)
+		deleted, err := t.Delete(keys)
 		if err != nil {
 			return err
 		}
-		if len(names) < maxDeleteBatch || deleted == 0 {
+		if len(keys) < maxDeleteBatch || deleted == 0 {
 			return nil
 		}
 	}
 }
 
 // dump sends req and calls do for each entry in the response.
-func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack.Name)) error {
+func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	err := req.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
 		if c, name, ok := parse(msg); ok {
 			do(c, name)
@@ -189,15 +189,15 @@ func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack
 	})
 	switch {
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.EPROTONOSUPPORT), errors.Is(err, unix.EOPNOTSUPP):
-		return fmt.Errorf("list conntrack entries: %w (%w)", conntrack.ErrAbsent, err)
+		return fmt.Errorf("list conntrack entries: %w (%w)", conntrack.ErrUnavailable, err)
 	case err != nil && !errors.Is(err, netlink.ErrDumpInterrupted):
 		return fmt.Errorf("list conntrack entries: %w", err)
 	}
 	return nil
 }
 
-// Own returns the IPs of the interfaces in this network namespace. Connections from these IPs belong to the node.
-func (Table) Own() ([]netip.Addr, error) {
+// LocalIPs returns the IPs of the interfaces in this network namespace. Connections from these IPs belong to the node.
+func (Table) LocalIPs() ([]netip.Addr, error) {
 	all, err := nldump.Addresses(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("list the node's addresses: %w", err)
@@ -239,7 +239,7 @@ func filteredDumpRequests(addresses map[netip.Addr]bool) (all []*nl.NetlinkReque
 			ipv6 = true
 			continue
 		}
-		all = append(all, dumpBySourceRequest(conntrack.Holder{Address: a, Side: conntrack.Opens}), dumpBySourceRequest(conntrack.Holder{Address: a, Side: conntrack.Answers}))
+		all = append(all, dumpBySourceRequest(conntrack.Owner{Address: a, Side: conntrack.ClientSide}), dumpBySourceRequest(conntrack.Owner{Address: a, Side: conntrack.ServerSide}))
 	}
 	if ipv6 {
 		all = append(all, newCtnetlinkRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET6))
@@ -249,9 +249,9 @@ func filteredDumpRequests(addresses map[netip.Addr]bool) (all []*nl.NetlinkReque
 
 // dumpBySourceRequest returns a request for the entries whose original source (for a client) or reply source (for a
 // server) is the IPv4 address of h. Kernels before 5.8 ignore the filter and return more entries.
-func dumpBySourceRequest(h conntrack.Holder) *nl.NetlinkRequest {
+func dumpBySourceRequest(h conntrack.Owner) *nl.NetlinkRequest {
 	tuple, flags := nl.CTA_TUPLE_ORIG, attrFilterOrig
-	if h.Side == conntrack.Answers {
+	if h.Side == conntrack.ServerSide {
 		tuple, flags = nl.CTA_TUPLE_REPLY, attrFilterReply
 	}
 	req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET)

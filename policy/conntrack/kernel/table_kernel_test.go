@@ -56,9 +56,9 @@ func createEntries(t testing.TB, from, to string, count int) {
 func countByClient(t testing.TB, table Table) map[string]int {
 	t.Helper()
 	out := map[string]int{}
-	err := table.Each(func(c conntrack.Connection, _ func() conntrack.Name) {
-		out[c.Opener.String()]++
-		if c.Class.Protocol != 6 || c.Class.State != 3 || c.Rest < time.Minute || c.Rest > 1000*time.Second {
+	err := table.Each(func(c conntrack.Connection, _ func() conntrack.EntryKey) {
+		out[c.ClientIP.String()]++
+		if c.Class.Protocol != 6 || c.Class.State != 3 || c.Timeout < time.Minute || c.Timeout > 1000*time.Second {
 			t.Errorf("got %+v, want an established TCP entry with a timeout of 60 to 1000 s", c)
 		}
 	})
@@ -68,7 +68,7 @@ func countByClient(t testing.TB, table Table) map[string]int {
 	return out
 }
 
-// TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which one of the IPs is client
+// TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteByIP removes the entries in which one of the IPs is client
 // or server, in both IP families, and no other entries.
 func TestDeleteByIPRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
 	t.Run("small table with one full dump", func(t *testing.T) { checkDeleteByIP(t, 300) })
@@ -84,10 +84,10 @@ func checkDeleteByIP(t *testing.T, many int) {
 	}{{"10.1.0.5", "10.1.0.6", many}, {"10.1.0.6", "10.1.0.7", 30}, {"10.1.0.7", "10.1.0.5", 3}, {"fd00::5", "fd00::6", 40}, {"fd00::6", "fd00::7", 4}} {
 		createEntries(t, c.from, c.to, c.count)
 	}
-	if count, capacity, err := table.Fill(); err != nil || count != many+77 || capacity < count {
+	if count, capacity, err := table.Usage(); err != nil || count != many+77 || capacity < count {
 		t.Errorf("Fill = %d, %d, %v, want a count of %d", count, capacity, err, many+77)
 	}
-	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.1.0.5"), netip.MustParseAddr("fd00::5"), netip.MustParseAddr("10.1.0.99")}); err != nil {
+	if err := table.DeleteByIP([]netip.Addr{netip.MustParseAddr("10.1.0.5"), netip.MustParseAddr("fd00::5"), netip.MustParseAddr("10.1.0.99")}); err != nil {
 		t.Fatal(err)
 	}
 	if got := countByClient(t, table); len(got) != 2 || got["10.1.0.6"] != 30 || got["fd00::6"] != 4 {
@@ -101,8 +101,8 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 	enterNewNetns(t)
 	table := New("/proc/sys")
 	createEntries(t, "10.1.0.5", "10.1.0.6", 3)
-	var names []conntrack.Name
-	if err := table.Each(func(_ conntrack.Connection, name func() conntrack.Name) { names = append(names, name()) }); err != nil {
+	var names []conntrack.EntryKey
+	if err := table.Each(func(_ conntrack.Connection, name func() conntrack.EntryKey) { names = append(names, name()) }); err != nil {
 		t.Fatal(err)
 	}
 	if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
@@ -128,29 +128,29 @@ func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	table := New("/proc/sys")
 	createEntries(t, "10.244.1.5", "10.244.1.6", count)
 	createEntries(t, "10.244.1.7", "10.244.1.6", 100)
-	census := conntrack.NewCensus(conntrack.NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, nil, nil))
+	census := conntrack.NewEntryCounter(conntrack.NewIPClassifier([]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, nil, nil))
 	kept := heapGrowth(func() any {
-		timedScan(t, table, "count", func(c conntrack.Connection, _ func() conntrack.Name) { census.Count(c) })
+		timedScan(t, table, "count", func(c conntrack.Connection, _ func() conntrack.EntryKey) { census.Count(c) })
 		return census
 	})
 	if kept > 1<<20 {
 		t.Errorf("a Census of %d entries retains %d KB, want at most 1024", count, kept>>10)
 	}
-	j := census.Judge(count, conntrack.Watch{}, time.Now())
-	picked := conntrack.Select[conntrack.Name](census, j)
+	j := census.Evaluate(count, conntrack.LimiterState{}, time.Now())
+	picked := conntrack.NewEvictionSelector[conntrack.EntryKey](census, j)
 	kept = heapGrowth(func() any { timedScan(t, table, "pick", picked.Offer); return picked })
-	if maxBytes := uint64(conntrack.MostEnds * 256); kept > maxBytes {
+	if maxBytes := uint64(conntrack.MaxEvictions * 256); kept > maxBytes {
 		t.Errorf("a Selection from %d entries retains %d KB, want at most %d", count, kept>>10, maxBytes>>10)
 	}
 	start := time.Now()
-	names := picked.Picked()
+	names := picked.Selected()
 	deleted, err := table.Delete(names)
 	t.Logf("%d deleted in %s", deleted, time.Since(start))
 	if err != nil || deleted != len(names) || deleted == 0 {
 		t.Errorf("deleted %d of %d entries (error %v), want all", deleted, len(names), err)
 	}
 	start = time.Now()
-	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.244.1.7")}); err != nil {
+	if err := table.DeleteByIP([]netip.Addr{netip.MustParseAddr("10.244.1.7")}); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("100 of an address deleted in %s", time.Since(start))
@@ -160,7 +160,7 @@ func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	}
 }
 
-func timedScan(t *testing.T, table Table, what string, do func(conntrack.Connection, func() conntrack.Name)) {
+func timedScan(t *testing.T, table Table, what string, do func(conntrack.Connection, func() conntrack.EntryKey)) {
 	t.Helper()
 	start := time.Now()
 	if err := table.Each(do); err != nil {

@@ -46,7 +46,7 @@ func (d *deletionBatcher) delete(table Table, addresses []netip.Addr) error {
 	d.runningScans++
 	d.mu.Unlock()
 
-	batch.err = table.DeleteOf(batch.addresses)
+	batch.err = table.DeleteByIP(batch.addresses)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()

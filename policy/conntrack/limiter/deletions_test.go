@@ -13,11 +13,11 @@ import (
 
 const scanDuration = 10 * time.Millisecond
 
-// slowTable is a fake table whose DeleteOf takes scanDuration. DeleteOf returns an error whose text lists the batch's
+// slowTable is a fake table whose DeleteByIP takes scanDuration. DeleteByIP returns an error whose text lists the batch's
 // addresses, so that each caller can see which batch it joined.
 type slowTable struct{ Table }
 
-func (slowTable) DeleteOf(all []netip.Addr) error {
+func (slowTable) DeleteByIP(all []netip.Addr) error {
 	err := errors.New(fmt.Sprint(all))
 	time.Sleep(scanDuration)
 	return err

@@ -1,7 +1,7 @@
 // Package limiter keeps the conntrack table from filling up. It rate-limits pods that exceed their share, evicts their
 // excess entries, and reports those pods as problems.
 //
-// The inputs are the conntrack table (Table), the pod and node IPs (SetNetwork), and pod deletions (Limiter.End). Rate
+// The inputs are the conntrack table (Table), the pod and node IPs (SetNetwork), and pod deletions (Limiter.DeleteConnections). Rate
 // limits are written through Rules.
 //
 // Invariants:
@@ -33,35 +33,35 @@ const usagePollInterval = time.Second
 type (
 	// Table reads and deletes the kernel's conntrack entries.
 	Table interface {
-		Fill() (count, capacity int, err error)
-		Each(func(conntrack.Connection, func() conntrack.Name)) error
-		Delete([]conntrack.Name) (int, error)
-		DeleteOf([]netip.Addr) error
-		// Own returns the IPs of this node.
-		Own() ([]netip.Addr, error)
+		Usage() (count, capacity int, err error)
+		Each(func(conntrack.Connection, func() conntrack.EntryKey)) error
+		Delete([]conntrack.EntryKey) (int, error)
+		DeleteByIP([]netip.Addr) error
+		// LocalIPs returns the IPs of this node.
+		LocalIPs() ([]netip.Addr, error)
 	}
 	// Rules installs connection rate limits in the node's nftables table.
 	Rules interface {
-		SetLimits([]compile.Limit)
-		// CanLimit and CanReset return an error if the kernel lacks support for rate limits or for rejecting with a TCP
+		SetLimits([]compile.RateLimit)
+		// CheckRateLimits and CheckTCPReset return an error if the kernel lacks support for rate limits or for rejecting with a TCP
 		// reset, respectively.
-		CanLimit() error
-		CanReset() error
+		CheckRateLimits() error
+		CheckTCPReset() error
 	}
 )
 
 // Limiter rate-limits pods that exceed their share of the conntrack table, and evicts their excess entries. Only the
 // goroutine of Run may call Step.
 type Limiter struct {
-	log               *slog.Logger
-	table             Table
-	rules             Rules
-	attachments       func() []cni.Attachment
-	probeResetSupport func() error // probes the kernel once and caches the result
-	warnAbsentOnce    sync.Once
-	deletions         deletionBatcher
+	log                 *slog.Logger
+	table               Table
+	rules               Rules
+	attachments         func() []cni.Attachment
+	probeResetSupport   func() error // probes the kernel once and caches the result
+	warnUnavailableOnce sync.Once
+	deletions           deletionBatcher
 
-	state           conntrack.Watch
+	state           conntrack.LimiterState
 	capacity        int
 	limitSupportErr error  // non-nil if the kernel does not support rate limits
 	lastErrorText   string // text of the last error, to avoid logging it repeatedly
@@ -74,7 +74,7 @@ type Limiter struct {
 
 // New returns a Limiter. attachments is used to look up the names of local pods for problems and logs.
 func New(log *slog.Logger, table Table, rules Rules, attachments func() []cni.Attachment) *Limiter {
-	return &Limiter{log: log, table: table, rules: rules, attachments: attachments, probeResetSupport: sync.OnceValue(rules.CanReset)}
+	return &Limiter{log: log, table: table, rules: rules, attachments: attachments, probeResetSupport: sync.OnceValue(rules.CheckTCPReset)}
 }
 
 // Run calls Step every second until ctx is canceled.
@@ -83,7 +83,7 @@ func (l *Limiter) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-task.Beat(usagePollInterval):
+		case now := <-task.AfterAligned(usagePollInterval):
 			l.logError(l.Step(now))
 		}
 	}
@@ -92,7 +92,7 @@ func (l *Limiter) Run(ctx context.Context) error {
 // logError logs err unless it equals the previous error. It ignores ErrAbsent, because conntrack may not be loaded yet.
 func (l *Limiter) logError(err error) {
 	text := ""
-	if err != nil && !errors.Is(err, conntrack.ErrAbsent) {
+	if err != nil && !errors.Is(err, conntrack.ErrUnavailable) {
 		text = err.Error()
 	}
 	if text != "" && text != l.lastErrorText {
@@ -108,13 +108,13 @@ func (l *Limiter) SetNetwork(n compile.Network) {
 	l.network = n
 }
 
-// End cleans up after deleted pods: it deletes the conntrack entries of the given IPs, and schedules the removal of
-// their rate limits. If the kernel does not expose its conntrack table, End logs a warning and succeeds, so that CNI
+// DeleteConnections cleans up after deleted pods: it deletes the conntrack entries of the given IPs, and schedules the removal of
+// their rate limits. If the kernel does not expose its conntrack table, DeleteConnections logs a warning and succeeds, so that CNI
 // DEL does not fail. A later pod that reuses one of the IPs may then inherit the remaining entries.
-func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
+func (l *Limiter) DeleteConnections(_ context.Context, addresses []netip.Addr) error {
 	err := l.deletions.delete(l.table, addresses)
-	if errors.Is(err, conntrack.ErrAbsent) {
-		l.warnAbsentOnce.Do(func() {
+	if errors.Is(err, conntrack.ErrUnavailable) {
+		l.warnUnavailableOnce.Do(func() {
 			l.log.Warn("cannot delete the conntrack entries of deleted pods; load the kernel module nf_conntrack_netlink", "error", err)
 		})
 		return nil
@@ -133,22 +133,22 @@ func (l *Limiter) CanReset() bool { return l.probeResetSupport() == nil }
 // Step reads the conntrack table's usage. Depending on the usage and the time of the last scan, it then scans the
 // table, removes all rate limits, or does nothing. It is not safe for concurrent use.
 func (l *Limiter) Step(now time.Time) error {
-	count, capacity, err := l.table.Fill()
+	count, capacity, err := l.table.Usage()
 	if err != nil {
 		return err
 	}
 	l.capacity = capacity
 	l.dropDeletedPodLimits()
-	switch l.state.Due(count, capacity, now) {
-	case conntrack.Look:
+	switch l.state.NextAction(count, capacity, now) {
+	case conntrack.ActionScan:
 		return l.scanAndEvict(now)
-	case conntrack.Release:
+	case conntrack.ActionRelease:
 		l.log.Info("conntrack table usage is back to normal; rate limits removed", "connections", count, "capacity", capacity)
-		l.state = l.state.Released()
+		l.state = l.state.WithoutLimits()
 		l.rules.SetLimits(nil)
-	case conntrack.Rest:
+	case conntrack.ActionNone:
 	}
-	if len(l.state.Limited) == 0 && count*100 <= conntrack.HighWater*capacity {
+	if len(l.state.Limited) == 0 && count*100 <= conntrack.ScanThreshold*capacity {
 		l.setProblems(nil)
 	}
 	return nil
@@ -164,7 +164,7 @@ func (l *Limiter) dropDeletedPodLimits() {
 	if before == 0 || len(gone) == 0 {
 		return
 	}
-	if l.state = l.state.Without(gone); len(l.state.Limited) < before {
+	if l.state = l.state.WithoutIPs(gone); len(l.state.Limited) < before {
 		l.rules.SetLimits(rateLimits(l.state.Limited, l.capacity))
 	}
 }
@@ -176,37 +176,37 @@ func (l *Limiter) scanAndEvict(now time.Time) error {
 	if err != nil {
 		return err
 	}
-	census := conntrack.NewCensus(addresses)
-	if err := l.table.Each(func(c conntrack.Connection, _ func() conntrack.Name) { census.Count(c) }); err != nil {
+	counter := conntrack.NewEntryCounter(addresses)
+	if err := l.table.Each(func(c conntrack.Connection, _ func() conntrack.EntryKey) { counter.Count(c) }); err != nil {
 		return err
 	}
-	j := census.Judge(l.capacity, l.state, now)
-	if len(j.Limited) > 0 {
-		l.limitSupportErr = l.rules.CanLimit()
+	result := counter.Evaluate(l.capacity, l.state, now)
+	if len(result.Limited) > 0 {
+		l.limitSupportErr = l.rules.CheckRateLimits()
 	}
-	l.reportScan(j)
-	l.state = l.state.Looked(j, now)
+	l.reportScan(result)
+	l.state = l.state.AfterScan(result, now)
 	if l.limitSupportErr == nil {
-		l.rules.SetLimits(rateLimits(j.Limited, l.capacity))
+		l.rules.SetLimits(rateLimits(result.Limited, l.capacity))
 	}
-	if len(j.End) == 0 {
+	if len(result.Evictions) == 0 {
 		return nil
 	}
-	picked := conntrack.Select[conntrack.Name](census, j)
-	if err := l.table.Each(picked.Offer); err != nil {
+	selector := conntrack.NewEvictionSelector[conntrack.EntryKey](counter, result)
+	if err := l.table.Each(selector.Offer); err != nil {
 		return err
 	}
-	evicted, err := l.table.Delete(picked.Picked())
+	evicted, err := l.table.Delete(selector.Selected())
 	l.log.Warn("conntrack table was nearly full; evicted entries of the pods with the most connections", "connections", evicted,
-		"of", l.evictedPodNames(j.End))
+		"of", l.evictedPodNames(result.Evictions))
 	return err
 }
 
 // buildIPClassifier returns a classifier for the current pod CIDRs and node IPs.
-func (l *Limiter) buildIPClassifier() (conntrack.Addresses, error) {
-	own, err := l.table.Own()
+func (l *Limiter) buildIPClassifier() (conntrack.IPClassifier, error) {
+	own, err := l.table.LocalIPs()
 	if err != nil {
-		return conntrack.Addresses{}, err
+		return conntrack.IPClassifier{}, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -214,24 +214,24 @@ func (l *Limiter) buildIPClassifier() (conntrack.Addresses, error) {
 	var nodes []netip.Addr
 	for _, n := range l.network.Nodes {
 		pods = append(pods, n.PodCIDRs...)
-		nodes = append(append(nodes, n.Addresses...), n.Mesh...)
+		nodes = append(append(nodes, n.Addresses...), n.MeshIPs...)
 		if n.Name == l.network.Node {
-			own = append(append(own, n.Addresses...), n.Mesh...)
+			own = append(append(own, n.Addresses...), n.MeshIPs...)
 		}
 	}
-	return conntrack.NewAddresses(pods, append(nodes, own...), own), nil
+	return conntrack.NewIPClassifier(pods, append(nodes, own...), own), nil
 }
 
 // rateLimits converts the limited owners to the compiler's rate limits.
-func rateLimits(limited []conntrack.Excess, capacity int) []compile.Limit {
-	rate := uint32(conntrack.PerSecond(capacity, len(limited)))
-	var out []compile.Limit
+func rateLimits(limited []conntrack.LimitedOwner, capacity int) []compile.RateLimit {
+	rate := uint32(conntrack.RatePerOwner(capacity, len(limited)))
+	var out []compile.RateLimit
 	for _, x := range limited {
-		side := compile.Opens
-		if x.Side == conntrack.Answers {
-			side = compile.Answers
+		side := compile.ClientSide
+		if x.Side == conntrack.ServerSide {
+			side = compile.ServerSide
 		}
-		out = append(out, compile.Limit{Address: x.Address, Side: side, PerSecond: rate})
+		out = append(out, compile.RateLimit{Address: x.Address, Side: side, PerSecond: rate})
 	}
 	return out
 }

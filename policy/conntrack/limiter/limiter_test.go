@@ -27,47 +27,47 @@ type fakeTable struct {
 	deletedCount int
 }
 
-func (f *fakeTable) Fill() (int, int, error) { return len(f.entries), f.capacity, f.err }
+func (f *fakeTable) Usage() (int, int, error) { return len(f.entries), f.capacity, f.err }
 
-func (f *fakeTable) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+func (f *fakeTable) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	f.scans++
 	for _, c := range f.entries {
-		do(c, func() conntrack.Name { return conntrack.Name{} })
+		do(c, func() conntrack.EntryKey { return conntrack.EntryKey{} })
 	}
 	return nil
 }
 
-func (f *fakeTable) Delete(names []conntrack.Name) (int, error) {
+func (f *fakeTable) Delete(names []conntrack.EntryKey) (int, error) {
 	f.deletedCount += len(names)
 	f.entries = f.entries[len(names):]
 	return len(names), nil
 }
 
-func (f *fakeTable) Own() ([]netip.Addr, error) {
+func (f *fakeTable) LocalIPs() ([]netip.Addr, error) {
 	return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
 }
 
 func (f *fakeTable) addConnections(count int, from, to string) {
 	for range count {
 		f.entries = append(f.entries, conntrack.Connection{
-			Opener: netip.MustParseAddr(from), Answerer: netip.MustParseAddr(to), Answered: true,
-			Class: conntrack.Class{Protocol: 6, State: 3, Answered: true}, Rest: time.Hour,
+			ClientIP: netip.MustParseAddr(from), ServerIP: netip.MustParseAddr(to), SeenReply: true,
+			Class: conntrack.TimeoutClass{Protocol: 6, State: 3, SeenReply: true}, Timeout: time.Hour,
 		})
 	}
 }
 
-func (f *fakeTable) DeleteOf([]netip.Addr) error { return f.err }
+func (f *fakeTable) DeleteByIP([]netip.Addr) error { return f.err }
 
 // fakeRules records the most recent rate limits.
 type fakeRules struct {
-	limits             []compile.Limit
+	limits             []compile.RateLimit
 	limitErr, resetErr error
 	resetProbes        int // number of calls to CanReset
 }
 
-func (r *fakeRules) SetLimits(all []compile.Limit) { r.limits = all }
-func (r *fakeRules) CanLimit() error               { return r.limitErr }
-func (r *fakeRules) CanReset() error               { r.resetProbes++; return r.resetErr }
+func (r *fakeRules) SetLimits(all []compile.RateLimit) { r.limits = all }
+func (r *fakeRules) CheckRateLimits() error            { return r.limitErr }
+func (r *fakeRules) CheckTCPReset() error              { r.resetProbes++; return r.resetErr }
 
 // newTestLimiter returns a Limiter for m with a capacity of 1,000 entries, together with its fake rules and its log.
 func newTestLimiter(m *fakeTable) (k *Limiter, rules *fakeRules, log *bytes.Buffer) {
@@ -100,7 +100,7 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	}
 	m.addConnections(50, "10.244.2.9", "10.244.1.6")
 	mustSucceed(t, k.Step(now))
-	want := []compile.Limit{{Address: netip.MustParseAddr("10.244.1.5"), PerSecond: 1}}
+	want := []compile.RateLimit{{Address: netip.MustParseAddr("10.244.1.5"), PerSecond: 1}}
 	if fmt.Sprint(rules.limits) != fmt.Sprint(want) || m.deletedCount != 150 {
 		t.Errorf("limited %v, want %v; %d deleted", rules.limits, want, m.deletedCount)
 	}
@@ -131,7 +131,7 @@ func TestLimitIsRemovedWithItsPod(t *testing.T) {
 	if len(rules.limits) != 2 {
 		t.Fatalf("got limits %v, want two", rules.limits)
 	}
-	mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
+	mustSucceed(t, k.DeleteConnections(t.Context(), kithtest.Addrs("10.244.1.5")))
 	mustSucceed(t, k.Step(now.Add(time.Second)))
 	if len(rules.limits) != 1 || rules.limits[0].Address != netip.MustParseAddr("10.244.1.7") {
 		t.Errorf("got limits %v, want only 10.244.1.7", rules.limits)
@@ -168,7 +168,7 @@ func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
 	k, rules, _ := newTestLimiter(m)
 	m.addConnections(900, "203.0.113.1", "10.244.2.6")
 	mustSucceed(t, k.Step(time.Now()))
-	if len(rules.limits) != 1 || rules.limits[0].Side != compile.Answers || m.deletedCount != 200 {
+	if len(rules.limits) != 1 || rules.limits[0].Side != compile.ServerSide || m.deletedCount != 200 {
 		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limits, m.deletedCount)
 	}
 	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) != 1 || !strings.HasPrefix(all[0], "pod 10.244.2.6 on another node serves 900") {
@@ -196,15 +196,15 @@ func TestEntriesAreEvictedWithoutKernelRateLimitSupport(t *testing.T) {
 func TestFullTableIsReportedOnlyAtCapacity(t *testing.T) {
 	m := &fakeTable{entries: make([]conntrack.Connection, 999)}
 	k, _, _ := newTestLimiter(m)
-	if full := k.Full(); full != nil {
+	if full := k.FullTableMessages(); full != nil {
 		t.Errorf("one entry below capacity: Full = %q, want nil", full)
 	}
 	m.entries = append(m.entries, conntrack.Connection{})
-	if full := k.Full(); len(full) != 1 || !strings.Contains(full[0], "it has 1000 of 1000 entries, and new connections are dropped") {
+	if full := k.FullTableMessages(); len(full) != 1 || !strings.Contains(full[0], "it has 1000 of 1000 entries, and new connections are dropped") {
 		t.Errorf("at capacity: Full = %q, want one message", full)
 	}
 	m.err = errors.New("injected")
-	if full := k.Full(); full != nil {
+	if full := k.FullTableMessages(); full != nil {
 		t.Errorf("with a read error: Full = %q, want nil", full)
 	}
 }
@@ -238,26 +238,26 @@ func TestTableReadErrorIsLoggedOnce(t *testing.T) {
 		t.Errorf("logged %d times, want once", n)
 	}
 	log.Reset()
-	m.err = conntrack.ErrAbsent
+	m.err = conntrack.ErrUnavailable
 	k.logError(k.Step(time.Now()))
 	if log.Len() > 0 {
 		t.Errorf("got log %q, want none", log)
 	}
 }
 
-// TestPodCleanupToleratesOnlyMissingConntrackTable checks that Limiter.End succeeds, with one warning, if the kernel
+// TestPodCleanupToleratesOnlyMissingConntrackTable checks that Limiter.DeleteConnections succeeds, with one warning, if the kernel
 // does not expose its conntrack table, and that it returns any other error.
 func TestPodCleanupToleratesOnlyMissingConntrackTable(t *testing.T) {
-	m := &fakeTable{err: conntrack.ErrAbsent}
+	m := &fakeTable{err: conntrack.ErrUnavailable}
 	k, _, log := newTestLimiter(m)
 	for range 3 {
-		mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
+		mustSucceed(t, k.DeleteConnections(t.Context(), kithtest.Addrs("10.244.1.5")))
 	}
 	if n := strings.Count(log.String(), "nf_conntrack_netlink"); n != 1 {
 		t.Errorf("logged %d times, want once", n)
 	}
 	m.err = errors.New("injected")
-	if err := k.End(t.Context(), kithtest.Addrs("10.244.1.5")); !errors.Is(err, m.err) {
+	if err := k.DeleteConnections(t.Context(), kithtest.Addrs("10.244.1.5")); !errors.Is(err, m.err) {
 		t.Errorf("got error %v, want %v", err, m.err)
 	}
 }

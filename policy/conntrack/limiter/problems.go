@@ -24,10 +24,10 @@ func (l *Limiter) Diagnostics() []agentapi.Problem {
 	return all
 }
 
-// Full returns a message if the conntrack table is full, in which case the kernel drops all new connections of the node
+// FullTableMessages returns a message if the conntrack table is full, in which case the kernel drops all new connections of the node
 // and its pods. Otherwise it returns nil.
-func (l *Limiter) Full() []string {
-	count, capacity, err := l.table.Fill()
+func (l *Limiter) FullTableMessages() []string {
+	count, capacity, err := l.table.Usage()
 	if err != nil || count < capacity {
 		return nil
 	}
@@ -43,24 +43,24 @@ func (l *Limiter) setProblems(problems []agentapi.Problem) {
 
 // reportScan replaces the current problems with the problems found by the table scan j, and logs each newly limited
 // pod.
-func (l *Limiter) reportScan(j conntrack.Judgement) {
+func (l *Limiter) reportScan(result conntrack.ScanResult) {
 	var found []agentapi.Problem
-	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
-	for i, x := range j.Limited {
+	rate := conntrack.RatePerOwner(l.capacity, len(result.Limited))
+	for i, x := range result.Limited {
 		subject, description := l.describePod(x.Address)
 		p := problems.WithDefaults(agentapi.Problem{
 			Code: agentapi.CodeConntrackPodLimited, Subject: subject,
-			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", description, verbForSide(x.Side), x.Held, l.capacity),
+			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", description, verbForSide(x.Side), x.Entries, l.capacity),
 			Effect: fmt.Sprintf("Until it has fewer, its new connections are limited to %d per second, and its longest-idle ones are evicted.", rate),
 		})
-		if !slices.ContainsFunc(l.state.Limited, func(before conntrack.Excess) bool { return before.Holder == x.Holder }) {
+		if !slices.ContainsFunc(l.state.Limited, func(before conntrack.LimitedOwner) bool { return before.Owner == x.Owner }) {
 			l.log.Warn("pod exceeds its share of the conntrack table", "problem", p.String())
 		}
 		if i < maxPodsListed {
 			found = append(found, p)
 		}
 	}
-	if more := len(j.Limited) - maxPodsListed; more > 0 {
+	if more := len(result.Limited) - maxPodsListed; more > 0 {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeConntrackPodLimited,
 			Detail: fmt.Sprintf("%d more pods exceed their share of the conntrack table", more),
@@ -69,17 +69,17 @@ func (l *Limiter) reportScan(j conntrack.Judgement) {
 	if l.limitSupportErr != nil {
 		found = append(found, missingFeatureProblem(l.limitSupportErr, "New connections are not rate-limited."))
 	}
-	if len(j.Limited) == 0 {
+	if len(result.Limited) == 0 {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeConntrackNearlyFull,
-			Detail: fmt.Sprintf("more than %d%% of the conntrack table's %d entries are in use, and no pod exceeds its share for long", conntrack.HighWater, l.capacity),
+			Detail: fmt.Sprintf("more than %d%% of the conntrack table's %d entries are in use, and no pod exceeds its share for long", conntrack.ScanThreshold, l.capacity),
 		}))
 	}
 	l.setProblems(found)
 }
 
 // evictedPodNames describes up to maxPodsListed of the pods whose entries are evicted.
-func (l *Limiter) evictedPodNames(evictions map[conntrack.Holder]int) []string {
+func (l *Limiter) evictedPodNames(evictions map[conntrack.Owner]int) []string {
 	var out []string
 	for h := range evictions {
 		if len(out) == maxPodsListed {
@@ -105,7 +105,7 @@ func (l *Limiter) describePod(addr netip.Addr) (subject, description string) {
 
 // verbForSide returns the verb for a pod's role in a problem text: "serves" for a server, "opened" for a client.
 func verbForSide(s conntrack.Side) string {
-	if s == conntrack.Answers {
+	if s == conntrack.ServerSide {
 		return "serves"
 	}
 	return "opened"

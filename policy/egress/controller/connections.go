@@ -37,7 +37,7 @@ type pendingCleanup struct {
 func (c *Controller) deleteStaleConnections(ctx context.Context) error {
 	changed, logged := c.connectionsChanged.Subscribe(), ""
 	pending := pendingCleanup{inherited: c.InheritedPods}
-	backoff := task.Backoff{First: minCheckPause, Last: time.Minute}
+	backoff := task.Backoff{Initial: minCheckPause, Max: time.Minute}
 	var retry <-chan time.Time
 	for {
 		select {
@@ -113,13 +113,13 @@ func (c *Controller) checkConnections(pending *pendingCleanup) (checked bool, er
 	atLastCheck := append(former, *state)[0]
 	check.FormerPath = func(pod, destination netip.Addr) (string, netip.Addr) {
 		o, _ := atLastCheck.ObjectFor(pod, destination)
-		return formerPaths[o.Name].Gateway, o.SourceLike(destination, formerPaths[o.Name].Sources)
+		return formerPaths[o.Name].Gateway, o.SourceInFamilyOf(destination, formerPaths[o.Name].Sources)
 	}
 	check.WasSelected = func(pod, destination netip.Addr) bool {
 		return pending.inherited[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
 	}
 	for _, s := range append(former, *state) {
-		check.FormerAddresses = append(check.FormerAddresses, s.Local...)
+		check.FormerAddresses = append(check.FormerAddresses, s.LocalIPs...)
 	}
 	if check.NodeIPs, err = c.Interfaces(); err != nil {
 		return false, err

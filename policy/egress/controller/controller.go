@@ -97,16 +97,16 @@ type Controller struct {
 	probes    map[string]*egress.ProbeState // by the name of a served object
 	misrouted map[netip.Addr][]netip.Prefix // the results of Options.Misrouted since the routes last changed
 
-	round     int                       // counts the rounds of pings
-	heldSince map[string]int            // the round in which a group's switch was first postponed
-	answers   map[string]failuresAnswer // by gateway
+	round     int                         // counts the rounds of pings
+	heldSince map[string]int              // the round in which a group's switch was first postponed
+	responses map[string]failuresResponse // by gateway
 }
 
 // New returns a Controller. Its Tasks must run for it to work.
 func New(o Options) *Controller {
 	return &Controller{
 		Options: o, started: time.Now(), liveness: map[string]*egress.Liveness{},
-		selectedAt: map[string]time.Time{}, switches: map[string]uint64{}, answers: map[string]failuresAnswer{},
+		selectedAt: map[string]time.Time{}, switches: map[string]uint64{}, responses: map[string]failuresResponse{},
 	}
 }
 
@@ -158,13 +158,13 @@ func (c *Controller) Active() bool {
 func (c *Controller) Rules(nodes []overlay.Node) egress.Rules {
 	objects, _ := c.Objects()
 	c.mu.Lock()
-	r := egress.Rules{Node: c.Node, Objects: objects, Local: c.localAddresses(objects), Routed: egress.RoutedRanges(objects, c.kernelRoutes), Mark: overlay.EgressMark}
-	r.Misrouted, r.Outages = c.misroutedFrom(r.Local, nodes), c.outages
+	r := egress.Rules{Node: c.Node, Objects: objects, LocalIPs: c.localAddresses(objects), Routed: egress.RoutedRanges(objects, c.kernelRoutes), Mark: overlay.EgressMark}
+	r.Misrouted, r.Outages = c.misroutedFrom(r.LocalIPs, nodes), c.outages
 	c.mu.Unlock()
 	if len(r.Objects)+len(r.Routed) == 0 {
 		return egress.Rules{}
 	}
-	r.Internal = c.internalRanges(nodes)
+	r.InternalCIDRs = c.internalRanges(nodes)
 	return r
 }
 
@@ -174,7 +174,7 @@ func (c *Controller) internalRanges(nodes []overlay.Node) []netip.Prefix {
 	all := append(c.ClusterRanges(), overlay.RelayRange())
 	for _, n := range nodes {
 		all = append(all, n.PodCIDRs...)
-		for _, addr := range slices.Concat(n.Addresses, n.Vouched()) {
+		for _, addr := range slices.Concat(n.Addresses, n.VerifiedIPs()) {
 			all = append(all, netip.PrefixFrom(addr, addr.BitLen()))
 		}
 	}
@@ -248,14 +248,14 @@ func (c *Controller) recordSelection(selected map[string]string) {
 func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) map[string]egress.Candidate {
 	all := map[string]egress.Candidate{}
 	for _, n := range listedNodes(objects, nodes) {
-		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses), Known: slices.Concat(n.Addresses, n.Secondary), Failures: egress.Failures(n.EgressFailures)}
+		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses), NodeIPs: slices.Concat(n.Addresses, n.SecondaryIPs), Failures: egress.Failures(n.EgressFailures)}
 		if n.Name == c.Node {
 			candidate = egress.Candidate{Health: egress.Up, Addresses: c.localAddresses(objects), Failures: c.failures()}
 		} else if l := c.liveness[n.Name]; l != nil {
 			candidate.Health = l.Health
 		}
-		if answer, ok := c.answers[n.Name]; ok {
-			candidate.Failures = answer.failures
+		if response, ok := c.responses[n.Name]; ok {
+			candidate.Failures = response.failures
 		}
 		candidate.Cordoned, candidate.BootID = n.Unschedulable, n.BootID
 		all[n.Name] = candidate
@@ -329,7 +329,7 @@ func (c *Controller) setCommitted(state egress.State) {
 	}
 	before, failures := c.committed, c.failures()
 	c.committed = &state
-	if before == nil || !slices.Equal(before.Local, state.Local) {
+	if before == nil || !slices.Equal(before.LocalIPs, state.LocalIPs) {
 		c.StatusChanged.Notify()
 	}
 	c.notifyIfFailuresDiffer(failures)

@@ -58,9 +58,9 @@ func (n *fakeNode) deleteConnections(match func(egress.Connection) bool) error {
 
 func (n *fakeNode) queryFailures(gateway string) {
 	n.mu.Lock()
-	failures, answers := n.answers[gateway]
+	failures, responses := n.answers[gateway]
 	n.mu.Unlock()
-	if answers {
+	if responses {
 		n.controller.ReceiveFailures(gateway, failures)
 	}
 }
@@ -159,7 +159,7 @@ func TestGatewayIsUnavailableWhileItsAgentIsDown(t *testing.T) {
 		n := newFakeNode()
 		n.nodes[2].EgressAddresses = "" // b cannot take over
 		n.start(t)
-		silent := []path.Path{{Node: "a", Silent: time.Now()}}
+		silent := []path.Path{{Node: "a", UnresponsiveSince: time.Now()}}
 		for _, step := range []struct {
 			agent  string
 			probes []path.Path
@@ -249,7 +249,7 @@ func TestNothingRemainsAfterTheLastObject(t *testing.T) {
 		n.change(func() { n.objects = nil }, 2*time.Second)
 		gateways := n.change(func() { n.pings = 0 }, time.Minute)
 		report, known := n.controller.Report()
-		if gateways != "[]" || n.pings > 0 || n.rules.Internal != nil || report != "" || !known {
+		if gateways != "[]" || n.pings > 0 || n.rules.InternalCIDRs != nil || report != "" || !known {
 			t.Errorf("got the gateways %s, %d pings, the rules %+v and the report %q, want none", gateways, n.pings, n.rules, report)
 		}
 	})

@@ -16,12 +16,12 @@ const (
 	// holdDownRounds is how long another gateway's probes must be better before a node switches. It exceeds the six to
 	// eight seconds for which a gateway fails after an outage that was too short for the other gateways to notice.
 	holdDownRounds = 10
-	// answerRounds is how long a gateway's answer overrides its annotation.
-	answerRounds = 5
+	// responseRounds is how long a gateway's answer overrides its annotation.
+	responseRounds = 5
 )
 
-// failuresAnswer is a gateway's answer to Options.QueryFailures.
-type failuresAnswer struct {
+// failuresResponse is a gateway's answer to Options.QueryFailures.
+type failuresResponse struct {
 	failures egress.Failures
 	round    int // in which it arrived
 }
@@ -70,9 +70,9 @@ func (c *Controller) advanceRound() {
 			c.Reconcile()
 		}
 	}
-	for name, answer := range c.answers {
-		if c.round-answer.round > answerRounds {
-			delete(c.answers, name)
+	for name, response := range c.responses {
+		if c.round-response.round > responseRounds {
+			delete(c.responses, name)
 			c.Reconcile()
 		}
 	}
@@ -86,12 +86,12 @@ func (c *Controller) queryGateways(objects []egress.Object) {
 	}
 	c.mu.Lock()
 	reported[c.Node] = c.failures()
-	answers := maps.Clone(c.answers)
+	responses := maps.Clone(c.responses)
 	c.mu.Unlock()
 	gateways := map[string]bool{}
 	for _, o := range objects {
 		failed := func(node string) bool {
-			return reported[node].Of(o) == egress.ProbeFailed || answers[node].failures.Of(o) == egress.ProbeFailed
+			return reported[node].Of(o) == egress.ProbeFailed || responses[node].failures.Of(o) == egress.ProbeFailed
 		}
 		if len(o.Nodes) > 1 && slices.ContainsFunc(o.Nodes, failed) {
 			for _, node := range o.Nodes {
@@ -112,8 +112,8 @@ func (c *Controller) ReceiveFailures(gateway string, failures egress.Failures) {
 	if c.liveness[gateway] == nil {
 		return // no object lists the sender
 	}
-	before, known := c.answers[gateway]
-	c.answers[gateway] = failuresAnswer{failures, c.round}
+	before, known := c.responses[gateway]
+	c.responses[gateway] = failuresResponse{failures, c.round}
 	if !known || before.failures != failures {
 		c.Reconcile()
 	}

@@ -69,14 +69,14 @@ func TestOutageOfAProbeTargetCausesNoSwitch(t *testing.T) {
 }
 
 func TestNodeLeavesAGatewayWhoseUplinkStaysDown(t *testing.T) {
-	for _, answers := range []map[string]egress.Failures{nil, {}} {
+	for _, responses := range []map[string]egress.Failures{nil, {}} {
 		for _, b := range []probeOutage{{}, {from: 2, until: 30}} {
 			synctest.Test(t, func(t *testing.T) {
 				n := newFakeNode()
-				n.answers = maps.Clone(answers)
+				n.answers = maps.Clone(responses)
 				n.start(t)
 				if got := n.playOutages(probeOutage{until: 1000}, b, b.until+12); got != 1 {
-					t.Errorf("b has the outage %+v, agents answer: %t: got %d switches, want 1", b, answers != nil, got)
+					t.Errorf("b has the outage %+v, agents answer: %t: got %d switches, want 1", b, responses != nil, got)
 				}
 			})
 		}

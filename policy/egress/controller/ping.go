@@ -74,8 +74,8 @@ func (c *Controller) pingAll(ctx context.Context, targets map[string]netip.Addr)
 	pings.Wait()
 	for _, p := range c.Probes() {
 		if o, pinged := all[p.Node]; pinged {
-			if o.ProbesAnswered = p.RoundTrip > 0 && p.Silent.IsZero(); !p.Silent.IsZero() {
-				o.ProbesSilent = time.Since(p.Silent)
+			if o.ProbesAnswered = p.RoundTrip > 0 && p.UnresponsiveSince.IsZero(); !p.UnresponsiveSince.IsZero() {
+				o.ProbesUnansweredFor = time.Since(p.UnresponsiveSince)
 			}
 			all[p.Node] = o
 		}

@@ -57,7 +57,7 @@ func (c *Controller) updatePaths() {
 func outagesOf(objects []egress.Object, paths map[string]egress.Path, podCIDRs []netip.Prefix) (all []egress.Outage) {
 	for _, o := range objects {
 		for _, cidr := range podCIDRs {
-			if p := paths[o.Name]; o.Accepted() && !p.Unconfirmed && o.HasDestinationsLike(cidr.Addr()) && !o.SourceLike(cidr.Addr(), p.Sources).IsValid() {
+			if p := paths[o.Name]; o.Accepted() && !p.Unconfirmed && o.HasDestinationsInFamilyOf(cidr.Addr()) && !o.SourceInFamilyOf(cidr.Addr(), p.Sources).IsValid() {
 				all = append(all, egress.Outage{Object: o.Name, IPv4: cidr.Addr().Is4()})
 			}
 		}
@@ -82,12 +82,12 @@ func (c *Controller) Addresses() ([]netip.Addr, bool) {
 	if c.committed == nil {
 		return nil, false
 	}
-	return c.committed.Local, true
+	return c.committed.LocalIPs, true
 }
 
-// Use describes how traffic from a pod to a destination leaves, given the object that applies to it. For another node's
+// UseOf describes how traffic from a pod to a destination leaves, given the object that applies to it. For another node's
 // pod, this node is the gateway.
-func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.GatewayUse {
+func (c *Controller) UseOf(o egress.Object, pod, destination netip.Addr) agentapi.EgressPath {
 	local := supernet.AnyContains(c.podCIDRs(c.Nodes()), pod)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,11 +98,11 @@ func (c *Controller) Use(o egress.Object, pod, destination netip.Addr) agentapi.
 	case c.committed != nil && (!local || p.Gateway == c.Node) && supernet.AnyContains(c.committed.MisroutedOf(o), destination):
 		p = egress.Path{Gateway: c.Node, Failure: fmt.Sprintf("gateway %s drops it, because a routing rule gives its source IP another route than forwarded packets take", c.Node)}
 	case !local && c.committed != nil:
-		p = egress.Path{Gateway: c.Node, Sources: c.committed.Local}
+		p = egress.Path{Gateway: c.Node, Sources: c.committed.LocalIPs}
 	case !known:
 		p.Failure = "its routes are not installed yet"
 	}
-	use := agentapi.GatewayUse{Name: o.Name, Node: p.Gateway, Source: o.SourceLike(destination, p.Sources)}
+	use := agentapi.EgressPath{Name: o.Name, Node: p.Gateway, Source: o.SourceInFamilyOf(destination, p.Sources)}
 	if !use.Source.IsValid() { // otherwise, a failure concerns only the other IP family
 		use.Failure = cmp.Or(p.Failure, fmt.Sprintf("gateway %s has no address of the destination's IP family", p.Gateway))
 	} else if p.Undelivered {
@@ -242,7 +242,7 @@ func partialFailures(state egress.State, podCIDRs []netip.Prefix) (all []agentap
 		}
 		if misrouted := state.MisroutedOf(o); len(misrouted) > 0 {
 			add(agentapi.CodeEgressGatewayMisrouted, agentapi.CauseTrafficLost, o, fmt.Sprintf("the traffic to %s is dropped, because a routing rule for %s selects another route than forwarded packets take",
-				conditions.Abbreviate(misrouted), o.SourceLike(misrouted[0].Addr(), state.Local)))
+				conditions.Abbreviate(misrouted), o.SourceInFamilyOf(misrouted[0].Addr(), state.LocalIPs)))
 		}
 	}
 	for _, tie := range state.Ties() {

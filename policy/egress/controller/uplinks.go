@@ -50,10 +50,10 @@ func (c *Controller) probeAll(ctx context.Context, objects []egress.Object) map[
 	}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
-	local, byUplink := c.state().Local, map[uplink]error{}
+	local, byUplink := c.state().LocalIPs, map[uplink]error{}
 	for _, o := range objects {
 		for _, target := range o.ProbeTargets {
-			if u := (uplink{o.Name, o.SourceLike(target.Addr(), local)}); u.source.IsValid() {
+			if u := (uplink{o.Name, o.SourceInFamilyOf(target.Addr(), local)}); u.source.IsValid() {
 				probes.Go(func() {
 					err := c.Connect(ctx, u.source, target)
 					mu.Lock()
@@ -102,7 +102,7 @@ func (c *Controller) recordProbes(objects []egress.Object, results map[string]er
 // the standby of a floating IP. The caller holds c.mu.
 func (c *Controller) lacksProbeSource(o egress.Object) bool {
 	return c.committed != nil && !slices.ContainsFunc(o.ProbeTargets, func(target netip.AddrPort) bool {
-		return o.SourceLike(target.Addr(), c.committed.Local).IsValid()
+		return o.SourceInFamilyOf(target.Addr(), c.committed.LocalIPs).IsValid()
 	})
 }
 

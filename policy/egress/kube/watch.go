@@ -111,14 +111,14 @@ func (w *Watch) HasSynced() bool {
 }
 
 // CatchUpAll blocks until List has the current version of every EgressGateway, and onChange has returned for it. If
-// the watch does not deliver that version in time, the error wraps policy.ErrBehind.
+// the watch does not deliver that version in time, the error wraps policy.ErrWatchBehind.
 func (w *Watch) CatchUpAll(ctx context.Context) error {
 	err := w.watch.CatchUp(ctx)
 	if apierrors.IsForbidden(err) && w.HasSynced() {
 		return nil
 	}
 	if errors.Is(err, apiwatch.ErrBehind) {
-		return fmt.Errorf("%w: %w", policy.ErrBehind, err)
+		return fmt.Errorf("%w: %w", policy.ErrWatchBehind, err)
 	}
 	return err
 }

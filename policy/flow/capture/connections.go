@@ -45,24 +45,24 @@ const (
 	burstRecovery = time.Minute
 )
 
-// Connections calls take with batches of conntrack events for new and ended connections, until ctx is canceled or
+// WatchConnections calls take with batches of conntrack events for new and ended connections, until ctx is canceled or
 // reading fails. take must not retain the slice.
 //
 // take's missed argument counts how often events may have been lost since the previous call, not how many were lost.
-// Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when Connections only
+// Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when WatchConnections only
 // samples events to save CPU: it then unsubscribes briefly before each batch, and does not report ended connections.
-func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
-	return readEvents(ctx, samplingPause, take)
+func WatchConnections(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error {
+	return readEvents(ctx, samplingPause, handle)
 }
 
-// AllConnections is like Connections, but reports every new connection at any rate. It only stops reporting ended
-// connections where Connections would sample.
-func AllConnections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
-	return readEvents(ctx, 0, take)
+// WatchAllConnections is like WatchConnections, but reports every new connection at any rate. It only stops reporting ended
+// connections where WatchConnections would sample.
+func WatchAllConnections(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error {
+	return readEvents(ctx, 0, handle)
 }
 
 // readEvents unsubscribes for pause before each batch of a lasting flood.
-func readEvents(ctx context.Context, pause time.Duration, take func(all []flow.Event, missed uint64)) error {
+func readEvents(ctx context.Context, pause time.Duration, handle func(all []flow.ConntrackEvent, missed uint64)) error {
 	s, err := openEventSocket()
 	if err != nil {
 		return fmt.Errorf("receive conntrack events: %w", err)
@@ -70,7 +70,7 @@ func readEvents(ctx context.Context, pause time.Duration, take func(all []flow.E
 	s.pause = pause
 	defer s.close()
 	defer context.AfterFunc(ctx, s.waiter.interrupt)()
-	var all []flow.Event
+	var all []flow.ConntrackEvent
 	burst := rate.NewLimiter(rate.Every(burstRecovery/maxBurst), maxBurst)
 	for next := allGroups; ; next = groupsForNextBatch(next, all, burst) {
 		var missed uint64
@@ -81,7 +81,7 @@ func readEvents(ctx context.Context, pause time.Duration, take func(all []flow.E
 		if err != nil {
 			return fmt.Errorf("receive conntrack events: %w", err)
 		}
-		take(all, missed)
+		handle(all, missed)
 	}
 }
 
@@ -97,10 +97,10 @@ const (
 // groupsForNextBatch returns the multicast groups to subscribe to after the batch all, which was read from the groups
 // in current. A batch with more than samplingThreshold new connections continues sampling, or starts it if the batch
 // exceeds what remains of burst.
-func groupsForNextBatch(current groupMask, all []flow.Event, burst *rate.Limiter) groupMask {
+func groupsForNextBatch(current groupMask, all []flow.ConntrackEvent, burst *rate.Limiter) groupMask {
 	started := 0
 	for _, e := range all {
-		if e.Ending == nil {
+		if e.FinalStats == nil {
 			started++
 		}
 	}
@@ -155,7 +155,7 @@ func (s *eventSocket) close() {
 
 // readBatch subscribes to the groups in next, waits for events and appends them to all. It also returns the number of
 // gaps (overflows and pauses) in the event stream. In sampling mode it first unsubscribes for s.pause.
-func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
+func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.ConntrackEvent) (_ []flow.ConntrackEvent, missed uint64, err error) {
 	if next == samplingGroups && s.pause > 0 {
 		missed++
 		if err = s.subscribe(noGroups); err == nil {
@@ -216,7 +216,7 @@ func (s *eventSocket) subscribe(want groupMask) error {
 }
 
 // readPending appends the events in the socket to all without blocking. It also returns the number of buffer overflows.
-func (s *eventSocket) readPending(all []flow.Event, now time.Time) (_ []flow.Event, missed uint64, err error) {
+func (s *eventSocket) readPending(all []flow.ConntrackEvent, now time.Time) (_ []flow.ConntrackEvent, missed uint64, err error) {
 	read := rawRead
 	for i := range maxEventsPerRead {
 		if i == maxRawReads {
@@ -247,16 +247,16 @@ func (s *eventSocket) readPending(all []flow.Event, now time.Time) (_ []flow.Eve
 }
 
 // parseEvent decodes a conntrack new or destroy message.
-func parseEvent(typ uint16, data []byte) (flow.Event, bool) {
+func parseEvent(typ uint16, data []byte) (flow.ConntrackEvent, bool) {
 	isDestroy := typ == msgConntrackDelete
 	if !isDestroy && typ != msgConntrackNew || len(data) < nfnetlink.HeaderLen {
-		return flow.Event{}, false
+		return flow.ConntrackEvent{}, false
 	}
 	entry := nfnetlink.ParseEntry(data[nfnetlink.HeaderLen:])
-	e := flow.Event{Connection: connectionFromEntry(entry), MidStream: !isDestroy && entry.TCPState == tcpEstablished}
+	e := flow.ConntrackEvent{Connection: connectionFromEntry(entry), MidStream: !isDestroy && entry.TCPState == tcpEstablished}
 	e.Masqueraded = entry.Reply.Destination.Addr() != entry.Original.Source.Addr()
 	if isDestroy {
-		e.Ending = &flow.Ending{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
+		e.FinalStats = &flow.FinalStats{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
 	}
 	return e, entry.Valid()
 }

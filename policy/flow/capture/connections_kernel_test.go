@@ -25,11 +25,11 @@ func TestOnlyLastingFloodOfConnectionsIsSampled(t *testing.T) {
 	var started, ended, gaps atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error)
-	go kithtest.Inside(t, ns, func() {
-		over <- Connections(ctx, func(all []flow.Event, missed uint64) {
+	go kithtest.InNamespace(t, ns, func() {
+		over <- WatchConnections(ctx, func(all []flow.ConntrackEvent, missed uint64) {
 			gaps.Add(int64(missed))
 			for _, e := range all {
-				if e.Ending != nil {
+				if e.FinalStats != nil {
 					ended.Add(1)
 				} else {
 					started.Add(1)
@@ -38,14 +38,14 @@ func TestOnlyLastingFloodOfConnectionsIsSampled(t *testing.T) {
 		})
 	})
 	connects := func(n int) {
-		kithtest.Inside(t, ns, func() {
+		kithtest.InNamespace(t, ns, func() {
 			for range n {
 				sendLoopbackUDP(t)
 			}
 		})
 	}
 	flush := func() {
-		kithtest.Inside(t, ns, func() {
+		kithtest.InNamespace(t, ns, func() {
 			if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
 				t.Fatal(err)
 			}
@@ -92,18 +92,18 @@ func TestAllConnectionsReportsALastingFloodInFull(t *testing.T) {
 	var started, gaps atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error)
-	go kithtest.Inside(t, ns, func() {
-		over <- AllConnections(ctx, func(all []flow.Event, missed uint64) {
+	go kithtest.InNamespace(t, ns, func() {
+		over <- WatchAllConnections(ctx, func(all []flow.ConntrackEvent, missed uint64) {
 			gaps.Add(int64(missed))
 			for _, e := range all {
-				if e.Ending == nil && e.Destination.Addr().As4()[1] == 1 {
+				if e.FinalStats == nil && e.Destination.Addr().As4()[1] == 1 {
 					started.Add(1)
 				}
 			}
 		})
 	})
 	var c *net.UDPConn
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		var err error
 		if c, err = net.ListenUDP("udp4", nil); err != nil {
 			t.Fatal(err)
@@ -133,7 +133,7 @@ func TestAllConnectionsReportsALastingFloodInFull(t *testing.T) {
 func newConntrackNamespace(t testing.TB) netns.NsHandle {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		tracks := exec.Command("nft", "-f", "-")
 		tracks.Stdin = strings.NewReader("table inet t { chain c { type filter hook output priority 0; ct state new accept; }; }")
 		if out, err := tracks.CombinedOutput(); err != nil {

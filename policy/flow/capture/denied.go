@@ -1,8 +1,8 @@
 // Package capture receives denied packets from NFLOG, and connection starts and ends from conntrack, in the network
 // namespace of the calling thread.
 //
-// The nftables rules log denied packets to an NFLOG group, with the direction as the prefix. The output is flow.Sight
-// and flow.Event values, and counts of lost messages.
+// The nftables rules log denied packets to an NFLOG group, with the direction as the prefix. The output is flow.KernelEvent
+// and flow.ConntrackEvent values, and counts of lost messages.
 //
 // Invariants:
 //   - Only a fixed number of header bytes is copied and parsed, so the cost does not depend on what tenants send.
@@ -35,16 +35,16 @@ const (
 	nflogRcvBufBytes = 1 << 20
 )
 
-// Denied calls take with batches of denied packets from an NFLOG group, and with the number of messages lost since the
+// ReadDenied calls take with batches of denied packets from an NFLOG group, and with the number of messages lost since the
 // last call. It runs until ctx is canceled or reading fails.
-func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
-	return readLog(ctx, group, parseDenied, take)
+func ReadDenied(ctx context.Context, group uint16, handle func(all []flow.KernelEvent, lost uint64)) error {
+	return readLog(ctx, group, parseDenied, handle)
 }
 
-// Logged is like Denied for packets with any prefix, which it returns in [flow.Sight.Prefix]. Packets with replyPrefix
+// ReadLogged is like ReadDenied for packets with any prefix, which it returns in [flow.KernelEvent.Prefix]. Packets with replyPrefix
 // are in the reply direction of their connection.
-func Logged(ctx context.Context, group uint16, replyPrefix string, take func(all []flow.Sight, lost uint64)) error {
-	return readLog(ctx, group, func(p nfnetlink.Packet) (flow.Sight, bool) {
+func ReadLogged(ctx context.Context, group uint16, replyPrefix string, handle func(all []flow.KernelEvent, lost uint64)) error {
+	return readLog(ctx, group, func(p nfnetlink.Packet) (flow.KernelEvent, bool) {
 		direction := ruleset.Original
 		if p.Prefix == replyPrefix {
 			direction = ruleset.Reply
@@ -52,10 +52,10 @@ func Logged(ctx context.Context, group uint16, replyPrefix string, take func(all
 		s, ok := parseLogged(p, direction)
 		s.Prefix = p.Prefix
 		return s, ok
-	}, take)
+	}, handle)
 }
 
-func readLog(ctx context.Context, group uint16, parse func(nfnetlink.Packet) (flow.Sight, bool), take func([]flow.Sight, uint64)) error {
+func readLog(ctx context.Context, group uint16, parse func(nfnetlink.Packet) (flow.KernelEvent, bool), handle func([]flow.KernelEvent, uint64)) error {
 	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: nflogRcvBufBytes, CopyBytes: snaplenBytes, Batch: nflogBatchSize, Conntrack: true})
 	if err != nil {
 		return fmt.Errorf("receive denied packets: %w", err)
@@ -72,7 +72,7 @@ func readLog(ctx context.Context, group uint16, parse func(nfnetlink.Packet) (fl
 		case err != nil:
 			return fmt.Errorf("receive denied packets: %w", err)
 		}
-		var all []flow.Sight
+		var all []flow.KernelEvent
 		var lost uint64
 		for _, p := range packets {
 			lost += count.advance(p.Sequence)
@@ -81,7 +81,7 @@ func readLog(ctx context.Context, group uint16, parse func(nfnetlink.Packet) (fl
 				all = append(all, s)
 			}
 		}
-		take(all, lost)
+		handle(all, lost)
 	}
 }
 

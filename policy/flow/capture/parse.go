@@ -15,22 +15,22 @@ import (
 
 // parseDenied returns the connection and direction of a packet that was logged as denied. It returns false if the log
 // prefix is unknown, or if the connection cannot be determined.
-func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
-	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
+func parseDenied(p nfnetlink.Packet) (flow.KernelEvent, bool) {
+	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyLogSuffix)
 	direction := ruleset.Original
 	if reply {
 		direction = ruleset.Reply
 	}
 	s, ok := parseLogged(p, direction)
-	if s.End = flow.End(end); end == ruleset.NoGatewayNote {
-		s.End, s.NoGateway = flow.Egress, true
+	if s.Direction = flow.Direction(end); end == ruleset.NoGatewayLogPrefix {
+		s.Direction, s.NoGateway = flow.Egress, true
 	}
 	s.IsUntrackedToNode = s.FromHeaders && p.Prefix == string(flow.Egress) && p.OutInterface == 0
-	return s, ok && (s.End == flow.Egress || s.End == flow.Ingress)
+	return s, ok && (s.Direction == flow.Egress || s.Direction == flow.Ingress)
 }
 
 // parseLogged returns the connection of a logged packet, or false if it cannot be determined.
-func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.Sight, bool) {
+func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.KernelEvent, bool) {
 	fromHeaders := !p.Entry.Valid()
 	if fromHeaders {
 		// The message has no conntrack entry, so use the packet's headers. The policy rules run after DNAT and before
@@ -41,7 +41,7 @@ func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.Sight,
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	s := flow.Sight{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload), Closing: isClosing(p)}
+	s := flow.KernelEvent{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload), Closing: isClosing(p)}
 	return s, p.Entry.Valid()
 }
 
@@ -104,10 +104,10 @@ func isICMPError(protocol, typ uint8) bool {
 // parseIPHeader returns a packet's tuple and the bytes after its IP header. The ports are zero for non-first fragments
 // and for packets with IPv6 extension headers.
 func parseIPHeader(b []byte) (e nfnetlink.Tuple, rest []byte) {
-	const short4, ipv6HeaderLen = 20, 40
+	const ipv4HeaderLen, ipv6HeaderLen = 20, 40
 	var from, to netip.Addr
 	switch {
-	case len(b) >= short4 && b[0]>>4 == 4:
+	case len(b) >= ipv4HeaderLen && b[0]>>4 == 4:
 		e.Protocol = b[9]
 		from, _ = netip.AddrFromSlice(b[12:16])
 		to, _ = netip.AddrFromSlice(b[16:20])

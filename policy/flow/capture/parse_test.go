@@ -22,7 +22,9 @@ const (
 	attrCounterPackets, attrCounterBytes                                           = 1, 2
 )
 
-func parseNFLOGMessage(b []byte) (flow.Sight, bool) { return parseDenied(nfnetlink.ParsePacket(b)) }
+func parseNFLOGMessage(b []byte) (flow.KernelEvent, bool) {
+	return parseDenied(nfnetlink.ParsePacket(b))
+}
 
 func marshalAttrs(all ...netlink.Attribute) []byte {
 	b, err := netlink.MarshalAttributes(all)
@@ -71,22 +73,22 @@ func TestDeniedPacketIsAttributedToClientAndServer(t *testing.T) {
 	reply := netlink.Attribute{Type: attrPrefix, Data: []byte("ingress reply\x00")}
 	for name, tt := range map[string]struct {
 		message []byte
-		want    flow.Sight
+		want    flow.KernelEvent
 	}{
-		"without a conntrack entry": {nflogMessage(), flow.Sight{
-			End: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
+		"without a conntrack entry": {nflogMessage(), flow.KernelEvent{
+			Direction: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
-		"a reply, without a conntrack entry": {nflogMessage(reply), flow.Sight{
-			End: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
+		"a reply, without a conntrack entry": {nflogMessage(reply), flow.KernelEvent{
+			Direction: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
 		}},
-		"a router's ICMP error, without a conntrack entry": {nflogMessage(reply, netlink.Attribute{Type: attrPayload, Data: icmpUnreachable4()}), flow.Sight{
-			End: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
+		"a router's ICMP error, without a conntrack entry": {nflogMessage(reply, netlink.Attribute{Type: attrPayload, Data: icmpUnreachable4()}), flow.KernelEvent{
+			Direction: flow.Ingress, FromHeaders: true, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
 		"a reply, through a Service": {
 			nflogMessage(reply, netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(
 				tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 			)}),
-			flow.Sight{End: flow.Ingress, Connection: flow.Connection{
+			flow.KernelEvent{Direction: flow.Ingress, Connection: flow.Connection{
 				Protocol: 6, Source: port("10.0.0.9:4000"), Destination: port("10.0.0.5:6443"), Service: port("10.96.0.1:443"),
 			}},
 		},
@@ -94,7 +96,7 @@ func TestDeniedPacketIsAttributedToClientAndServer(t *testing.T) {
 			nflogMessage(reply, netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(
 				tupleAttr(attrTupleOrig, "[fd00::1]:4000", "[fd00::2]:443"), tupleAttr(attrTupleReply, "[fd00::2]:443", "[fd00::1]:4000"),
 			)}),
-			flow.Sight{End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("[fd00::1]:4000"), Destination: port("[fd00::2]:443")}},
+			flow.KernelEvent{Direction: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("[fd00::1]:4000"), Destination: port("[fd00::2]:443")}},
 		},
 	} {
 		if got, ok := parseNFLOGMessage(tt.message); !ok || got != tt.want || nfnetlink.ParsePacket(tt.message).Sequence != 256 {
@@ -122,12 +124,12 @@ func TestConntrackNewAndDestroyEventsAreDecoded(t *testing.T) {
 		Protocol: 6, Source: netip.MustParseAddrPort("10.0.0.9:4000"), Destination: netip.MustParseAddrPort("10.0.0.5:6443"),
 		Service: netip.MustParseAddrPort("10.96.0.1:443"),
 	}
-	if e, ok := parseEvent(msgConntrackNew, data); !ok || e.Connection != want || e.Ending != nil {
+	if e, ok := parseEvent(msgConntrackNew, data); !ok || e.Connection != want || e.FinalStats != nil {
 		t.Errorf("start event: got %t, %+v, want %+v without an ending", ok, e, want)
 	}
 	e, ok := parseEvent(msgConntrackDelete, data)
-	if !ok || e.Connection != want || e.Ending == nil || *e.Ending != (flow.Ending{Answered: true, Packets: 8, Bytes: 512 + 10}) {
-		t.Errorf("end event: got %t, %+v, %+v, want answered, 8 packets and 522 bytes", ok, e, e.Ending)
+	if !ok || e.Connection != want || e.FinalStats == nil || *e.FinalStats != (flow.FinalStats{Answered: true, Packets: 8, Bytes: 512 + 10}) {
+		t.Errorf("end event: got %t, %+v, %+v, want answered, 8 packets and 522 bytes", ok, e, e.FinalStats)
 	}
 	if _, ok := parseEvent(msgConntrackDelete+1, data); ok {
 		t.Error("accepted a message of another type")
@@ -161,7 +163,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(nflogMessage())
 	f.Add(nflogMessage(netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, ok := parseNFLOGMessage(b); ok && !(r.Source.IsValid() && r.Destination.IsValid() && (r.End == flow.Egress || r.End == flow.Ingress)) {
+		if r, ok := parseNFLOGMessage(b); ok && !(r.Source.IsValid() && r.Destination.IsValid() && (r.Direction == flow.Egress || r.Direction == flow.Ingress)) {
 			t.Errorf("accepted an invalid message: %+v", r)
 		}
 	})

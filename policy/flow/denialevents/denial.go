@@ -36,7 +36,7 @@ type denial struct {
 func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
 	// r.Why is nil if the policies changed, or the pod was deleted, before the record was made.
 	// Of the stray records, only a Service without endpoints needs action, and no other message tells the client's users.
-	if r.Lost > 0 || r.Verdict != flow.Denied || r.Why == nil || r.Stray != "" && r.Stray != flow.StrayNoEndpoint || isTest(r) {
+	if r.Lost > 0 || r.Verdict != flow.Denied || r.Decision == nil || r.Stray != "" && r.Stray != flow.StrayNoEndpoint || isTest(r) {
 		return nil
 	}
 	port := r.Protocol
@@ -46,12 +46,12 @@ func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
 	if r.IsIPv6() && r.Protocol != "ICMPv6" {
 		port += " over IPv6"
 	}
-	add := func(self flow.Party, peer, message string) {
+	add := func(self flow.Endpoint, peer, message string) {
 		if pod, isLocal := findPod(local, self); isLocal {
 			all = append(all, denial{r.Time, pod, cmp.Or(self.Workload, pod.Name), r.Source.Namespace, peer, port, printable(message)})
 		}
 	}
-	if r.Source.Who == nil {
+	if r.Source.Owner == nil {
 		return nil // an external client
 	}
 	if r.Source.Pod != "" {
@@ -59,27 +59,27 @@ func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
 		if r.ServiceName != "" {
 			via = " via Service " + r.ServiceName
 		}
-		add(r.Source, "to "+peerKey(r.Destination), fmt.Sprintf("Connection to %s on %s%s was denied at %s: %s.", to, port, via, r.End, clientReason(r)))
+		add(r.Source, "to "+peerKey(r.Destination), fmt.Sprintf("Connection to %s on %s%s was denied at %s: %s.", to, port, via, r.Direction, clientReason(r)))
 	}
-	if r.End == flow.Ingress && !r.Heard {
-		add(r.Destination, "from "+peerKey(r.Source), fmt.Sprintf("Connection from %s on %s was denied at ingress: %s.", describePeer(r.Source), port, reason(r.Why)))
+	if r.Direction == flow.Ingress && !r.FromNotice {
+		add(r.Destination, "from "+peerKey(r.Source), fmt.Sprintf("Connection from %s on %s was denied at ingress: %s.", describePeer(r.Source), port, reason(r.Decision)))
 	}
 	return all
 }
 
 // isTest reports whether either end is a test pod of one of Kith's commands.
 func isTest(r flow.Record) bool {
-	isTestPod := func(w *flow.Who) bool {
+	isTestPod := func(w *flow.Owner) bool {
 		return w != nil && (testNamespace.MatchString(w.Namespace) || w.Labels[testPodLabel] != "")
 	}
-	return isTestPod(r.Source.Who) || isTestPod(r.Destination.Who)
+	return isTestPod(r.Source.Owner) || isTestPod(r.Destination.Owner)
 }
 
 // findPod returns the local pod that p refers to. The result has the UID that the kubelet uses, because `kubectl
 // describe` finds Events by that UID. For a static pod, it differs from the API object's UID.
-func findPod(local []cni.Attachment, p flow.Party) (cni.Pod, bool) {
+func findPod(local []cni.Attachment, p flow.Endpoint) (cni.Pod, bool) {
 	i := slices.IndexFunc(local, func(a cni.Attachment) bool {
-		return p.Who != nil && a.Pod.Name == p.Pod && a.Pod.Namespace == p.Namespace && slices.Contains(a.Addresses, p.Address)
+		return p.Owner != nil && a.Pod.Name == p.Pod && a.Pod.Namespace == p.Namespace && slices.Contains(a.Addresses, p.Address)
 	})
 	if i < 0 {
 		return cni.Pod{}, false
@@ -87,11 +87,11 @@ func findPod(local []cni.Attachment, p flow.Party) (cni.Pod, bool) {
 	return local[i].Pod, true
 }
 
-func describePeer(p flow.Party) string {
+func describePeer(p flow.Endpoint) string {
 	switch {
-	case p.Who == nil && p.Domain != "":
+	case p.Owner == nil && p.Domain != "":
 		return fmt.Sprintf("%s (%s)", p.Domain, p.Address)
-	case p.Who == nil || p.Pod == "":
+	case p.Owner == nil || p.Pod == "":
 		return p.String()
 	}
 	kind, name, _ := strings.Cut(cmp.Or(p.Workload, "Pod/"+p.Pod), "/")
@@ -99,11 +99,11 @@ func describePeer(p flow.Party) string {
 }
 
 // peerKey is like describePeer, but the same for all nodes and for all IPs of a domain.
-func peerKey(p flow.Party) string {
+func peerKey(p flow.Endpoint) string {
 	switch {
-	case p.Who == nil && p.Domain != "":
+	case p.Owner == nil && p.Domain != "":
 		return p.Domain
-	case p.Who != nil && p.Pod == "":
+	case p.Owner != nil && p.Pod == "":
 		return "a node"
 	}
 	return describePeer(p)
@@ -116,15 +116,15 @@ func clientReason(r flow.Record) string {
 		return "policies match a Service's pods, but it was not forwarded to one; check that the Service has a ready endpoint"
 	}
 	if r.Destination.DomainExpired {
-		return reason(r.Why) + ", and domain rules do not apply because the pod's DNS answer has expired"
+		return reason(r.Decision) + ", and domain rules do not apply because the pod's DNS answer has expired"
 	}
-	if r.End == flow.Egress || r.Destination.Who != nil && r.Destination.Namespace == r.Source.Namespace {
-		return reason(r.Why)
+	if r.Direction == flow.Egress || r.Destination.Owner != nil && r.Destination.Namespace == r.Source.Namespace {
+		return reason(r.Decision)
 	}
 	return "the destination's policies do not allow it"
 }
 
-func reason(w *flow.Why) string {
+func reason(w *flow.Decision) string {
 	switch {
 	case w.Policy != "" && w.Rule != nil:
 		return fmt.Sprintf("rule %d of ClusterNetworkPolicy %s denies it", *w.Rule, w.Policy)

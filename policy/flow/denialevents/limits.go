@@ -18,10 +18,10 @@ const (
 	// as in an address scan, and applies to each client namespace separately.
 	maxPerPeer = 5
 	maxPerPod  = 15
-	// ownNames and foreignNames are the number of Event names that a client namespace may use in its own namespace,
+	// eventNamesInOwnNamespace and eventNamesInOtherNamespace are the number of Event names that a client namespace may use in its own namespace,
 	// and in each other one.
-	ownNames     = 60
-	foreignNames = 20
+	eventNamesInOwnNamespace   = 60
+	eventNamesInOtherNamespace = 20
 	// namesPerDenial is the number of Event names that one denial tries. About that many pods of a workload therefore
 	// get the Event. A denial gets no Event if other nodes have taken all the names that it tries.
 	namesPerDenial = 3
@@ -31,11 +31,11 @@ const limitNotice = " Similar denials are not reported for up to 10 minutes."
 
 // limitKey identifies a counter. Fields that a limit does not depend on are zero.
 type limitKey struct {
-	pod             cni.Pod
-	clientNamespace string
-	isForeign       bool
-	peer, port      string
-	eventName       string // namespace/name
+	pod              cni.Pod
+	clientNamespace  string
+	isCrossNamespace bool
+	peer, port       string
+	eventName        string // namespace/name
 }
 
 type counter struct {
@@ -61,14 +61,14 @@ func (c counters) expire(now time.Time) {
 	maps.DeleteFunc(c, func(_ limitKey, v counter) bool { return !now.Before(v.expires) })
 }
 
-// isForeign reports whether the client is outside the namespace that gets the Event.
-func (d denial) isForeign() bool { return d.clientNamespace != d.pod.Namespace }
+// isCrossNamespace reports whether the client is outside the namespace that gets the Event.
+func (d denial) isCrossNamespace() bool { return d.clientNamespace != d.pod.Namespace }
 
 func (d denial) repeatKey() limitKey { return limitKey{pod: d.pod, peer: d.peer, port: d.port} }
 func (d denial) peerKey() limitKey   { return limitKey{pod: d.pod, peer: d.peer} }
 func (d denial) podKey() limitKey    { return limitKey{pod: d.pod, clientNamespace: d.clientNamespace} }
 func (d denial) requestKey() limitKey {
-	return limitKey{clientNamespace: d.clientNamespace, isForeign: d.isForeign()}
+	return limitKey{clientNamespace: d.clientNamespace, isCrossNamespace: d.isCrossNamespace()}
 }
 func (d denial) nameKey(name string) limitKey {
 	return limitKey{eventName: d.pod.Namespace + "/" + name}
@@ -78,7 +78,7 @@ func (d denial) nameKey(name string) limitKey {
 // grows, because every node may see the same scan.
 func (d denial) maxRequests(nodes int) int {
 	n := min(max(1000/max(nodes, 1), namesPerDenial), 30)
-	if d.isForeign() {
+	if d.isCrossNamespace() {
 		return n
 	}
 	return 2 * n
@@ -90,9 +90,9 @@ func (d denial) id() string { return d.workload + "\n" + d.peer + "\n" + d.port 
 // eventNames returns the names that the client namespace of d may use, in the order in which d tries them. All nodes
 // compute the same order for one id within one window of the wall clock.
 func (d denial) eventNames() (names []string) {
-	total := ownNames
-	if d.isForeign() {
-		total = foreignNames
+	total := eventNamesInOwnNamespace
+	if d.isCrossNamespace() {
+		total = eventNamesInOtherNamespace
 	}
 	prefix := sha256.Sum256(fmt.Append(nil, d.at.Truncate(window).Unix(), "\n", d.clientNamespace))
 	seed := sha256.Sum256(append(prefix[:], d.id()...))

@@ -55,7 +55,7 @@ type Options struct {
 	Client kubernetes.Interface
 	Node   string
 	// Follow passes the node's selected records to take, until ctx is canceled.
-	Follow      func(ctx context.Context, s flow.Subscription, take func([]flow.Record)) error
+	Follow      func(ctx context.Context, s flow.Subscription, handle func([]flow.Record)) error
 	Attachments func() []cni.Attachment
 	NodeCount   func() int
 	// IsProbe reports whether a connection from client belongs to `kith why --probe`, whose denials get no Event.
@@ -73,7 +73,7 @@ type Writer struct {
 	mu          sync.Mutex
 	counters    counters
 	pending     map[string][]denial // by client namespace
-	turns       []string            // the keys of pending, in the order in which they are served
+	roundRobin  []string            // the keys of pending, in the order in which they are served
 	counts      Counts
 	lastWarning time.Time
 }
@@ -132,7 +132,7 @@ func (w *Writer) admitLocked(d denial, nodes int, now time.Time) {
 		d.message += limitNotice
 	}
 	if len(w.pending[d.clientNamespace]) == 0 {
-		w.turns = append(w.turns, d.clientNamespace)
+		w.roundRobin = append(w.roundRobin, d.clientNamespace)
 	}
 	w.pending[d.clientNamespace] = append(w.pending[d.clientNamespace], d)
 	w.queued.Notify()
@@ -142,15 +142,15 @@ func (w *Writer) admitLocked(d denial, nodes int, now time.Time) {
 func (w *Writer) next() (denial, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.turns) == 0 {
+	if len(w.roundRobin) == 0 {
 		return denial{}, false
 	}
-	namespace := w.turns[0]
+	namespace := w.roundRobin[0]
 	d, rest := w.pending[namespace][0], w.pending[namespace][1:]
-	w.turns = slices.Delete(w.turns, 0, 1)
+	w.roundRobin = slices.Delete(w.roundRobin, 0, 1)
 	delete(w.pending, namespace)
 	if len(rest) > 0 {
-		w.pending[namespace], w.turns = rest, append(w.turns, namespace)
+		w.pending[namespace], w.roundRobin = rest, append(w.roundRobin, namespace)
 	}
 	return d, true
 }

@@ -72,7 +72,7 @@ func (s *eventStore) lines(text string) (all []string) {
 }
 
 // startNode runs the Writer of one of the given number of nodes.
-func (s *eventStore) startNode(t *testing.T, nodes int, pods ...flow.Party) *Writer {
+func (s *eventStore) startNode(t *testing.T, nodes int, pods ...flow.Endpoint) *Writer {
 	var local []cni.Attachment
 	for _, p := range pods {
 		local = append(local, cni.Attachment{Pod: cni.Pod{Namespace: p.Namespace, Name: p.Pod, UID: "uid-" + p.Pod}, Addresses: []netip.Addr{p.Address}})
@@ -87,25 +87,25 @@ func (s *eventStore) startNode(t *testing.T, nodes int, pods ...flow.Party) *Wri
 	return w
 }
 
-func replica(namespace, deployment string, index int) flow.Party {
-	return flow.Party{
+func replica(namespace, deployment string, index int) flow.Endpoint {
+	return flow.Endpoint{
 		Address: netip.MustParseAddr("10.244.0.1"), Port: 40000,
-		Who: &flow.Who{Namespace: namespace, Pod: fmt.Sprint(deployment, "-", index), Workload: "Deployment/" + deployment},
+		Owner: &flow.Owner{Namespace: namespace, Pod: fmt.Sprint(deployment, "-", index), Workload: "Deployment/" + deployment},
 	}
 }
 
-func deniedAt(end flow.End, from, to flow.Party, port int) flow.Record {
+func deniedAt(end flow.Direction, from, to flow.Endpoint, port int) flow.Record {
 	to.Port = uint16(port)
-	subject := map[flow.End]flow.Party{flow.Egress: from, flow.Ingress: to}[end]
+	subject := map[flow.Direction]flow.Endpoint{flow.Egress: from, flow.Ingress: to}[end]
 	return flow.Record{
-		Time: time.Now(), End: end, Verdict: flow.Denied, Protocol: "TCP", Source: from, Destination: to,
-		Why: &flow.Why{IsolatedBy: []string{subject.Namespace + "/closed"}},
+		Time: time.Now(), Direction: end, Verdict: flow.Denied, Protocol: "TCP", Source: from, Destination: to,
+		Decision: &flow.Decision{IsolatedBy: []string{subject.Namespace + "/closed"}},
 	}
 }
 
 func TestDenialCreatesEventOnEachLocalPod(t *testing.T) {
 	web, api, db, remote := replica("shop", "web", 0), replica("shop", "api", 0), replica("data", "db", 0), replica("far", "db", 1)
-	external, node := flow.Party{Address: netip.MustParseAddr("192.0.2.1")}, flow.Party{Who: &flow.Who{Node: "two"}}
+	external, node := flow.Endpoint{Address: netip.MustParseAddr("192.0.2.1")}, flow.Endpoint{Owner: &flow.Owner{Node: "two"}}
 	tester, installer := replica("kith-test-ab12c", "client", 0), replica("kith-system", "echo", 0)
 	installer.Labels = map[string]string{testPodLabel: "echo"}
 	tests := []struct {
@@ -124,7 +124,7 @@ func TestDenialCreatesEventOnEachLocalPod(t *testing.T) {
 			"uid-web-0: Connection to a.example (192.0.2.1) on 443/TCP was denied at egress: no rule of NetworkPolicy shop/closed allows it, " +
 				"and domain rules do not apply because the pod's DNS answer has expired."}},
 		{"cluster policy and domain", deniedAt(flow.Egress, web, external, 443), func(r *flow.Record) {
-			r.Why, r.Destination.Domain = &flow.Why{Policy: "no-outside", Rule: new(2)}, "a\n.example"
+			r.Decision, r.Destination.Domain = &flow.Decision{Policy: "no-outside", Rule: new(2)}, "a\n.example"
 		}, []string{"uid-web-0: Connection to a?.example (192.0.2.1) on 443/TCP was denied at egress: rule 2 of ClusterNetworkPolicy no-outside denies it."}},
 		{"ingress within a namespace", deniedAt(flow.Ingress, web, api, 80), nil, []string{
 			"uid-web-0: Connection to Deployment shop/api on 80/TCP was denied at ingress: no rule of NetworkPolicy shop/closed allows it.",
@@ -132,7 +132,7 @@ func TestDenialCreatesEventOnEachLocalPod(t *testing.T) {
 		{"ingress across namespaces", deniedAt(flow.Ingress, web, db, 80), nil, []string{
 			"uid-web-0: Connection to Deployment data/db on 80/TCP was denied at ingress: the destination's policies do not allow it.",
 			"uid-db-0: Connection from Deployment shop/web on 80/TCP was denied at ingress: no rule of NetworkPolicy data/closed allows it."}},
-		{"reported by another node", deniedAt(flow.Ingress, web, remote, 80), func(r *flow.Record) { r.Heard = true }, []string{
+		{"reported by another node", deniedAt(flow.Ingress, web, remote, 80), func(r *flow.Record) { r.FromNotice = true }, []string{
 			"uid-web-0: Connection to Deployment far/db on 80/TCP was denied at ingress: the destination's policies do not allow it."}},
 		{"ping from a node", deniedAt(flow.Ingress, node, db, 0), func(r *flow.Record) { r.Protocol = "ICMP" }, []string{
 			"uid-db-0: Connection from node two on ICMP was denied at ingress: no rule of NetworkPolicy data/closed allows it."}},
@@ -144,7 +144,7 @@ func TestDenialCreatesEventOnEachLocalPod(t *testing.T) {
 			"uid-web-0: Connection to Deployment data/db on 80/TCP was denied at egress: no rule of NetworkPolicy shop/closed allows it."}},
 		{"masqueraded to a high port", deniedAt(flow.Ingress, node, db, 80), func(r *flow.Record) { r.Source.Port = 65535 }, []string{
 			"uid-db-0: Connection from node two on 80/TCP was denied at ingress: no rule of NetworkPolicy data/closed allows it."}},
-		{"allowed by now", deniedAt(flow.Egress, web, db, 80), func(r *flow.Record) { r.Why, r.Specified = nil, flow.Allowed }, nil},
+		{"allowed by now", deniedAt(flow.Egress, web, db, 80), func(r *flow.Record) { r.Decision, r.PolicyVerdict = nil, flow.Allowed }, nil},
 		{"earlier pod of that name", deniedAt(flow.Egress, web, db, 80), func(r *flow.Record) { r.Source.Address = external.Address }, nil},
 		{"loss record", flow.Record{Verdict: flow.Denied, Lost: 1}, nil, nil},
 	}
@@ -228,7 +228,7 @@ func TestLimitsHoldAcrossNodes(t *testing.T) {
 		web, db := replica("shop", "web", nodes-1), replica("data", "db", nodes-1)
 		last.enqueue([]flow.Record{deniedAt(flow.Ingress, web, db, 5432)})
 		time.Sleep(time.Minute)
-		for text, want := range map[string]int{"den/scanner": foreignNames, "denied at egress": namesPerDenial, "5432/TCP was": 2} {
+		for text, want := range map[string]int{"den/scanner": eventNamesInOtherNamespace, "denied at egress": namesPerDenial, "5432/TCP was": 2} {
 			if got := s.lines(text); len(got) != want {
 				t.Errorf("got %d Events with %q, want %d", len(got), text, want)
 			}

@@ -98,10 +98,10 @@ func (e *Exporter) Run(ctx context.Context) error {
 	}
 	sendCtx, stopSending := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSending()
-	followed := make(chan struct{})
+	recordsEnded := make(chan struct{})
 	var sender sync.WaitGroup
 	sender.Go(func() {
-		if err := e.serve(sendCtx, followed); err != nil && sendCtx.Err() == nil {
+		if err := e.serve(sendCtx, recordsEnded); err != nil && sendCtx.Err() == nil {
 			e.Log.Warn("cannot export flow records", "error", err)
 			e.mu.Lock()
 			defer e.mu.Unlock()
@@ -112,14 +112,14 @@ func (e *Exporter) Run(ctx context.Context) error {
 		e.Log.Warn("cannot export flow records", "error", err)
 		<-ctx.Done()
 	}
-	close(followed)
+	close(recordsEnded)
 	defer time.AfterFunc(drainTimeout, stopSending).Stop()
 	sender.Wait()
 	return nil
 }
 
 // serve sends queued records until followed is closed and the queue is empty, or until ctx is canceled.
-func (e *Exporter) serve(ctx context.Context, followed <-chan struct{}) error {
+func (e *Exporter) serve(ctx context.Context, recordsEnded <-chan struct{}) error {
 	_ = os.Remove(e.Socket) // left by the previous agent, if it crashed
 	listener, err := net.Listen("unix", e.Socket)
 	if err != nil {
@@ -131,7 +131,7 @@ func (e *Exporter) serve(ctx context.Context, followed <-chan struct{}) error {
 	for isLast := false; !isLast; {
 		select {
 		case <-queued:
-		case <-followed:
+		case <-recordsEnded:
 			isLast = true
 		}
 		for records := e.queue.take(); len(records) > 0; {

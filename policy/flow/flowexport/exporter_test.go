@@ -81,7 +81,7 @@ func (l *containerLog) Write(text []byte) (int, error) {
 			return 0, err
 		}
 		if r.Lost > 0 {
-			l.lost[r.Cause] += r.Lost
+			l.lost[r.LossCause] += r.Lost
 		} else {
 			l.serials = append(l.serials, r.Count)
 		}
@@ -108,7 +108,7 @@ func TestRecordsAreExportedOnceAcrossAgentRestart(t *testing.T) {
 	t.Parallel()
 	socket := socketPath(t)
 	first := startExporter(t, socket, denials(2, 1)...)
-	first.queue.add(append(denials(1, 1), flow.Record{Verdict: flow.Denied, Heard: true, Count: 99}))
+	first.queue.add(append(denials(1, 1), flow.Record{Verdict: flow.Denied, FromNotice: true, Count: 99}))
 	log := startPrinter(t, socket)
 	log.await(t, "the first record is written", func() bool { return len(log.serials) == 1 })
 	first.stop()
@@ -124,7 +124,7 @@ func TestFullQueueIsCountedAtOnceAndMarkedLater(t *testing.T) {
 	e := startExporter(t, socket)
 	kithtest.Eventually(t, "the exporter waits for a reader", e.isWaiting)
 	e.queue.add(denials(1, maxQueued+10))
-	e.queue.add([]flow.Record{{Verdict: flow.Denied, Lost: 5, Cause: "overload"}, {Verdict: flow.Allowed, Count: 9999}})
+	e.queue.add([]flow.Record{{Verdict: flow.Denied, Lost: 5, LossCause: "overload"}, {Verdict: flow.Allowed, Count: 9999}})
 	if exported, lost := e.Counts(); exported != 0 || lost != 15 {
 		t.Errorf("without a reader: got %d exported and %d lost, want 0 and 15", exported, lost)
 	}

@@ -50,7 +50,7 @@ func newQueue(node string) *queue {
 func (q *queue) markStart(v flow.Verdict) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.records = append(q.records, flow.Record{Time: time.Now(), Node: q.node, Verdict: v, Lost: 1, Cause: causeStart})
+	q.records = append(q.records, flow.Record{Time: time.Now(), Node: q.node, Verdict: v, Lost: 1, LossCause: causeStart})
 	q.changed.Notify()
 }
 
@@ -61,21 +61,21 @@ func (q *queue) add(records []flow.Record) {
 	for _, r := range records {
 		q.lost += r.Lost
 		switch class := (queueClass{r.Verdict, r.Firewall != ""}); {
-		case r.Heard:
+		case r.FromNotice:
 		case q.countByClass[class] < maxQueued:
 			q.countByClass[class]++
 			q.records = append(q.records, r)
 		default:
-			q.loseLocked(r, causeSlowCollector)
+			q.addLossLocked(r, causeSlowCollector)
 		}
 	}
 	q.changed.Notify()
 }
 
-// loseLocked notes that r will not be exported. If r is a loss record, its own count and cause are reported later.
-func (q *queue) loseLocked(r flow.Record, cause string) {
+// addLossLocked notes that r will not be exported. If r is a loss record, its own count and cause are reported later.
+func (q *queue) addLossLocked(r flow.Record, cause string) {
 	if r.Lost > 0 {
-		q.unreported[lossKey{r.Verdict, r.Cause}] += r.Lost
+		q.unreported[lossKey{r.Verdict, r.LossCause}] += r.Lost
 		return
 	}
 	q.unreported[lossKey{r.Verdict, cause}]++
@@ -88,7 +88,7 @@ func (q *queue) take() []flow.Record {
 	defer q.mu.Unlock()
 	records := q.records
 	for key, n := range q.unreported {
-		records = append(records, flow.Record{Time: time.Now(), Node: q.node, Verdict: key.verdict, Lost: n, Cause: key.cause})
+		records = append(records, flow.Record{Time: time.Now(), Node: q.node, Verdict: key.verdict, Lost: n, LossCause: key.cause})
 	}
 	q.records = nil
 	clear(q.countByClass)
@@ -112,7 +112,7 @@ func (q *queue) abandon(batch []flow.Record) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, r := range batch {
-		q.loseLocked(r, causeUnacknowledged)
+		q.addLossLocked(r, causeUnacknowledged)
 	}
 	q.changed.Notify()
 }

@@ -17,14 +17,14 @@ import (
 type backlog struct {
 	verdict        flow.Verdict
 	maxPending     int
-	namespaceOf    func(flow.Sight) string  // returns the namespace of an event's local pod, or ""
-	limiters       map[string]*rate.Limiter // by namespace; only for allowed connections
-	pending        []flow.Sight             // queued events, without duplicates
-	occurrences    map[flow.Sight]uint64    // number of occurrences of each pending event, by batchKey
-	countBySource  map[netip.Addr]int       // length of pending, by source IP
+	namespaceOf    func(flow.KernelEvent) string // returns the namespace of an event's local pod, or ""
+	limiters       map[string]*rate.Limiter      // by namespace; only for allowed connections
+	pending        []flow.KernelEvent            // queued events, without duplicates
+	occurrences    map[flow.KernelEvent]uint64   // number of occurrences of each pending event, by batchKey
+	countBySource  map[netip.Addr]int            // length of pending, by source IP
 	connectionEnds []connectionEnd
 	lostByCause    map[loss]uint64    // number of lost records
-	lastLossReport map[loss]time.Time // has the losses that were recorded within the last flow.Window
+	lastLossReport map[loss]time.Time // has the losses that were recorded within the last flow.MergeWindow
 	ring           *flow.Ring
 }
 
@@ -34,25 +34,25 @@ type loss struct{ cause, namespace string }
 // connectionEnd is a conntrack destroy event, with the direction (ingress or egress) of the flow record that should get
 // the connection's final statistics.
 type connectionEnd struct {
-	direction flow.End
-	flow.Event
+	direction flow.Direction
+	flow.ConntrackEvent
 }
 
 func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
 	return &backlog{
-		verdict: v, maxPending: maxPending, limiters: map[string]*rate.Limiter{}, occurrences: map[flow.Sight]uint64{}, countBySource: map[netip.Addr]int{},
+		verdict: v, maxPending: maxPending, limiters: map[string]*rate.Limiter{}, occurrences: map[flow.KernelEvent]uint64{}, countBySource: map[netip.Addr]int{},
 		lostByCause: map[loss]uint64{}, lastLossReport: map[loss]time.Time{}, ring: flow.NewRing(memory),
 	}
 }
 
 // dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
-func dedupKey(s flow.Sight) flow.Sight {
+func dedupKey(s flow.KernelEvent) flow.KernelEvent {
 	s.At, s.Source = time.Time{}, netip.AddrPortFrom(s.Source.Addr(), 0)
 	return s
 }
 
 // batchKey is like dedupKey, but keeps a possible lookup apart, so that a late notice removes no query of the pod itself.
-func batchKey(s flow.Sight) flow.Sight {
+func batchKey(s flow.KernelEvent) flow.KernelEvent {
 	key := dedupKey(s)
 	if mayHaveNotice(s) && s.Destination.Port() == dnsPort {
 		key.Source = s.Source
@@ -60,7 +60,7 @@ func batchKey(s flow.Sight) flow.Sight {
 	return key
 }
 
-func (b *backlog) add(s flow.Sight) {
+func (b *backlog) add(s flow.KernelEvent) {
 	k := batchKey(s)
 	switch _, isPending := b.occurrences[k]; {
 	case isPending:
@@ -75,7 +75,7 @@ func (b *backlog) add(s flow.Sight) {
 }
 
 // withinNamespaceLimit counts an allowed connection against its namespace's limit. The kernel limits denials.
-func (b *backlog) withinNamespaceLimit(s flow.Sight) bool {
+func (b *backlog) withinNamespaceLimit(s flow.KernelEvent) bool {
 	if b.verdict != flow.Allowed {
 		return true
 	}
@@ -112,7 +112,7 @@ func (b *backlog) makeRoomFor(source netip.Addr) bool {
 
 // addConnectionEnd queues a conntrack destroy event for the next batch, by which time the connection's record exists.
 // If the queue is full, the event is dropped and the record never gets its final statistics.
-func (b *backlog) addConnectionEnd(at flow.End, e flow.Event) {
+func (b *backlog) addConnectionEnd(at flow.Direction, e flow.ConntrackEvent) {
 	if len(b.connectionEnds) < maxPendingConnectionEnds {
 		b.connectionEnds = append(b.connectionEnds, connectionEnd{at, e})
 	}
@@ -120,8 +120,8 @@ func (b *backlog) addConnectionEnd(at flow.End, e flow.Event) {
 
 // eventBatch holds the events that are taken from a backlog and converted to flow records together.
 type eventBatch struct {
-	events         []flow.Sight
-	occurrences    map[flow.Sight]uint64
+	events         []flow.KernelEvent
+	occurrences    map[flow.KernelEvent]uint64
 	connectionEnds []connectionEnd
 	losses         []loss
 }
@@ -131,7 +131,7 @@ func (b *backlog) takeBatch() eventBatch {
 	t := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause))}
 	b.pending = nil
 	clear(b.countBySource)
-	b.occurrences = map[flow.Sight]uint64{}
+	b.occurrences = map[flow.KernelEvent]uint64{}
 	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))
 	return t
 }
@@ -146,16 +146,16 @@ func (b *backlog) storeBatch(t eventBatch, records []flow.Record, node string, n
 		}
 	}
 	for _, e := range t.connectionEnds {
-		b.ring.End(e.direction, e.Event)
+		b.ring.SetFinalStats(e.direction, e.ConntrackEvent)
 	}
 	maps.DeleteFunc(b.limiters, func(_ string, l *rate.Limiter) bool { return l.TokensAt(now) >= allowedBurst })
-	maps.DeleteFunc(b.lastLossReport, func(_ loss, at time.Time) bool { return now.Sub(at) >= flow.Window })
+	maps.DeleteFunc(b.lastLossReport, func(_ loss, at time.Time) bool { return now.Sub(at) >= flow.MergeWindow })
 	for _, l := range slices.SortedFunc(maps.Keys(b.lostByCause), func(x, y loss) int { return cmp.Compare(x.cause+x.namespace, y.cause+y.namespace) }) {
 		if _, isRecent := b.lastLossReport[l]; !isRecent {
-			b.ring.Lose(flow.Record{Time: now, Node: node, Verdict: b.verdict, Lost: b.lostByCause[l], Cause: l.cause, LostIn: l.namespace})
+			b.ring.AddLoss(flow.Record{Time: now, Node: node, Verdict: b.verdict, Lost: b.lostByCause[l], LossCause: l.cause, LostInNamespace: l.namespace})
 			b.lastLossReport[l] = now
 			delete(b.lostByCause, l)
 		}
 	}
-	return b.ring.Settle(now) || len(b.lostByCause) > 0
+	return b.ring.FlushDue(now) || len(b.lostByCause) > 0
 }

@@ -22,13 +22,13 @@ func TestFloodDoesNotHideAnotherClientsDenial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()
 		quiet := identity.Pod{Namespace: "shop", Name: "quiet", Addresses: kithtest.Addrs("10.244.1.6")}
-		part := c.Part(kithtest.Addrs("10.244.1.5", "10.244.2.7")...)
+		cluster := c.ClusterSubset(kithtest.Addrs("10.244.1.5", "10.244.2.7")...)
 		o, k := startObserver(t, compile.CompilerOf(compile.Input{
-			Namespaces: part.Namespaces, Pods: append(part.Pods, quiet), Policies: part.Policies, Network: compile.Network{Node: "two", Nodes: part.Nodes},
+			Namespaces: cluster.Namespaces, Pods: append(cluster.Pods, quiet), Policies: cluster.Policies, Network: compile.Network{Node: "two", Nodes: cluster.Nodes},
 		}))
 		var notified []netip.Addr
-		o.Tell = func(pod netip.Addr, _ []byte) { notified = append(notified, pod) }
-		var packets []flow.Sight
+		o.SendNotice = func(pod netip.Addr, _ []byte) { notified = append(notified, pod) }
+		var packets []flow.KernelEvent
 		for port := range 2 * maxDeniedPerBatch {
 			packets = append(packets, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprint("10.244.2.7:", port+1)))
 		}
@@ -51,19 +51,19 @@ type recordingSink struct {
 	lostIn           map[string]bool
 }
 
-func (s *recordingSink) Observed(all []Observation)              { s.observed = append(s.observed, all...) }
-func (s *recordingSink) DeniedRemotely(all []Observation)        { s.remote = append(s.remote, all...) }
-func (s *recordingSink) Ended(flow.End, flow.Event)              {}
-func (s *recordingSink) Lost(flow.Verdict)                       { s.lostIn["all"] = true }
-func (s *recordingSink) LostIn(namespace string, _ flow.Verdict) { s.lostIn[namespace] = true }
+func (s *recordingSink) Observed(all []Observation)                { s.observed = append(s.observed, all...) }
+func (s *recordingSink) DeniedRemotely(all []Observation)          { s.remote = append(s.remote, all...) }
+func (s *recordingSink) Ended(flow.Direction, flow.ConntrackEvent) {}
+func (s *recordingSink) Lost(flow.Verdict)                         { s.lostIn["all"] = true }
+func (s *recordingSink) LostIn(namespace string, _ flow.Verdict)   { s.lostIn[namespace] = true }
 
 // newNodeObserver returns an Observer of the node two that the test drives with processBatch. The kubelet probes
 // data/db-0 on port 8080 every ten seconds.
 func newNodeObserver() (*Observer, *recordingSink) {
 	c, sink := newShopCompiler(), &recordingSink{lostIn: map[string]bool{}}
 	o := New(Options{
-		Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Sink: sink,
-		Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
+		Node: "two", Memory: 16 << 20, CheckLogging: func() error { return nil }, Sink: sink,
+		WithCompiler: func(_ context.Context, query func(*compile.Compiler)) error { query(c); return nil },
 		LocalPods: func() map[netip.Addr]LocalPod {
 			return map[netip.Addr]LocalPod{
 				netip.MustParseAddr("10.244.2.7"): {Namespace: "data", Ready: true, ProbeRates: map[uint16]float64{8080: 0.1}},
@@ -71,18 +71,18 @@ func newNodeObserver() (*Observer, *recordingSink) {
 			}
 		},
 	})
-	o.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
+	o.SetNetwork(compile.Network{Nodes: c.ClusterSubset().Nodes})
 	return o, sink
 }
 
-func newConnection(source, destination string, at time.Time) flow.Event {
-	return flow.Event{At: at, Connection: deniedPacket("", source, destination).Connection}
+func newConnection(source, destination string, at time.Time) flow.ConntrackEvent {
+	return flow.ConntrackEvent{At: at, Connection: deniedPacket("", source, destination).Connection}
 }
 
 func TestFloodLosesOnlyItsOwnNamespacesRecords(t *testing.T) {
 	o, sink := newNodeObserver()
 	connect := func(pod string, n int) {
-		all := make([]flow.Event, n)
+		all := make([]flow.ConntrackEvent, n)
 		for i := range all {
 			all[i] = newConnection(pod+":4000", fmt.Sprintf("198.18.%d.%d:443", i>>8, i&255), time.Now())
 		}

@@ -15,14 +15,14 @@ const enforcingTimeout = 3 * time.Second
 // withCoverage returns a record with the node's coverage, followed by records and by the open connections that match.
 func (o *Observer) withCoverage(ctx context.Context, records []flow.Record, matches flow.Matcher) []flow.Record {
 	o.mu.Lock()
-	c := flow.Coverage{Since: o.startedAt, Evicted: o.allowed.ring.Oldest() > 0}
+	c := flow.Coverage{Since: o.startedAt, Evicted: o.allowed.ring.OldestPosition() > 0}
 	if c.Evicted {
 		c.Since = o.allowed.ring.OldestTime()
 	}
 	failure := o.errorByStream["connections"]
 	o.mu.Unlock()
 	switch {
-	case o.Connections == nil || o.Tracked == nil:
+	case o.WatchConnections == nil || o.DumpConntrack == nil:
 		c.Problem = "the agent records only denials (flows.record: denied)"
 	case c.Since.IsZero():
 		c.Since, c.Problem = time.Now(), "the agent has not started to record"
@@ -67,14 +67,14 @@ func hasDeletedPeer(o Observation) bool {
 // record. A conntrack entry does not show whether a UDP exchange has ended, so a recorded one is not marked.
 func markOpen(records, open []flow.Record) []flow.Record {
 	type kind struct {
-		direction                   flow.End
+		direction                   flow.Direction
 		protocol, clientPod, domain string
 		client                      netip.Addr
 		server                      netip.AddrPort
 	}
 	kindOf := func(r flow.Record) kind {
-		k := kind{direction: r.End, protocol: r.Protocol, domain: r.Destination.Domain, client: r.Source.Address, server: netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
-		if r.Source.Who != nil {
+		k := kind{direction: r.Direction, protocol: r.Protocol, domain: r.Destination.Domain, client: r.Source.Address, server: netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
+		if r.Source.Owner != nil {
 			k.clientPod = r.Source.Pod
 		}
 		return k

@@ -26,7 +26,7 @@ func readWithCoverage(t *testing.T, o *Observer, since time.Time) (flow.Coverage
 func TestOpenConnectionIsReportedRegardlessOfItsRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newObserverWithTable(openConnection("10.244.1.5:4000", "10.244.2.7:5432"))
-		o.Connections = func(ctx context.Context, _ func([]flow.Event, uint64)) error { <-ctx.Done(); return nil }
+		o.WatchConnections = func(ctx context.Context, _ func([]flow.ConntrackEvent, uint64)) error { <-ctx.Done(); return nil }
 		start := time.Now()
 		go func() { _ = o.Run(t.Context()) }()
 		time.Sleep(time.Hour)
@@ -40,15 +40,15 @@ func TestOpenConnectionIsReportedRegardlessOfItsRecord(t *testing.T) {
 		check("recorded", time.Time{}, flow.Coverage{Since: start})
 		check("older than the query", time.Now(), flow.Coverage{Since: start})
 		o.mu.Lock()
-		for o.allowed.ring.Oldest() == 0 {
-			o.allowed.ring.Lose(flow.Record{Time: time.Now(), Lost: 1})
+		for o.allowed.ring.OldestPosition() == 0 {
+			o.allowed.ring.AddLoss(flow.Record{Time: time.Now(), Lost: 1})
 		}
 		o.mu.Unlock()
 		overwrittenAt := time.Now()
 		time.Sleep(time.Second)
 		check("overwritten", time.Now(), flow.Coverage{Since: overwrittenAt, Evicted: true})
 
-		o.Tracked = func(func(flow.Tracked)) error { return errors.New("no conntrack") }
+		o.DumpConntrack = func(func(flow.ConntrackEntry)) error { return errors.New("no conntrack") }
 		if got, _ := readWithCoverage(t, o, time.Now()); !strings.Contains(got.Problem, "no conntrack") {
 			t.Errorf("got problem %q, want the failed scan", got.Problem)
 		}

@@ -25,7 +25,7 @@ func (o *Observer) AddFirewall(records []flow.Record) {
 	defer o.mu.Unlock()
 	for _, r := range records {
 		if ring := o.firewall[slices.Index(flow.FirewallTargets(), r.Firewall)].ring; r.Lost > 0 {
-			ring.Lose(r)
+			ring.AddLoss(r)
 		} else {
 			ring.Add(r)
 		}
@@ -33,12 +33,12 @@ func (o *Observer) AddFirewall(records []flow.Record) {
 	o.eventsQueued.Notify()
 }
 
-// settleFirewall stores the merged repeats that are due, and reports whether any repeats are still being merged.
-func (o *Observer) settleFirewall(now time.Time) (more bool) {
+// flushDueFirewallRepeats stores the merged repeats that are due, and reports whether any repeats are still being merged.
+func (o *Observer) flushDueFirewallRepeats(now time.Time) (more bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, b := range o.firewall {
-		more = b.ring.Settle(now) || more
+		more = b.ring.FlushDue(now) || more
 	}
 	return more
 }

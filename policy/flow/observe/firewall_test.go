@@ -7,10 +7,10 @@ import (
 )
 
 func TestScanDisplacesOnlyRecordsOfUnservedPorts(t *testing.T) {
-	o := New(Options{Memory: 8 << 20, Able: func() error { return nil }})
-	o.AddFirewall([]flow.Record{{Verdict: flow.Denied, Firewall: flow.TargetServed, Destination: flow.Party{Port: 30080}}})
+	o := New(Options{Memory: 8 << 20, CheckLogging: func() error { return nil }})
+	o.AddFirewall([]flow.Record{{Verdict: flow.Denied, Firewall: flow.TargetServed, Destination: flow.Endpoint{Port: 30080}}})
 	for port := range uint16(10000) {
-		o.AddFirewall([]flow.Record{{Verdict: flow.Denied, Firewall: flow.TargetUnserved, Destination: flow.Party{Port: port}}})
+		o.AddFirewall([]flow.Record{{Verdict: flow.Denied, Firewall: flow.TargetUnserved, Destination: flow.Endpoint{Port: port}}})
 	}
 	for q, want := range map[*flow.Query]int{{}: 0, {Firewall: true, Filter: flow.Filter{Port: 30080}}: 1, {Firewall: true, Filter: flow.Filter{Port: 1}}: 0} {
 		got := 0

@@ -8,17 +8,17 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// noteIfForwarded queues a sample of the Service connections that this node forwards for another host. Only this node
+// queueIfForwarded queues a sample of the Service connections that this node forwards for another host. Only this node
 // knows the client's IP, which policies will see once the server runs here. o.mu must be held.
-func (o *Observer) noteIfForwarded(e flow.Event) {
-	if o.Sink == nil || e.Ending != nil || !e.Masqueraded || !e.Service.IsValid() || len(o.forwarded) >= maxFlowsPerQuery ||
+func (o *Observer) queueIfForwarded(e flow.ConntrackEvent) {
+	if o.Sink == nil || e.FinalStats != nil || !e.Masqueraded || !e.Service.IsValid() || len(o.forwarded) >= maxFlowsPerQuery ||
 		slices.Contains(o.nodeIPs, e.Source.Addr()) || isLocalPodIP(e.Source.Addr(), o.podCIDRs, o.nodeIPs) || isLocalPodIP(e.Destination.Addr(), o.podCIDRs, o.nodeIPs) {
 		return
 	}
 	if o.forwarded == nil {
-		o.forwarded = map[flow.Sight]flow.Sight{}
+		o.forwarded = map[flow.KernelEvent]flow.KernelEvent{}
 	}
-	s := flow.Sight{At: e.At, End: flow.Ingress, Connection: e.Connection, Masqueraded: true}
+	s := flow.KernelEvent{At: e.At, Direction: flow.Ingress, Connection: e.Connection, Masqueraded: true}
 	o.forwarded[dedupKey(s)] = s
 }
 
@@ -33,18 +33,18 @@ func (o *Observer) reportForwarded(ctx context.Context) error {
 		return nil
 	}
 	var all []Observation
-	err := o.Ask(ctx, func(c *compile.Compiler) {
+	err := o.WithCompiler(ctx, func(c *compile.Compiler) {
 		for _, s := range queued {
-			all = append(all, Observation{Record: flow.Record{Time: s.At}, Connection: s.Connection, Cluster: c.Part(s.Source.Addr(), s.Destination.Addr())})
+			all = append(all, Observation{Record: flow.Record{Time: s.At}, Connection: s.Connection, Cluster: c.ClusterSubset(s.Source.Addr(), s.Destination.Addr())})
 		}
 	})
 	if err != nil {
 		return err
 	}
 	for i, one := range all {
-		all[i].Record = o.builder.build(flow.Allowed, flow.Sight{At: one.Time, End: flow.Ingress, Connection: one.Connection, Masqueraded: true}, one.Cluster)
+		all[i].Record = o.builder.build(flow.Allowed, flow.KernelEvent{At: one.Time, Direction: flow.Ingress, Connection: one.Connection, Masqueraded: true}, one.Cluster)
 		all[i].Audit = nil
-		o.nameService(&all[i].Record)
+		o.setServiceName(&all[i].Record)
 	}
 	o.Sink.Observed(slices.DeleteFunc(all, func(one Observation) bool { return !one.ViaNode.IsValid() }))
 	return nil

@@ -67,16 +67,16 @@ func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
 }
 
 // namespaceOf returns the namespace of the local pod of s, or "" if it is unknown.
-func (l *localPods) namespaceOf(s flow.Sight) string {
-	if s.End == flow.Egress {
+func (l *localPods) namespaceOf(s flow.KernelEvent) string {
+	if s.Direction == flow.Egress {
 		return l.at(s.Source.Addr(), s.At).Namespace
 	}
 	return l.at(s.Destination.Addr(), s.At).Namespace
 }
 
-// takeForProbe reports whether a new connection from the node to its pod counts as a probe. Nothing in a packet shows
+// countAsProbe reports whether a new connection from the node to its pod counts as a probe. Nothing in a packet shows
 // that, so a connection to a probed port counts unless there are more than the probes explain.
-func (l *localPods) takeForProbe(e flow.Event) bool {
+func (l *localPods) countAsProbe(e flow.ConntrackEvent) bool {
 	pod := l.at(e.Destination.Addr(), e.At)
 	if !pod.mayBeProbedBy(e.Connection) {
 		return false

@@ -33,7 +33,7 @@ func TestNodesClientsAreRecordedButProbesAreNot(t *testing.T) {
 			if c.viaService {
 				e.Service = netip.MustParseAddrPort("10.96.0.7:80")
 			}
-			o.enqueueConntrackEvents([]flow.Event{e}, 0)
+			o.enqueueConntrackEvents([]flow.ConntrackEvent{e}, 0)
 		}
 		o.processBatch(t.Context(), func() {})
 		if got := len(sink.observed) > 0; got != c.want {
@@ -47,7 +47,7 @@ func TestOnlyNodePortOfTheOwnNodeIsMarked(t *testing.T) {
 		o, sink := newNodeObserver()
 		e := newConnection("10.244.2.7:40000", "10.244.1.5:8080", time.Now())
 		e.Service = netip.MustParseAddrPort(service)
-		o.enqueueConntrackEvents([]flow.Event{e}, 0)
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{e}, 0)
 		o.processBatch(t.Context(), func() {})
 		if got := sink.observed[0].ViaNodePort; got != want {
 			t.Errorf("%s: got %t, want %t", service, got, want)
@@ -60,7 +60,7 @@ func TestRedirectsOfAProbeAreNotAClient(t *testing.T) {
 	start := time.Now()
 	for i := range 300 {
 		at := start.Add(time.Duration(i/3)*10*time.Second + time.Duration(i%3)*80*time.Millisecond)
-		o.enqueueConntrackEvents([]flow.Event{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
 	}
 	if o.processBatch(t.Context(), func() {}); len(sink.observed) > 0 {
 		t.Errorf("got %+v, want nothing", sink.observed)
@@ -72,7 +72,7 @@ func TestExternalClientOfAServiceIsReportedByTheNodeThatItConnectsTo(t *testing.
 		o, sink := newNodeObserver()
 		e := newConnection("198.51.100.1:40000", server, time.Now())
 		e.Service, e.Masqueraded = netip.MustParseAddrPort("172.18.0.2:30080"), true
-		o.enqueueConntrackEvents([]flow.Event{e}, 0)
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{e}, 0)
 		o.processBatch(t.Context(), func() {})
 		if len(sink.observed) != 1 || sink.observed[0].ViaNode != e.Service.Addr() || sink.observed[0].Source.Address != e.Source.Addr() {
 			t.Errorf("%s: got %+v, want the client and this node", server, sink.observed)
@@ -88,7 +88,7 @@ func TestClientInStepWithTheProbesIsRecorded(t *testing.T) {
 	start := time.Now()
 	for i := range 40 {
 		at := start.Add(time.Duration(i/2)*10*time.Second + time.Duration(i%2)*500*time.Millisecond)
-		o.enqueueConntrackEvents([]flow.Event{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{newConnection("172.18.0.2:40000", "10.244.2.7:8080", at)}, 0)
 	}
 	if o.processBatch(t.Context(), func() {}); len(sink.observed) == 0 {
 		t.Error("the client was taken for the kubelet")
@@ -97,9 +97,9 @@ func TestClientInStepWithTheProbesIsRecorded(t *testing.T) {
 
 func TestIPOnLoopbackIsNotAnExternalClient(t *testing.T) {
 	o, sink := newNodeObserver()
-	err := o.Ask(t.Context(), func(c *compile.Compiler) {
-		network := compile.Network{Node: "two", Nodes: slices.Clone(c.Part().Nodes)}
-		network.Nodes[1].Secondary = kithtest.Addrs("198.51.100.9")
+	err := o.WithCompiler(t.Context(), func(c *compile.Compiler) {
+		network := compile.Network{Node: "two", Nodes: slices.Clone(c.ClusterSubset().Nodes)}
+		network.Nodes[1].SecondaryIPs = kithtest.Addrs("198.51.100.9")
 		c.SetNetwork(network)
 		o.SetNetwork(network)
 	})
@@ -107,7 +107,7 @@ func TestIPOnLoopbackIsNotAnExternalClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	const probed, unprobed = "10.244.2.7:8080", "10.244.2.7:5432"
-	o.enqueueConntrackEvents([]flow.Event{
+	o.enqueueConntrackEvents([]flow.ConntrackEvent{
 		newConnection("198.51.100.9:40000", probed, time.Now()),
 		newConnection("169.254.20.10:40000", probed, time.Now()),
 		newConnection("198.51.100.9:40000", unprobed, time.Now()),
@@ -116,7 +116,7 @@ func TestIPOnLoopbackIsNotAnExternalClient(t *testing.T) {
 	if len(sink.observed) != 1 {
 		t.Fatalf("got %d records, want only that of the unprobed port", len(sink.observed))
 	}
-	if who := sink.observed[0].Source.Who; who == nil || who.Node != "two" {
-		t.Errorf("got the client %+v, want the node two", who)
+	if owner := sink.observed[0].Source.Owner; owner == nil || owner.Node != "two" {
+		t.Errorf("got the client %+v, want the node two", owner)
 	}
 }

@@ -10,19 +10,19 @@ const dnsPort = 53
 
 // isLookup reports whether c is a DNS query that an agent sent for `kith why`. Such a query is not recorded.
 func (o *Observer) isLookup(c flow.Connection) bool {
-	return o.OwnsLookup != nil && (c.Destination.Port() == dnsPort || c.Service.Port() == dnsPort) && o.OwnsLookup(c.Source)
+	return o.IsAgentLookup != nil && (c.Destination.Port() == dnsPort || c.Service.Port() == dnsPort) && o.IsAgentLookup(c.Source)
 }
 
 // awaitSocketNotices takes the pause between two batches early if an event may be another agent's lookup or probe,
 // because a busy agent can read the event before the socket's notice. It returns the events that are not lookups.
-func (o *Observer) awaitSocketNotices(events []flow.Sight, pause func()) []flow.Sight {
+func (o *Observer) awaitSocketNotices(events []flow.KernelEvent, pause func()) []flow.KernelEvent {
 	if slices.ContainsFunc(events, mayHaveNotice) {
 		pause()
 	}
-	return slices.DeleteFunc(events, func(s flow.Sight) bool { return o.isLookup(s.Connection) })
+	return slices.DeleteFunc(events, func(s flow.KernelEvent) bool { return o.isLookup(s.Connection) })
 }
 
 // mayHaveNotice reports whether the event is an inbound connection from a port that agents use for lookups and probes.
-func mayHaveNotice(s flow.Sight) bool {
-	return s.End == flow.Ingress && s.Source.Port() >= flow.FirstProbePort
+func mayHaveNotice(s flow.KernelEvent) bool {
+	return s.Direction == flow.Ingress && s.Source.Port() >= flow.FirstProbePort
 }

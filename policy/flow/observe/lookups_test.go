@@ -23,11 +23,11 @@ func TestLookupsOfKithWhyAreNotRecorded(t *testing.T) {
 		{"an external query from a probe port", "198.51.100.1:65100", "10.244.1.5:53", 1},
 	} {
 		o, c := newObserverWithTable(), openConnection(tt.from, tt.to)
-		o.OwnsLookup = func(client netip.AddrPort) bool {
+		o.IsAgentLookup = func(client netip.AddrPort) bool {
 			return client.String() == "10.244.1.5:65100" || client.String() == "10.244.2.7:65101"
 		}
-		o.enqueueDenied([]flow.Sight{deniedPacket(flow.Egress, tt.from, tt.to)}, 0)
-		o.enqueueConntrackEvents([]flow.Event{{Connection: c.Connection}}, 0)
+		o.enqueueDenied([]flow.KernelEvent{deniedPacket(flow.Egress, tt.from, tt.to)}, 0)
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{{Connection: c.Connection}}, 0)
 		scan := o.newOpenScan()
 		scan.add(c)
 		if got := [3]int{len(o.denied.takeBatch().events), len(o.allowed.takeBatch().events), len(scan.found)}; got != [3]int{tt.want, tt.want, tt.want} {
@@ -41,10 +41,10 @@ func TestLookupIsNotRecordedIfItsNoticeIsLate(t *testing.T) {
 	for client, want := range map[string]bool{"10.244.2.7:65101": false, "10.244.2.7:65102": true} {
 		synctest.Test(t, func(t *testing.T) {
 			o, noticeAt := newObserverWithTable(), time.Now().Add(batchInterval/2)
-			o.OwnsLookup = func(client netip.AddrPort) bool { return client.Port() == 65101 && time.Now().After(noticeAt) }
+			o.IsAgentLookup = func(client netip.AddrPort) bool { return client.Port() == 65101 && time.Now().After(noticeAt) }
 			go o.recordLoop(t.Context())
 			synctest.Wait()
-			o.enqueueConntrackEvents([]flow.Event{{At: time.Now(), Connection: openConnection(client, "10.244.1.5:53").Connection}}, 0)
+			o.enqueueConntrackEvents([]flow.ConntrackEvent{{At: time.Now(), Connection: openConnection(client, "10.244.1.5:53").Connection}}, 0)
 			time.Sleep(time.Second)
 			if got := readRecordsAsText(t, o, flow.Query{}); (got != "") != want {
 				t.Errorf("query from %s: got records %q, want a record: %t", client, got, want)
@@ -56,8 +56,8 @@ func TestLookupIsNotRecordedIfItsNoticeIsLate(t *testing.T) {
 func TestLateNoticeKeepsThePodsOwnQuery(t *testing.T) {
 	o, sink := newNodeObserver()
 	announced := false
-	o.OwnsLookup = func(client netip.AddrPort) bool { return announced && client.Port() == 65101 }
-	o.enqueueConntrackEvents([]flow.Event{
+	o.IsAgentLookup = func(client netip.AddrPort) bool { return announced && client.Port() == 65101 }
+	o.enqueueConntrackEvents([]flow.ConntrackEvent{
 		newConnection("10.244.1.5:65101", "10.244.2.7:53", time.Now()),
 		newConnection("10.244.1.5:40000", "10.244.2.7:53", time.Now()),
 	}, 0)

@@ -18,7 +18,7 @@ func TestRecordsMarkAPIServerAndNameTheDomainRule(t *testing.T) {
 	enforced := policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Pods:       []identity.Pod{{Namespace: "shop", Name: "web", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.2")}}},
-		Nodes:      []policy.Node{{Name: "control", Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.2")}, Mesh: []netip.Addr{netip.MustParseAddr("10.244.0.1")}}},
+		Nodes:      []policy.Node{{Name: "control", Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.2")}, MeshIPs: []netip.Addr{netip.MustParseAddr("10.244.0.1")}}},
 		APIServer:  []netip.AddrPort{netip.MustParseAddrPort("172.18.0.2:6443")},
 		Policies:   []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: rules, Egress: rules}},
 	}
@@ -43,15 +43,15 @@ func TestRecordsMarkAPIServerAndNameTheDomainRule(t *testing.T) {
 		{"audited other domain", audited, pod, external, "example.com", flow.Allowed, "", false, true},
 		{"audited API server", audited, pod, "172.18.0.2:6443", "", flow.Allowed, "", true, false},
 	} {
-		sight := flow.Sight{End: flow.Egress, Connection: flow.Connection{Protocol: 6, Source: netip.MustParseAddrPort(tt.from), Destination: netip.MustParseAddrPort(tt.to)}}
+		event := flow.KernelEvent{Direction: flow.Egress, Connection: flow.Connection{Protocol: 6, Source: netip.MustParseAddrPort(tt.from), Destination: netip.MustParseAddrPort(tt.to)}}
 		if tt.to == pod {
-			sight.End = flow.Ingress
+			event.Direction = flow.Ingress
 		}
-		builder := newRecordBuilder(Options{Node: "worker", NamesOf: func(_, _ netip.Addr, _ time.Time) flow.Party { return flow.Party{Domain: tt.domain} }})
+		builder := newRecordBuilder(Options{Node: "worker", NamesOf: func(_, _ netip.Addr, _ time.Time) flow.Endpoint { return flow.Endpoint{Domain: tt.domain} }})
 		builder.answerExpired = func(_ netip.Addr, name string, _ netip.Addr, _ time.Time) bool { return name == "expired.example.org" }
-		r := builder.build(tt.verdict, sight, tt.part)
-		if r.Why == nil || r.Policy != tt.policy || (r.Source.APIServer || r.Destination.APIServer) != tt.marked || (r.Audit != nil) != tt.audits {
-			t.Errorf("%s: got %+v with the reason %+v", tt.name, r, r.Why)
+		r := builder.build(tt.verdict, event, tt.part)
+		if r.Decision == nil || r.Policy != tt.policy || (r.Source.APIServer || r.Destination.APIServer) != tt.marked || (r.Audit != nil) != tt.audits {
+			t.Errorf("%s: got %+v with the reason %+v", tt.name, r, r.Decision)
 		}
 	}
 }

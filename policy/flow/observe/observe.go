@@ -2,7 +2,7 @@
 // pods that own the IPs and the rules that policy.Decide finds.
 //
 // The inputs are denied packets and conntrack events (Options), the nodes (SetNetwork) and the compiler's state
-// (Options.Ask). The output is a buffer of the newest flow.Records, for any number of readers.
+// (Options.WithCompiler). The output is a buffer of the newest flow.Records, for any number of readers.
 //
 // Invariants:
 //   - Each batch attributes a limited number of distinct connections. The rest are only counted, by namespace. A
@@ -64,25 +64,25 @@ type Options struct {
 	Log    *slog.Logger
 	Node   string
 	Memory int // bytes for records; 0 disables recording
-	// Able returns an error if the kernel cannot log denied packets.
-	Able func() error
-	// Denied calls take with denied packets and the number of lost messages, until ctx is canceled or reading fails.
-	Denied func(ctx context.Context, take func(all []flow.Sight, lost uint64)) error
-	// Connections calls take with conntrack events and the number of gaps in the event stream. If Connections is nil,
+	// CheckLogging returns an error if the kernel cannot log denied packets.
+	CheckLogging func() error
+	// ReadDenied calls take with denied packets and the number of lost messages, until ctx is canceled or reading fails.
+	ReadDenied func(ctx context.Context, handle func(all []flow.KernelEvent, lost uint64)) error
+	// WatchConnections calls take with conntrack events and the number of gaps in the event stream. If WatchConnections is nil,
 	// allowed traffic is not recorded.
-	Connections func(ctx context.Context, take func(all []flow.Event, missed uint64)) error
-	// Tracked, if set, calls take for each conntrack entry. The connections that are open once AwaitEnforcing returns
+	WatchConnections func(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error
+	// DumpConntrack, if set, calls take for each conntrack entry. The connections that are open once AwaitEnforcing returns
 	// are then recorded too. AwaitEnforcing blocks until the compiler knows all pods and policies.
-	Tracked        func(take func(flow.Tracked)) error
+	DumpConntrack  func(handle func(flow.ConntrackEntry)) error
 	AwaitEnforcing func(context.Context) error
 	// Sink, if set, receives each new connection, denial and loss.
 	Sink Sink
-	// Ask runs a function on the goroutine that owns the compiler.
-	Ask func(ctx context.Context, question func(*compile.Compiler)) error
-	// Differs, if set, is called for each flow whose kernel verdict differs from the policies. It must not block.
-	Differs func(flow.Sight, flow.Record)
+	// WithCompiler runs a function on the goroutine that owns the compiler.
+	WithCompiler func(ctx context.Context, query func(*compile.Compiler)) error
+	// OnVerdictMismatch, if set, is called for each flow whose kernel verdict differs from the policies. It must not block.
+	OnVerdictMismatch func(flow.KernelEvent, flow.Record)
 	// NamesOf, if set, returns the Domain, Aliases and OtherDomains of a connection at a given time.
-	NamesOf func(pod, address netip.Addr, at time.Time) flow.Party
+	NamesOf func(pod, address netip.Addr, at time.Time) flow.Endpoint
 	// AwaitNames, if set, blocks until NamesOf knows the DNS answers that pods have received so far.
 	AwaitNames func(context.Context)
 	// LocalPods, if set, returns this node's pods by IP. Without it, all namespaces share one limit, and connections
@@ -90,15 +90,15 @@ type Options struct {
 	LocalPods func() map[netip.Addr]LocalPod
 	// AnswerExpired, if set, reports whether the answer behind a result of NameOf had expired at a given time.
 	AnswerExpired func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool
-	// OwnsLookup, if set, reports whether any node's agent has sent a DNS query for `kith why` from an IP and port.
-	OwnsLookup func(client netip.AddrPort) bool
+	// IsAgentLookup, if set, reports whether any node's agent has sent a DNS query for `kith why` from an IP and port.
+	IsAgentLookup func(client netip.AddrPort) bool
 	// ServiceName, if set, returns the namespace/name of the Service that has an original destination, or "".
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	// GatewayOf, if set, returns the path of a connection that the given EgressGateway selects.
 	GatewayOf func(o egress.Object, pod, destination netip.Addr) flow.Gateway
-	// Tell, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
-	// receiving node passes the notice to [Observer.Hear]. Tell must not block.
-	Tell func(pod netip.Addr, note []byte)
+	// SendNotice, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
+	// receiving node passes the notice to [Observer.ReceiveNotice]. SendNotice must not block.
+	SendNotice func(pod netip.Addr, notice []byte)
 }
 
 // Observer records a node's flows and serves them to readers.
@@ -114,7 +114,7 @@ type Observer struct {
 	firewall            []*backlog // in the order of flow.FirewallTargets
 	resets              *backlog
 	pendingNotices      []denialNotice
-	forwarded           map[flow.Sight]flow.Sight // by dedupKey; see noteIfForwarded
+	forwarded           map[flow.KernelEvent]flow.KernelEvent // by dedupKey; see queueIfForwarded
 	recentServices      recentServices
 	localPods           localPods
 	errorByStream       map[string]string // last error, by event stream name
@@ -130,7 +130,7 @@ type Observer struct {
 
 // New returns an Observer. Run starts it.
 func New(o Options) *Observer {
-	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o)}
+	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.CheckLogging), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o)}
 	out.localPods.list = o.LocalPods
 	out.firewall, out.resets = newFirewallBacklogs(), newResetBacklog()
 	denied := o.Memory / 2
@@ -159,14 +159,14 @@ func (o *Observer) SetNetwork(n compile.Network) {
 		if node.Name == o.Node {
 			// A pod's veth has no IP on the node's side. The kubelet therefore connects from the first IP of any
 			// interface, starting with loopback (inet_select_addr in net/ipv4/devinet.c).
-			o.podCIDRs, o.nodeIPs = node.PodCIDRs, slices.Concat(node.All(), node.Secondary)
+			o.podCIDRs, o.nodeIPs = node.PodCIDRs, slices.Concat(node.AllIPs(), node.SecondaryIPs)
 		}
 	}
 }
 
-// Reports returns true if recording is enabled and the kernel supports it, so that the nftables rules should log denied
+// IsRecording returns true if recording is enabled and the kernel supports it, so that the nftables rules should log denied
 // packets.
-func (o *Observer) Reports() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
+func (o *Observer) IsRecording() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
 
 // Diagnostics returns the problems that prevent flows from being recorded.
 func (o *Observer) Diagnostics() []agentapi.Problem {
@@ -193,16 +193,16 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 	return out
 }
 
-// Audited returns the number of allowed flows that the policies in audit mode would have denied, and of denied flows
+// AuditCounts returns the number of allowed flows that the policies in audit mode would have denied, and of denied flows
 // that they would have allowed.
-func (o *Observer) Audited() (denied, allowed uint64) {
+func (o *Observer) AuditCounts() (denied, allowed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.countByAuditVerdict[flow.Denied], o.countByAuditVerdict[flow.Allowed]
 }
 
-// Sampled returns the number of gaps in the conntrack event stream, during which new connections were not recorded.
-func (o *Observer) Sampled() uint64 {
+// SamplingGaps returns the number of gaps in the conntrack event stream, during which new connections were not recorded.
+func (o *Observer) SamplingGaps() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.samplingGaps
@@ -210,7 +210,7 @@ func (o *Observer) Sampled() uint64 {
 
 // Run records flows until ctx is canceled.
 func (o *Observer) Run(ctx context.Context) error {
-	if !o.Reports() {
+	if !o.IsRecording() {
 		if o.Memory > 0 {
 			o.Log.Warn("flow recording is unavailable; kith flows has no records of this node", "error", o.checkKernelSupport())
 		}
@@ -223,17 +223,17 @@ func (o *Observer) Run(ctx context.Context) error {
 	g.Go(func() error { o.recordLoop(ctx); return nil })
 	g.Go(func() error {
 		o.listenWithRetry(ctx, flow.Denied, func(onReceive func()) error {
-			return o.Denied(ctx, func(all []flow.Sight, lost uint64) { onReceive(); o.enqueueDenied(all, lost) })
+			return o.ReadDenied(ctx, func(all []flow.KernelEvent, lost uint64) { onReceive(); o.enqueueDenied(all, lost) })
 		})
 		return nil
 	})
-	if o.Tracked != nil {
+	if o.DumpConntrack != nil {
 		g.Go(func() error { o.recordOpenConnections(ctx); return nil })
 	}
-	if o.Connections != nil {
+	if o.WatchConnections != nil {
 		g.Go(func() error {
 			o.listenWithRetry(ctx, flow.Allowed, func(onReceive func()) error {
-				return o.Connections(ctx, func(all []flow.Event, missed uint64) { onReceive(); o.enqueueConntrackEvents(all, missed) })
+				return o.WatchConnections(ctx, func(all []flow.ConntrackEvent, missed uint64) { onReceive(); o.enqueueConntrackEvents(all, missed) })
 			})
 			return nil
 		})
@@ -273,7 +273,7 @@ func (o *Observer) setStreamError(stream string, err error) {
 }
 
 // enqueueDenied queues denied packets for conversion to flow records. It does not block.
-func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
+func (o *Observer) enqueueDenied(all []flow.KernelEvent, lost uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, s := range all {
@@ -289,26 +289,26 @@ func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 
 // enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips the kubelet's
 // probes, which no policy can deny.
-func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
+func (o *Observer) enqueueConntrackEvents(all []flow.ConntrackEvent, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
 		if o.isLookup(e.Connection) {
 			continue
 		}
-		o.noteIfForwarded(e)
+		o.queueIfForwarded(e)
 		for _, end := range []struct {
-			flow.End
+			flow.Direction
 			netip.AddrPort
 		}{{flow.Egress, e.Source}, {flow.Ingress, e.Destination}} {
 			switch {
 			case !isLocalPodIP(end.Addr(), o.podCIDRs, o.nodeIPs):
-			case e.Ending != nil:
-				o.allowed.addConnectionEnd(end.End, e)
-			case isFromNode(e.Source.Addr(), o.nodeIPs) && o.localPods.takeForProbe(e):
+			case e.FinalStats != nil:
+				o.allowed.addConnectionEnd(end.Direction, e)
+			case isFromNode(e.Source.Addr(), o.nodeIPs) && o.localPods.countAsProbe(e):
 			default:
-				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection, MidStream: e.MidStream, Masqueraded: e.Masqueraded})
-				if end.End == flow.Egress {
+				o.allowed.add(flow.KernelEvent{At: e.At, Direction: end.Direction, Connection: e.Connection, MidStream: e.MidStream, Masqueraded: e.Masqueraded})
+				if end.Direction == flow.Egress {
 					o.recentServices.add(e.Connection)
 				}
 			}
@@ -347,7 +347,7 @@ func (o *Observer) recordLoop(ctx context.Context) {
 		again = nil
 		pause := sync.OnceFunc(func() { task.Sleep(ctx, batchInterval) })
 		if o.processBatch(ctx, pause) {
-			again = time.After(flow.Window)
+			again = time.After(flow.MergeWindow)
 		}
 		pause()
 	}
@@ -357,7 +357,7 @@ func (o *Observer) recordLoop(ctx context.Context) {
 // It may call pause, which waits for the time between two batches, and returns at once if it is called again.
 func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 	backlogs := o.backlogs()
-	batches, parts := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
+	batches, clusters := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
 	gateways := map[[2]netip.Addr]egress.Object{}
 	o.mu.Lock()
 	for i, b := range backlogs {
@@ -367,13 +367,13 @@ func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 	for i := range batches {
 		t := &batches[i]
 		t.events = o.awaitSocketNotices(t.events, pause)
-		if o.AwaitNames != nil && slices.ContainsFunc(t.events, func(s flow.Sight) bool { return s.End == flow.Egress }) {
+		if o.AwaitNames != nil && slices.ContainsFunc(t.events, func(s flow.KernelEvent) bool { return s.Direction == flow.Egress }) {
 			o.AwaitNames(ctx)
 		}
 		for events := range slices.Chunk(t.events, maxFlowsPerQuery) {
-			err := o.Ask(ctx, func(c *compile.Compiler) {
+			err := o.WithCompiler(ctx, func(c *compile.Compiler) {
 				for _, s := range events {
-					parts[i] = append(parts[i], c.Part(s.Source.Addr(), s.Destination.Addr()))
+					clusters[i] = append(clusters[i], c.ClusterSubset(s.Source.Addr(), s.Destination.Addr()))
 					if object, selected := c.EgressObjectFor(s.Source.Addr(), s.Destination.Addr()); selected {
 						gateways[[2]netip.Addr{s.Source.Addr(), s.Destination.Addr()}] = object
 					}
@@ -383,26 +383,26 @@ func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 				return false // the agent is shutting down
 			}
 		}
-		t.events, parts[i] = o.builder.omitLateCloses(t.events, parts[i])
+		t.events, clusters[i] = o.builder.omitLateCloses(t.events, clusters[i])
 	}
 	if o.recordRemoteDenials(ctx) != nil || o.reportForwarded(ctx) != nil {
 		return false
 	}
 	now := time.Now()
-	more = o.settleFirewall(now)
+	more = o.flushDueFirewallRepeats(now)
 	for i, b := range backlogs {
-		records := make([]flow.Record, len(parts[i]))
-		for j, part := range parts[i] {
-			records[j] = o.builder.build(b.verdict, batches[i].events[j], part)
-			o.nameService(&records[j])
-			records[j].Stray = strayOf(batches[i].events[j], records[j], part.Nodes)
-			o.nameGateway(&records[j], gateways)
-			if records[j].Specified != "" && o.Differs != nil {
-				o.Differs(batches[i].events[j], records[j])
+		records := make([]flow.Record, len(clusters[i]))
+		for j, cluster := range clusters[i] {
+			records[j] = o.builder.build(b.verdict, batches[i].events[j], cluster)
+			o.setServiceName(&records[j])
+			records[j].Stray = strayOf(batches[i].events[j], records[j], cluster.Nodes)
+			o.setGateway(&records[j], gateways)
+			if records[j].PolicyVerdict != "" && o.OnVerdictMismatch != nil {
+				o.OnVerdictMismatch(batches[i].events[j], records[j])
 			}
 		}
 		o.notifySourceNodes(batches[i].events, records)
-		o.notifySink(b.verdict, batches[i], records, parts[i])
+		o.notifySink(b.verdict, batches[i], records, clusters[i])
 		o.mu.Lock()
 		o.countAudited(batches[i], records)
 		more = b.storeBatch(batches[i], records, o.Node, now) || more

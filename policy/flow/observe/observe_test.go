@@ -25,7 +25,7 @@ import (
 // newShopCompiler returns a compiler with two pods on two nodes. A NetworkPolicy isolates data/db-0 for ingress, and a
 // ClusterNetworkPolicy denies egress to 192.0.2.0/24.
 func newShopCompiler() *compile.Compiler {
-	outside := policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}
+	outside := policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24")}
 	return compile.CompilerOf(compile.Input{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "data"}},
 		Pods: []identity.Pod{
@@ -45,16 +45,16 @@ func newShopCompiler() *compile.Compiler {
 	})
 }
 
-func deniedPacket(end flow.End, source, destination string) flow.Sight {
-	return flow.Sight{At: time.Now(), End: end, Connection: flow.Connection{
+func deniedPacket(end flow.Direction, source, destination string) flow.KernelEvent {
+	return flow.KernelEvent{At: time.Now(), Direction: end, Connection: flow.Connection{
 		Protocol: 6, Source: netip.MustParseAddrPort(source), Destination: netip.MustParseAddrPort(destination),
 	}}
 }
 
 // fakeNFLOG feeds denied packets to an Observer. Sending nil makes its listener fail.
-type fakeNFLOG chan func(take func([]flow.Sight, uint64))
+type fakeNFLOG chan func(handle func([]flow.KernelEvent, uint64))
 
-func (n fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) error {
+func (n fakeNFLOG) listen(ctx context.Context, handle func([]flow.KernelEvent, uint64)) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -63,21 +63,21 @@ func (n fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) 
 			if deliver == nil {
 				return errors.New("the socket broke")
 			}
-			deliver(take)
+			deliver(handle)
 		}
 	}
 }
 
-func (n fakeNFLOG) sendDenied(all ...flow.Sight) {
-	n <- func(take func([]flow.Sight, uint64)) { take(all, 0) }
+func (n fakeNFLOG) sendDenied(all ...flow.KernelEvent) {
+	n <- func(handle func([]flow.KernelEvent, uint64)) { handle(all, 0) }
 }
 
 func startObserver(t *testing.T, c *compile.Compiler) (*Observer, fakeNFLOG) {
 	t.Helper()
 	k := make(fakeNFLOG)
 	o := New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Denied: k.listen,
-		Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
+		Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, CheckLogging: func() error { return nil }, ReadDenied: k.listen,
+		WithCompiler: func(_ context.Context, query func(*compile.Compiler)) error { query(c); return nil },
 	})
 	go func() {
 		if err := o.Run(t.Context()); err != nil {
@@ -93,7 +93,7 @@ func readRecordsAsText(t *testing.T, o *Observer, q flow.Query) string {
 	var out []string
 	err := o.Read(t.Context(), q, func(records []flow.Record) error {
 		for _, r := range records {
-			out = append(out, r.String()[len(flow.Clock)+2:])
+			out = append(out, r.String()[len(flow.TimeLayout)+2:])
 		}
 		return nil
 	})
@@ -145,7 +145,7 @@ func TestAuditVerdictIsRecordedAndCounted(t *testing.T) {
 		if got := readRecordsAsText(t, o, flow.Query{Filter: flow.Filter{Not: true, From: []string{"shop"}}}); strings.Contains(got, "audit") || !strings.HasPrefix(got, "192.0.2.9") {
 			t.Errorf("inverted filter: got %q, want only the external client, without an audit verdict", got)
 		}
-		if denied, allowed := o.Audited(); denied != 0 || allowed != 2 {
+		if denied, allowed := o.AuditCounts(); denied != 0 || allowed != 2 {
 			t.Errorf("would have denied %d and allowed %d, want 0 and 2", denied, allowed)
 		}
 	})
@@ -154,29 +154,29 @@ func TestAuditVerdictIsRecordedAndCounted(t *testing.T) {
 func TestDenialByPendingLabelsNamesItsPolicy(t *testing.T) {
 	c, quarantined := newShopCompiler(), labels.Set{"quarantined": "true"}
 	c.PutPolicy(policy.Policy{Namespace: "data", Name: "quarantine", Subject: quarantined.AsSelector(), Egress: &policy.Rules{}})
-	c.PutPod(identity.Pod{Namespace: "data", Name: "db-0", Addresses: kithtest.Addrs("10.244.2.7"), Pending: new(identity.MakeLabels(quarantined))})
+	c.PutPod(identity.Pod{Namespace: "data", Name: "db-0", Addresses: kithtest.Addrs("10.244.2.7"), PendingLabels: new(identity.MakeLabels(quarantined))})
 	s := deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:443")
-	r := newRecordBuilder(Options{Node: "two"}).build(flow.Denied, s, c.Part(s.Source.Addr(), s.Destination.Addr()))
-	if r.Why == nil || fmt.Sprint(r.Why.IsolatedBy) != "[data/quarantine]" {
-		t.Errorf("got the reason %+v, want isolation by data/quarantine", r.Why)
+	r := newRecordBuilder(Options{Node: "two"}).build(flow.Denied, s, c.ClusterSubset(s.Source.Addr(), s.Destination.Addr()))
+	if r.Decision == nil || fmt.Sprint(r.Decision.IsolatedBy) != "[data/quarantine]" {
+		t.Errorf("got the reason %+v, want isolation by data/quarantine", r.Decision)
 	}
 }
 
 // TestRecordHasDomainOnlyForExternalEgress checks that the resolved name is set only for egress to an IP outside the
 // cluster.
 func TestRecordHasDomainOnlyForExternalEgress(t *testing.T) {
-	e := newRecordBuilder(Options{Node: "two", NamesOf: func(pod, address netip.Addr, _ time.Time) flow.Party {
-		return flow.Party{Domain: fmt.Sprintf("%s.%s", address, pod)}
+	e := newRecordBuilder(Options{Node: "two", NamesOf: func(pod, address netip.Addr, _ time.Time) flow.Endpoint {
+		return flow.Endpoint{Domain: fmt.Sprintf("%s.%s", address, pod)}
 	}})
 	for _, tt := range []struct {
-		flow.Sight
+		flow.KernelEvent
 		want string
 	}{
 		{deniedPacket(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), "192.0.2.9.10.244.2.7"},
 		{deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:443"), ""},
 		{deniedPacket(flow.Ingress, "192.0.2.9:443", "10.244.2.7:5432"), ""},
 	} {
-		if r := e.build(flow.Denied, tt.Sight, newShopCompiler().Part(tt.Source.Addr(), tt.Destination.Addr())); r.Destination.Domain != tt.want || r.Source.Domain != "" {
+		if r := e.build(flow.Denied, tt.KernelEvent, newShopCompiler().ClusterSubset(tt.Source.Addr(), tt.Destination.Addr())); r.Destination.Domain != tt.want || r.Source.Domain != "" {
 			t.Errorf("%s: the name is %q, want %q", r, r.Destination.Domain, tt.want)
 		}
 	}
@@ -187,11 +187,11 @@ func TestRecordHasDomainOnlyForExternalEgress(t *testing.T) {
 func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
-		var flood []flow.Sight
+		var flood []flow.KernelEvent
 		for i := range 10 * maxDeniedPerBatch {
 			flood = append(flood, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
 		}
-		k <- func(take func([]flow.Sight, uint64)) { take(flood, 7) }
+		k <- func(handle func([]flow.KernelEvent, uint64)) { handle(flood, 7) }
 		time.Sleep(time.Second)
 		got := strings.Split(readRecordsAsText(t, o, flow.Query{}), "\n")
 		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch+1], fmt.Sprintf("two: %d records of denied traffic are missing: the limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch], "two: 7 records of denied traffic are missing: the agent") {
@@ -233,7 +233,7 @@ func TestSlowReaderIsNotifiedOfMissedRecords(t *testing.T) {
 		synctest.Wait()
 		const batches = 40
 		for i := range batches {
-			var records []flow.Sight
+			var records []flow.KernelEvent
 			for j := range maxDeniedPerBatch {
 				records = append(records, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", 1000+i*maxDeniedPerBatch+j)))
 			}
@@ -259,38 +259,38 @@ func TestAllowedConnectionIsRecordedWithRuleAndStats(t *testing.T) {
 		c := newShopCompiler()
 		web := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"app": "web"})}
 		c.PutPolicy(policy.Policy{Namespace: "data", Name: "db", Subject: labels.Everything(), Ingress: &policy.Rules{{Peers: []policy.Peer{web}, AllPorts: true}}})
-		events := make(chan []flow.Event)
+		events := make(chan []flow.ConntrackEvent)
 		o := New(Options{
-			Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(fakeNFLOG).listen,
-			Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
-			Connections: func(ctx context.Context, take func([]flow.Event, uint64)) error {
+			Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, CheckLogging: func() error { return nil }, ReadDenied: make(fakeNFLOG).listen,
+			WithCompiler: func(_ context.Context, query func(*compile.Compiler)) error { query(c); return nil },
+			WatchConnections: func(ctx context.Context, handle func([]flow.ConntrackEvent, uint64)) error {
 				for {
 					select {
 					case <-ctx.Done():
 						return nil
 					case all := <-events:
-						take(all, uint64(max(0, 1-len(all))))
+						handle(all, uint64(max(0, 1-len(all))))
 					}
 				}
 			},
 		})
-		o.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
+		o.SetNetwork(compile.Network{Nodes: c.ClusterSubset().Nodes})
 		go func() { _ = o.Run(t.Context()) }()
-		begins := func(source, destination string) flow.Event {
-			return flow.Event{At: time.Now(), Connection: deniedPacket("", source, destination).Connection}
+		begins := func(source, destination string) flow.ConntrackEvent {
+			return flow.ConntrackEvent{At: time.Now(), Connection: deniedPacket("", source, destination).Connection}
 		}
 		first, short := begins("10.244.1.5:4000", "10.244.2.7:5432"), begins("10.244.2.7:4001", "10.244.1.5:80")
 		unanswered := short
-		unanswered.At, unanswered.Ending = short.At.Add(time.Millisecond), &flow.Ending{}
-		events <- []flow.Event{first, short, unanswered, begins("172.18.0.2:4000", "10.244.2.7:80"), begins("10.244.1.5:1", "10.244.1.6:1")}
+		unanswered.At, unanswered.FinalStats = short.At.Add(time.Millisecond), &flow.FinalStats{}
+		events <- []flow.ConntrackEvent{first, short, unanswered, begins("172.18.0.2:4000", "10.244.2.7:80"), begins("10.244.1.5:1", "10.244.1.6:1")}
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db
 data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 		if got := readRecordsAsText(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		first.At, first.Ending = first.At.Add(time.Minute), &flow.Ending{Answered: true, Packets: 9, Bytes: 900}
-		events <- []flow.Event{first}
+		first.At, first.FinalStats = first.At.Add(time.Minute), &flow.FinalStats{Answered: true, Packets: 9, Bytes: 900}
+		events <- []flow.ConntrackEvent{first}
 		events <- nil
 		time.Sleep(time.Second)
 		var wide []string
@@ -325,9 +325,9 @@ func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 		}
 	})
 	missing := func() error { return errors.New("no module") }
-	unable := New(Options{Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, Able: missing})
-	off := New(Options{Able: missing})
-	if unable.Reports() || len(agentapi.ProblemTexts(unable.Diagnostics())) != 1 || off.Reports() || len(agentapi.ProblemTexts(off.Diagnostics())) != 0 {
+	unable := New(Options{Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, CheckLogging: missing})
+	off := New(Options{CheckLogging: missing})
+	if unable.IsRecording() || len(agentapi.ProblemTexts(unable.Diagnostics())) != 1 || off.IsRecording() || len(agentapi.ProblemTexts(off.Diagnostics())) != 0 {
 		t.Errorf("got problems %q without kernel support and %q when disabled, want one and none", agentapi.ProblemTexts(unable.Diagnostics()), agentapi.ProblemTexts(off.Diagnostics()))
 	}
 	if err := errors.Join(unable.Run(t.Context()), off.Run(t.Context())); err != nil {
@@ -353,21 +353,21 @@ func BenchmarkExplain(b *testing.B) {
 	c.SetNetwork(n)
 	e, d := newRecordBuilder(Options{Node: "two"}), deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
 	for b.Loop() {
-		e.build(flow.Denied, d, c.Part(d.Source.Addr(), d.Destination.Addr()))
+		e.build(flow.Denied, d, c.ClusterSubset(d.Source.Addr(), d.Destination.Addr()))
 	}
 }
 
 // TestSamplingGapsAreReportedPeriodically checks that gaps in the conntrack event stream produce about one loss record
-// per flow.Window, and that every gap is counted.
+// per flow.MergeWindow, and that every gap is counted.
 func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, _ := startObserver(t, newShopCompiler())
 		const samples = 100
 		for range samples {
 			o.enqueueConntrackEvents(nil, 1)
-			time.Sleep(flow.Window / 20)
+			time.Sleep(flow.MergeWindow / 20)
 		}
-		time.Sleep(2 * flow.Window)
+		time.Sleep(2 * flow.MergeWindow)
 		lossRecords, missed := 0, uint64(0)
 		if err := o.Read(t.Context(), flow.Query{}, func(records []flow.Record) error {
 			for _, r := range records {
@@ -377,8 +377,8 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if lossRecords < 2 || lossRecords > samples/20+2 || missed != samples || o.Sampled() != samples {
-			t.Errorf("got %d loss records for %d gaps and Sampled = %d, want a few records for %d gaps", lossRecords, missed, o.Sampled(), samples)
+		if lossRecords < 2 || lossRecords > samples/20+2 || missed != samples || o.SamplingGaps() != samples {
+			t.Errorf("got %d loss records for %d gaps and Sampled = %d, want a few records for %d gaps", lossRecords, missed, o.SamplingGaps(), samples)
 		}
 	})
 }
@@ -390,10 +390,10 @@ func TestLossRecordsDoNotCountTowardQueryLimit(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
 		k.sendDenied(deniedPacket(flow.Ingress, "192.0.2.1:1000", "192.0.2.2:81"))
 		for range 10 {
-			time.Sleep(flow.Window)
+			time.Sleep(flow.MergeWindow)
 			o.enqueueConntrackEvents(nil, 1)
 		}
-		time.Sleep(2 * flow.Window)
+		time.Sleep(2 * flow.MergeWindow)
 		got := strings.Split(readRecordsAsText(t, o, flow.Query{Last: 2, Filter: flow.Filter{Port: 81}}), "\n")
 		if len(got) != 3 || !strings.Contains(got[0], "192.0.2.1") {
 			t.Errorf("want the record and the last two losses, got %q", got)

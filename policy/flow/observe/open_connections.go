@@ -43,7 +43,7 @@ func (o *Observer) recordOpenConnections(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		o.Log.Warn("failed to record the connections that are already open", "error", err)
 		o.mu.Lock()
-		o.allowed.ring.Lose(flow.Record{Time: time.Now(), Node: o.Node, Verdict: flow.Allowed, Lost: 1, Cause: causeOpenConnections})
+		o.allowed.ring.AddLoss(flow.Record{Time: time.Now(), Node: o.Node, Verdict: flow.Allowed, Lost: 1, LossCause: causeOpenConnections})
 		o.mu.Unlock()
 	}
 	o.eventsQueued.Notify() // the record loop ends the merge windows and wakes the readers
@@ -52,18 +52,18 @@ func (o *Observer) recordOpenConnections(ctx context.Context) {
 // ScanOpen passes the open connections of local pods to take, in batches. Of connections that differ only in the
 // client's port, it passes the one with the lowest port. It skips connections that the policies now deny. After an
 // error, some connections are missing.
-func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error {
+func (o *Observer) ScanOpen(ctx context.Context, handle func([]Observation)) error {
 	scan := o.newOpenScan()
-	if err := o.Tracked(scan.add); err != nil {
+	if err := o.DumpConntrack(scan.add); err != nil {
 		return err
 	}
 	builder := o.builder.withOwnPools()
 	builder.answerExpired = nil // an open connection may be older than the expiry
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(scan.found)), maxFlowsPerQuery) {
-		parts := make([]policy.Cluster, len(keys))
-		err := o.Ask(ctx, func(c *compile.Compiler) {
+		clusters := make([]policy.Cluster, len(keys))
+		err := o.WithCompiler(ctx, func(c *compile.Compiler) {
 			for i, key := range keys {
-				parts[i] = c.Part(key.Source.Addr(), key.Destination.Addr())
+				clusters[i] = c.ClusterSubset(key.Source.Addr(), key.Destination.Addr())
 			}
 		})
 		if err != nil {
@@ -72,22 +72,22 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 		var all []Observation
 		for i, key := range keys {
 			c := scan.found[key]
-			r := builder.build(flow.Allowed, flow.Sight{At: time.Now(), End: key.End, Connection: c.Connection}, parts[i])
-			if r.AlreadyOpen = true; r.Specified != "" || r.Why == nil { // without Why, the local pod is unknown
+			r := builder.build(flow.Allowed, flow.KernelEvent{At: time.Now(), Direction: key.Direction, Connection: c.Connection}, clusters[i])
+			if r.AlreadyOpen = true; r.PolicyVerdict != "" || r.Decision == nil { // without Decision, the local pod is unknown
 				continue
 			}
-			o.nameService(&r)
-			if r.Stray = strayOf(flow.Sight{Connection: c.Connection}, r, parts[i].Nodes); r.Stray != "" {
+			o.setServiceName(&r)
+			if r.Stray = strayOf(flow.KernelEvent{Connection: c.Connection}, r, clusters[i].Nodes); r.Stray != "" {
 				continue
 			}
-			open := Observation{Record: r, Connection: c.Connection, Cluster: parts[i], Answered: c.Answered}
+			open := Observation{Record: r, Connection: c.Connection, Cluster: clusters[i], Answered: c.Answered}
 			open.MayBeProbe = isFromNode(c.Source.Addr(), scan.nodeIPs) && scan.localPods[c.Destination.Addr()].mayBeProbedBy(c.Connection)
-			if key.End == flow.Ingress && r.Source.Who == nil {
+			if key.Direction == flow.Ingress && r.Source.Owner == nil {
 				open.OtherClientCIDRs = scan.external[c.Destination].others
 			}
 			all = append(all, open)
 		}
-		take(all)
+		handle(all)
 	}
 	return scan.err
 }
@@ -95,7 +95,7 @@ func (o *Observer) ScanOpen(ctx context.Context, take func([]Observation)) error
 // withOwnPools returns a copy of b that another goroutine may use.
 func (b *recordBuilder) withOwnPools() recordBuilder {
 	c := *b
-	c.endpointPool, c.reasonPool, c.auditPool = internPool[flow.Who]{}, internPool[flow.Why]{}, internPool[flow.Audit]{}
+	c.ownerPool, c.decisionPool, c.auditPool = internPool[flow.Owner]{}, internPool[flow.Decision]{}, internPool[flow.Audit]{}
 	return c
 }
 
@@ -109,7 +109,7 @@ type openScan struct {
 	clusterCIDRs map[netip.Prefix]bool
 	clusterBits  []int
 
-	found    map[flow.Sight]flow.Tracked // by dedupKey
+	found    map[flow.KernelEvent]flow.ConntrackEntry // by dedupKey
 	external map[netip.AddrPort]externalClients
 	err      error
 }
@@ -124,7 +124,7 @@ func (o *Observer) newOpenScan() *openScan {
 	o.mu.Lock()
 	s := &openScan{
 		podCIDRs: o.podCIDRs, nodeIPs: o.nodeIPs,
-		clusterCIDRs: map[netip.Prefix]bool{}, found: map[flow.Sight]flow.Tracked{}, external: map[netip.AddrPort]externalClients{},
+		clusterCIDRs: map[netip.Prefix]bool{}, found: map[flow.KernelEvent]flow.ConntrackEntry{}, external: map[netip.AddrPort]externalClients{},
 	}
 	nodes := o.nodes
 	o.mu.Unlock()
@@ -134,7 +134,7 @@ func (o *Observer) newOpenScan() *openScan {
 	}
 	for _, n := range nodes {
 		cidrs := slices.Clone(n.PodCIDRs)
-		for _, ip := range n.All() {
+		for _, ip := range n.AllIPs() {
 			cidrs = append(cidrs, netip.PrefixFrom(ip, ip.BitLen()))
 		}
 		for _, cidr := range cidrs {
@@ -146,15 +146,15 @@ func (o *Observer) newOpenScan() *openScan {
 	return s
 }
 
-func (s *openScan) add(c flow.Tracked) {
+func (s *openScan) add(c flow.ConntrackEntry) {
 	if !c.Open || s.isLookup(c.Connection) || s.localPods == nil && slices.Contains(s.nodeIPs, c.Source.Addr()) {
 		return
 	}
-	for direction, ip := range map[flow.End]netip.Addr{flow.Egress: c.Source.Addr(), flow.Ingress: c.Destination.Addr()} {
+	for direction, ip := range map[flow.Direction]netip.Addr{flow.Egress: c.Source.Addr(), flow.Ingress: c.Destination.Addr()} {
 		if !isLocalPodIP(ip, s.podCIDRs, s.nodeIPs) {
 			continue
 		}
-		key := dedupKey(flow.Sight{End: direction, Connection: c.Connection})
+		key := dedupKey(flow.KernelEvent{Direction: direction, Connection: c.Connection})
 		known, isKnown := s.found[key]
 		switch {
 		case isKnown:

@@ -17,15 +17,15 @@ import (
 )
 
 // newObserverWithTable returns an Observer on the node of shop/web whose conntrack table has the given connections.
-func newObserverWithTable(table ...flow.Tracked) *Observer {
+func newObserverWithTable(table ...flow.ConntrackEntry) *Observer {
 	c := newShopCompiler()
 	o := New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(fakeNFLOG).listen,
-		Ask:            func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
+		Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, CheckLogging: func() error { return nil }, ReadDenied: make(fakeNFLOG).listen,
+		WithCompiler:   func(_ context.Context, query func(*compile.Compiler)) error { query(c); return nil },
 		AwaitEnforcing: func(context.Context) error { return nil },
-		Tracked: func(take func(flow.Tracked)) error {
+		DumpConntrack: func(handle func(flow.ConntrackEntry)) error {
 			for _, entry := range table {
-				take(entry)
+				handle(entry)
 			}
 			return nil
 		},
@@ -36,8 +36,8 @@ func newObserverWithTable(table ...flow.Tracked) *Observer {
 	return o
 }
 
-func openConnection(source, destination string) flow.Tracked {
-	return flow.Tracked{Connection: deniedPacket(flow.Egress, source, destination).Connection, Answered: true, Open: true}
+func openConnection(source, destination string) flow.ConntrackEntry {
+	return flow.ConntrackEntry{Connection: deniedPacket(flow.Egress, source, destination).Connection, Answered: true, Open: true}
 }
 
 func TestConnectionsThatPrecedeTheAgentAreRecorded(t *testing.T) {
@@ -63,14 +63,14 @@ func TestConnectionsThatPrecedeTheAgentAreRecorded(t *testing.T) {
 }
 
 func TestScanSummarizesExternalClientsButListsAllPods(t *testing.T) {
-	var table []flow.Tracked
+	var table []flow.ConntrackEntry
 	for i := range 200 {
 		table = append(table, openConnection(fmt.Sprintf("203.0.%d.1:4000", i), "10.244.1.5:80"))
 	}
 	var pods, external int
 	err := newObserverWithTable(append(table, openConnection("10.244.2.7:4000", "10.244.1.5:80"))...).ScanOpen(t.Context(), func(all []Observation) {
 		for _, o := range all {
-			if o.Source.Who != nil {
+			if o.Source.Owner != nil {
 				pods++
 			} else if len(o.OtherClientCIDRs) > 0 && supernet.Of(o.OtherClientCIDRs, o.OtherClientCIDRs[0].Addr()).Bits() >= 16 {
 				external++
@@ -83,7 +83,7 @@ func TestScanSummarizesExternalClientsButListsAllPods(t *testing.T) {
 }
 
 func TestScanKeepsTheNetworksOfUnlistedClientsApart(t *testing.T) {
-	var table []flow.Tracked
+	var table []flow.ConntrackEntry
 	for i := range 200 {
 		for _, network := range []string{"192.168.7", "198.51.100", "203.0.113"} {
 			table = append(table, openConnection(fmt.Sprintf("%s.%d:4000", network, i), "10.244.1.5:80"))
@@ -102,7 +102,7 @@ func TestConnectionsToOwnNodeAreRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newObserverWithTable(openConnection("10.244.1.5:4000", "172.18.0.1:6443"))
 		go func() { _ = o.Run(t.Context()) }()
-		o.enqueueConntrackEvents([]flow.Event{{At: time.Now(), Connection: openConnection("10.244.1.5:4001", "172.18.0.1:9100").Connection}}, 0)
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{{At: time.Now(), Connection: openConnection("10.244.1.5:4001", "172.18.0.1:9100").Connection}}, 0)
 		time.Sleep(time.Second)
 		got := readRecordsAsText(t, o, flow.Query{})
 		if strings.Count(got, "allowed at egress") != 2 || !strings.Contains(got, ":6443") || !strings.Contains(got, ":9100") {

@@ -50,7 +50,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 // take runs on the caller's goroutine and may block, which delays neither the Observer nor other readers. Records that
 // are evicted meanwhile are reported by a loss record, like all other losses. A record is passed once, usually before
 // its connection ends and therefore without an Ending. Its pointer fields are shared and must not be modified.
-func (o *Observer) Follow(ctx context.Context, s flow.Subscription, take func([]flow.Record)) error {
+func (o *Observer) Follow(ctx context.Context, s flow.Subscription, handle func([]flow.Record)) error {
 	if err := o.checkRecording(); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (o *Observer) Follow(ctx context.Context, s flow.Subscription, take func([]
 			o.flushRepeats(backlogs)
 		}
 		if records := o.readFrom(backlogs, positions, func(*flow.Record) bool { return true }); len(records) > 0 {
-			take(records)
+			handle(records)
 		}
 	}
 	return nil
@@ -98,9 +98,9 @@ func (o *Observer) startPositions(q flow.Query, matches flow.Matcher) []uint64 {
 	var out []uint64
 	for _, b := range o.backlogsFor(q) {
 		b.ring.Flush()
-		position := b.ring.Oldest()
+		position := b.ring.OldestPosition()
 		if q.Last > 0 || q.Follow && q.Since.IsZero() {
-			position = b.ring.Back(q.Last, func(r *flow.Record) bool { return r.Lost == 0 && matches(r) })
+			position = b.ring.PositionOfLast(q.Last, func(r *flow.Record) bool { return r.Lost == 0 && matches(r) })
 		}
 		out = append(out, position)
 	}
@@ -112,10 +112,10 @@ func (o *Observer) readFrom(backlogs []*backlog, positions []uint64, matches flo
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, b := range backlogs {
-		records, next, missed := b.ring.After(positions[i])
+		records, next, missed := b.ring.RecordsFrom(positions[i])
 		positions[i] = next
 		if missed > 0 {
-			records = append(records, flow.Record{Time: time.Now(), Node: o.Node, Verdict: b.verdict, Lost: missed, Cause: causeSlowReader})
+			records = append(records, flow.Record{Time: time.Now(), Node: o.Node, Verdict: b.verdict, Lost: missed, LossCause: causeSlowReader})
 		}
 		for _, r := range records {
 			if matches(&r) {

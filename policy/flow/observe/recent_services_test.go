@@ -17,7 +17,7 @@ func TestRecordsNameTheirService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, service := newShopCompiler(), netip.MustParseAddrPort("10.96.0.9:80")
 		o, k := startObserver(t, c)
-		o.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
+		o.SetNetwork(compile.Network{Nodes: c.ClusterSubset().Nodes})
 		o.ServiceName = func(protocol string, destination netip.AddrPort) string {
 			return map[string]string{"TCP 10.96.0.9:80": "shop/web", "TCP 10.96.0.9:0": "shop/web"}[protocol+" "+destination.String()]
 		}
@@ -29,9 +29,9 @@ func TestRecordsNameTheirService(t *testing.T) {
 		k.sendDenied(deniedPacket(flow.Egress, "10.244.2.7:3001", service.String())) // a Service without endpoints
 		for _, connection := range []flow.Connection{viaService, deniedPacket(flow.Egress, "10.244.2.7:4001", "10.244.1.5:8080").Connection} {
 			time.Sleep(time.Second)
-			o.enqueueConntrackEvents([]flow.Event{{At: time.Now(), Connection: connection}}, 0)
+			o.enqueueConntrackEvents([]flow.ConntrackEvent{{At: time.Now(), Connection: connection}}, 0)
 			time.Sleep(time.Second)
-			o.Hear("one", kithtest.Prefixes("10.244.1.0/24"), []byte(`{"protocol":6,"source":"`+connection.Source.String()+`","destination":"10.244.1.5:8080"}`))
+			o.ReceiveNotice("one", kithtest.Prefixes("10.244.1.0/24"), []byte(`{"protocol":6,"source":"`+connection.Source.String()+`","destination":"10.244.1.5:8080"}`))
 		}
 		time.Sleep(time.Second)
 		want := `data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside, via Service shop/web

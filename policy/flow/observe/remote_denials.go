@@ -28,7 +28,7 @@ type denialNotice struct {
 	Protocol    uint8          `json:"protocol"`
 	Source      netip.AddrPort `json:"source"`
 	Destination netip.AddrPort `json:"destination"`
-	Why         flow.Why       `json:"why"`
+	Decision    flow.Decision  `json:"why"`
 
 	receivedAt time.Time
 	senderNode string
@@ -37,38 +37,38 @@ type denialNotice struct {
 // notifySourceNodes sends a denial notice for each connection from a remote pod that this node denied at ingress. The
 // notice goes to the source pod's node. Notices beyond the per-batch limits are dropped, so the pods with the
 // fewest denials come first.
-func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record) {
-	if o.Tell == nil {
+func (o *Observer) notifySourceNodes(events []flow.KernelEvent, records []flow.Record) {
+	if o.SendNotice == nil {
 		return
 	}
-	order, deniedByPod := make([]int, len(sights)), map[netip.Addr]int{}
-	for i, s := range sights {
+	order, deniedByPod := make([]int, len(events)), map[netip.Addr]int{}
+	for i, s := range events {
 		order[i] = i
 		deniedByPod[s.Source.Addr()]++
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return deniedByPod[sights[a].Source.Addr()] - deniedByPod[sights[b].Source.Addr()] })
+	slices.SortStableFunc(order, func(a, b int) int { return deniedByPod[events[a].Source.Addr()] - deniedByPod[events[b].Source.Addr()] })
 	sent, sentByPod := 0, map[netip.Addr]int{}
 	for _, i := range order {
 		r := records[i]
-		if r.Verdict != flow.Denied || r.End != flow.Ingress || r.Why == nil || r.Stray != "" || r.Source.Who == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
+		if r.Verdict != flow.Denied || r.Direction != flow.Ingress || r.Decision == nil || r.Stray != "" || r.Source.Owner == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
 			continue
 		}
-		s := sights[i]
+		s := events[i]
 		if sentByPod[s.Source.Addr()]++; sentByPod[s.Source.Addr()] > maxNoticesPerSource {
 			continue
 		}
-		note, err := json.Marshal(denialNotice{Protocol: s.Protocol, Source: s.Source, Destination: s.Destination, Why: *r.Why})
+		notice, err := json.Marshal(denialNotice{Protocol: s.Protocol, Source: s.Source, Destination: s.Destination, Decision: *r.Decision})
 		if err != nil || sent == maxNoticesSent {
 			return
 		}
 		sent++
-		o.Tell(s.Source.Addr(), note)
+		o.SendNotice(s.Source.Addr(), notice)
 	}
 }
 
-// Hear handles note, a notice from another node that it denied a connection from a local pod. It ignores malformed
+// ReceiveNotice handles note, a notice from another node that it denied a connection from a local pod. It ignores malformed
 // notices, notices beyond the per-batch limits, and notices whose destination is outside senderPodCIDRs.
-func (o *Observer) Hear(node string, senderPodCIDRs []netip.Prefix, note []byte) {
+func (o *Observer) ReceiveNotice(node string, senderPodCIDRs []netip.Prefix, notice []byte) {
 	if !o.canAcceptNotice(node) {
 		return
 	}
@@ -76,7 +76,7 @@ func (o *Observer) Hear(node string, senderPodCIDRs []netip.Prefix, note []byte)
 	within := func(all []netip.Prefix, a netip.AddrPort) bool {
 		return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a.Addr()) })
 	}
-	if json.Unmarshal(note, &c) != nil || !within(senderPodCIDRs, c.Destination) || !isPrintable(c.Why) {
+	if json.Unmarshal(notice, &c) != nil || !within(senderPodCIDRs, c.Destination) || !isPrintable(c.Decision) {
 		return
 	}
 	o.mu.Lock()
@@ -101,7 +101,7 @@ func (o *Observer) canAcceptNotice(node string) bool {
 }
 
 // isPrintable reports whether the text fields of w are safe to print to a terminal.
-func isPrintable(w flow.Why) bool {
+func isPrintable(w flow.Decision) bool {
 	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
 	return !slices.ContainsFunc(append([]string{w.Tier, w.Policy, w.Reason}, w.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, unprintable) })
 }
@@ -115,35 +115,35 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	if len(notices) == 0 {
 		return nil
 	}
-	parts := make([]policy.Cluster, len(notices))
-	err := o.Ask(ctx, func(compiler *compile.Compiler) {
+	clusters := make([]policy.Cluster, len(notices))
+	err := o.WithCompiler(ctx, func(compiler *compile.Compiler) {
 		for i, c := range notices {
-			parts[i] = compiler.Part(c.Source.Addr(), c.Destination.Addr())
+			clusters[i] = compiler.ClusterSubset(c.Source.Addr(), c.Destination.Addr())
 		}
 	})
 	if err != nil {
 		return err
 	}
-	all := o.storeRemoteDenials(notices, parts)
+	all := o.storeRemoteDenials(notices, clusters)
 	if sink, ok := o.Sink.(NamespaceSink); ok {
 		sink.DeniedRemotely(all)
 	}
 	return nil
 }
 
-func (o *Observer) storeRemoteDenials(notices []denialNotice, parts []policy.Cluster) (all []Observation) {
+func (o *Observer) storeRemoteDenials(notices []denialNotice, clusters []policy.Cluster) (all []Observation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, c := range notices {
 		connection := flow.Connection{Protocol: c.Protocol, Source: c.Source, Destination: c.Destination}
 		r := flow.Record{
-			Time: c.receivedAt, Node: c.senderNode, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: connection.Name(),
-			Source: o.builder.resolveEndpoint(c.Source, parts[i]), Destination: o.builder.resolveEndpoint(c.Destination, parts[i]), Why: o.builder.remoteReasonPool.intern(c.Why),
+			Time: c.receivedAt, Node: c.senderNode, FromNotice: true, Direction: flow.Ingress, Verdict: flow.Denied, Protocol: connection.ProtocolName(),
+			Source: o.builder.resolveEndpoint(c.Source, clusters[i]), Destination: o.builder.resolveEndpoint(c.Destination, clusters[i]), Decision: o.builder.remoteDecisionPool.intern(c.Decision),
 			Service: o.recentServices.lookup(connection),
 		}
-		o.nameService(&r)
+		o.setServiceName(&r)
 		o.remoteDenied.ring.Add(r)
-		all = append(all, Observation{Record: r, Connection: connection, Cluster: parts[i]})
+		all = append(all, Observation{Record: r, Connection: connection, Cluster: clusters[i]})
 	}
 	return all
 }

@@ -21,21 +21,21 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()
 		one := New(Options{
-			Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(fakeNFLOG).listen,
-			Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
+			Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, CheckLogging: func() error { return nil }, ReadDenied: make(fakeNFLOG).listen,
+			WithCompiler: func(_ context.Context, query func(*compile.Compiler)) error { query(c); return nil },
 		})
-		one.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
+		one.SetNetwork(compile.Network{Nodes: c.ClusterSubset().Nodes})
 		go func() { _ = one.Run(t.Context()) }()
 		sent := 0
 		senderPodCIDRs := kithtest.Prefixes("10.244.2.0/24")
 		two, k := startObserver(t, c)
-		two.Tell = func(pod netip.Addr, note []byte) {
+		two.SendNotice = func(pod netip.Addr, notice []byte) {
 			sent++
 			if pod != netip.MustParseAddr("10.244.1.5") {
 				t.Errorf("sent a notice for pod %s, want only 10.244.1.5", pod)
 			}
-			one.Hear("two", senderPodCIDRs, note)
-			one.Hear("three", kithtest.Prefixes("10.244.3.0/24"), note)
+			one.ReceiveNotice("two", senderPodCIDRs, notice)
+			one.ReceiveNotice("three", kithtest.Prefixes("10.244.3.0/24"), notice)
 		}
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), deniedPacket(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), deniedPacket(flow.Ingress, "192.0.2.9:1", "10.244.2.7:80"))
 		time.Sleep(time.Second)
@@ -44,11 +44,11 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		if got := readRecordsAsText(t, one, flow.Query{}); got != want || sent != 1 {
 			t.Errorf("sent %d notices (want 1); got records\n%s\nwant\n%s", sent, got, want)
 		}
-		note := func(source, policy string) []byte {
+		notice := func(source, policy string) []byte {
 			return []byte(`{"protocol":6,"source":"` + source + `:1","destination":"10.244.2.7:80","why":{"policy":"` + policy + `"}}`)
 		}
-		for _, bad := range []string{"", "{", string(note("10.244.9.5", "a")), string(note("10.244.1.5", `\u001b[2J`))} {
-			one.Hear("two", senderPodCIDRs, []byte(bad))
+		for _, bad := range []string{"", "{", string(notice("10.244.9.5", "a")), string(notice("10.244.1.5", `\u001b[2J`))} {
+			one.ReceiveNotice("two", senderPodCIDRs, []byte(bad))
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
@@ -56,14 +56,14 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 			t.Errorf("an invalid notice changed the records:\n%s", got)
 		}
 		for i := range 10 * maxNoticesReceived {
-			one.Hear("two", senderPodCIDRs, note("10.244.1.5", fmt.Sprint(i)))
+			one.ReceiveNotice("two", senderPodCIDRs, notice("10.244.1.5", fmt.Sprint(i)))
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if n := strings.Count(readRecordsAsText(t, one, flow.Query{}), "\n"); n > 2*maxNoticesPerSource {
 			t.Errorf("got %d records for a flood of notices, want at most %d", n, 2*maxNoticesPerSource)
 		}
-		var many []flow.Sight
+		var many []flow.KernelEvent
 		for i := range maxDeniedPerBatch {
 			many = append(many, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
 		}

@@ -18,17 +18,17 @@ const podDeleted = "pod-deleted"
 
 func newResetBacklog() *backlog {
 	b := newBacklog(flow.Reset, maxDeniedPerBatch, resetRingBytes)
-	b.namespaceOf = func(flow.Sight) string { return "" } // neither end may be a local pod
+	b.namespaceOf = func(flow.KernelEvent) string { return "" } // neither end may be a local pod
 	return b
 }
 
 // AddReset queues the record of a reset that this node has sent: to the client if end is flow.Egress, otherwise to the
 // server. Only a query with [flow.Query.Resets] returns the record, and it evicts only other resets. AddReset does not
 // block.
-func (o *Observer) AddReset(end flow.End, c flow.Connection, cause string) {
+func (o *Observer) AddReset(end flow.Direction, c flow.Connection, cause string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.resets.add(flow.Sight{At: time.Now(), End: end, Connection: c, Prefix: cause})
+	o.resets.add(flow.KernelEvent{At: time.Now(), Direction: end, Connection: c, Prefix: cause})
 	o.eventsQueued.Notify()
 }
 
@@ -37,48 +37,48 @@ func (o *Observer) recordResets(ctx context.Context, now time.Time) (more bool) 
 	o.mu.Lock()
 	batch := o.resets.takeBatch()
 	o.mu.Unlock()
-	parts := make([]policy.Cluster, len(batch.events))
-	findParts := func(c *compile.Compiler) {
+	clusters := make([]policy.Cluster, len(batch.events))
+	findClusters := func(c *compile.Compiler) {
 		for i, s := range batch.events {
-			parts[i] = c.Part(s.Source.Addr(), s.Destination.Addr())
+			clusters[i] = c.ClusterSubset(s.Source.Addr(), s.Destination.Addr())
 		}
 	}
-	if len(parts) > 0 && o.Ask(ctx, findParts) != nil {
+	if len(clusters) > 0 && o.WithCompiler(ctx, findClusters) != nil {
 		return false // the agent is shutting down
 	}
-	records := make([]flow.Record, len(parts))
+	records := make([]flow.Record, len(clusters))
 	for i, s := range batch.events {
-		records[i] = o.builder.buildReset(s, parts[i])
-		o.nameService(&records[i])
+		records[i] = o.builder.buildReset(s, clusters[i])
+		o.setServiceName(&records[i])
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.nameFormerPeers(records)
+	o.resolveDeletedPeers(records)
 	return o.resets.storeBatch(batch, records, o.Node, now)
 }
 
-func (b recordBuilder) buildReset(s flow.Sight, part policy.Cluster) flow.Record {
+func (b recordBuilder) buildReset(s flow.KernelEvent, cluster policy.Cluster) flow.Record {
 	r := flow.Record{
-		Time: s.At, Node: b.node, End: s.End, Verdict: flow.Reset, ResetCause: s.Prefix, Protocol: s.Name(),
-		Source: b.resolveEndpoint(s.Source, part), Destination: b.resolveEndpoint(s.Destination, part),
+		Time: s.At, Node: b.node, Direction: s.Direction, Verdict: flow.Reset, ResetCause: s.Prefix, Protocol: s.ProtocolName(),
+		Source: b.resolveEndpoint(s.Source, cluster), Destination: b.resolveEndpoint(s.Destination, cluster),
 	}
-	if peer := peerOf(&r, r.End); r.ResetCause == podDeleted && peer.QualifiedPodName() != "" {
-		peer.Who = nil // another pod may have the IP by now
+	if peer := peerOf(&r, r.Direction); r.ResetCause == podDeleted && peer.QualifiedPodName() != "" {
+		peer.Owner = nil // another pod may have the IP by now
 	}
 	return r
 }
 
 // peerOf returns the end of r that is opposite to the given one.
-func peerOf(r *flow.Record, end flow.End) *flow.Party {
+func peerOf(r *flow.Record, end flow.Direction) *flow.Endpoint {
 	if end == flow.Egress {
 		return &r.Destination
 	}
 	return &r.Source
 }
 
-// nameFormerPeers names the deleted pods in records of resets, from the stored records of connections between the same
+// resolveDeletedPeers names the deleted pods in records of resets, from the stored records of connections between the same
 // client IP and server. A pod stays unnamed if those records name several. Observer.mu must be held.
-func (o *Observer) nameFormerPeers(resets []flow.Record) {
+func (o *Observer) resolveDeletedPeers(resets []flow.Record) {
 	type route struct {
 		client netip.Addr
 		server netip.AddrPort
@@ -88,22 +88,22 @@ func (o *Observer) nameFormerPeers(resets []flow.Record) {
 	}
 	unnamed := map[route][]*flow.Record{}
 	for i := range resets {
-		if r := &resets[i]; peerOf(r, r.End).Who == nil && r.ServiceName == "" {
+		if r := &resets[i]; peerOf(r, r.Direction).Owner == nil && r.ServiceName == "" {
 			unnamed[routeOf(r)] = append(unnamed[routeOf(r)], r)
 		}
 	}
 	if len(unnamed) == 0 {
 		return
 	}
-	isAmbiguous := map[*flow.Party]bool{}
+	isAmbiguous := map[*flow.Endpoint]bool{}
 	for earlier := range o.allowed.ring.All() {
 		for _, r := range unnamed[routeOf(earlier)] {
-			switch peer, former := peerOf(r, r.End), peerOf(earlier, r.End); {
-			case former.Who == nil || isAmbiguous[peer]:
-			case peer.Who == nil || peer.Namespace == former.Namespace && peer.Pod == former.Pod:
-				peer.Who = former.Who
+			switch peer, former := peerOf(r, r.Direction), peerOf(earlier, r.Direction); {
+			case former.Owner == nil || isAmbiguous[peer]:
+			case peer.Owner == nil || peer.Namespace == former.Namespace && peer.Pod == former.Pod:
+				peer.Owner = former.Owner
 			default:
-				peer.Who, isAmbiguous[peer] = nil, true
+				peer.Owner, isAmbiguous[peer] = nil, true
 			}
 		}
 	}

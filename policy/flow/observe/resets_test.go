@@ -26,7 +26,7 @@ func TestResetIsRecordedWithItsEndsAndCause(t *testing.T) {
 			return map[string]string{"10.96.0.5": "shop/web"}[a.Addr().String()]
 		}
 		for _, n := range []struct {
-			end                   flow.End
+			end                   flow.Direction
 			client, server, cause string
 		}{
 			{flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432", "denied"},
@@ -64,11 +64,11 @@ func TestResetNamesTheDeletedPodButNotItsSuccessor(t *testing.T) {
 	} {
 		o, _ := newNodeObserver()
 		compiler := newShopCompiler()
-		o.Ask = func(_ context.Context, question func(*compile.Compiler)) error { question(compiler); return nil }
+		o.WithCompiler = func(_ context.Context, query func(*compile.Compiler)) error { query(compiler); return nil }
 		for i, pod := range c.earlierClients {
 			compiler.PutPod(identity.Pod{Namespace: "shop", Name: pod, Addresses: kithtest.Addrs(jobIP)})
 			at := time.Now().Add(time.Duration(i) * time.Minute)
-			o.enqueueConntrackEvents([]flow.Event{newConnection(jobIP+":4000", "10.244.2.7:5432", at)}, 0)
+			o.enqueueConntrackEvents([]flow.ConntrackEvent{newConnection(jobIP+":4000", "10.244.2.7:5432", at)}, 0)
 			o.processBatch(t.Context(), func() {})
 			compiler.DeletePod(identity.PodKey{Namespace: "shop", Name: pod})
 		}
@@ -92,7 +92,7 @@ func TestFloodOfResetsIsLimitedAndChangesNoOtherResult(t *testing.T) {
 			o.AddReset(flow.Ingress, tcpConnection(fmt.Sprintf("198.51.%d.%d:4000", batch, i), "10.244.2.7:5432"), "denied")
 		}
 		if batch == 0 {
-			o.enqueueDenied([]flow.Sight{deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")}, 0)
+			o.enqueueDenied([]flow.KernelEvent{deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")}, 0)
 		}
 		o.processBatch(t.Context(), func() {})
 		if got, want := readRecordsAsText(t, o, flow.Query{Resets: true}), "two: 7 records of reset traffic are missing"; batch == 0 && !strings.Contains(got, want) {

@@ -27,8 +27,8 @@ type Sink interface {
 	// Observed receives new connections and denied packets.
 	Observed([]Observation)
 	// Ended receives the end of a connection, after its start.
-	Ended(flow.End, flow.Event)
-	// Lost reports that events with this verdict were lost within the last flow.Window.
+	Ended(flow.Direction, flow.ConntrackEvent)
+	// Lost reports that events with this verdict were lost within the last flow.MergeWindow.
 	Lost(flow.Verdict)
 }
 
@@ -42,18 +42,18 @@ type NamespaceSink interface {
 }
 
 // notifySink passes one processed batch to the Sink.
-func (o *Observer) notifySink(verdict flow.Verdict, batch eventBatch, records []flow.Record, parts []policy.Cluster) {
+func (o *Observer) notifySink(verdict flow.Verdict, batch eventBatch, records []flow.Record, clusters []policy.Cluster) {
 	if o.Sink == nil {
 		return
 	}
 	all := make([]Observation, len(records))
 	for i, r := range records {
 		r.Count = batch.occurrences[batchKey(batch.events[i])]
-		all[i] = Observation{Record: r, Connection: batch.events[i].Connection, Cluster: parts[i]}
+		all[i] = Observation{Record: r, Connection: batch.events[i].Connection, Cluster: clusters[i]}
 	}
 	o.Sink.Observed(all)
 	for _, e := range batch.connectionEnds {
-		o.Sink.Ended(e.direction, e.Event)
+		o.Sink.Ended(e.direction, e.ConntrackEvent)
 	}
 	for _, l := range batch.losses {
 		if sink, ok := o.Sink.(NamespaceSink); ok && l.namespace != "" {

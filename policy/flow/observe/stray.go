@@ -10,7 +10,7 @@ import (
 )
 
 // strayOf classifies the record r of the kernel event s. r must already name its Service.
-func strayOf(s flow.Sight, r flow.Record, nodes []policy.Node) flow.Stray {
+func strayOf(s flow.KernelEvent, r flow.Record, nodes []policy.Node) flow.Stray {
 	switch {
 	case s.NoGateway:
 		return flow.StrayNoGateway
@@ -18,11 +18,11 @@ func strayOf(s flow.Sight, r flow.Record, nodes []policy.Node) flow.Stray {
 		return flow.StrayLateReply
 	case r.Verdict != flow.Denied:
 		return ""
-	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Who == nil && !s.IsUntrackedToNode:
+	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Owner == nil && !s.IsUntrackedToNode:
 		return flow.StrayNoEndpoint
 	case isUnownedPodIP(r.Source, nodes) || isUnownedPodIP(r.Destination, nodes):
 		return flow.StrayNoPod
-	case r.Specified == flow.Allowed:
+	case r.PolicyVerdict == flow.Allowed:
 		return flow.StrayOutdated
 	}
 	return ""
@@ -30,7 +30,7 @@ func strayOf(s flow.Sight, r flow.Record, nodes []policy.Node) flow.Stray {
 
 // isLateReply reports whether conntrack has taken a server's packet for a connection to the client's ephemeral port.
 // UDP does not show whether a packet is the first, so only DNS replies are recognized.
-func isLateReply(s flow.Sight) bool {
+func isLateReply(s flow.KernelEvent) bool {
 	const udp, dnsPort, firstEphemeralPort = 17, 53, 32768
 	isReply := s.MidStream && s.Source.Port() < firstEphemeralPort || s.Protocol == udp && s.Source.Port() == dnsPort
 	return isReply && s.Destination.Port() >= firstEphemeralPort
@@ -38,19 +38,21 @@ func isLateReply(s flow.Sight) bool {
 
 // omitLateCloses removes the denied packets that only close the connection of a finished pod, such as a server's FIN
 // to a Job that has exited. Policies deny them because the pod's identity is gone. parts[i] belongs to events[i].
-func (b recordBuilder) omitLateCloses(events []flow.Sight, parts []policy.Cluster) ([]flow.Sight, []policy.Cluster) {
+func (b recordBuilder) omitLateCloses(events []flow.KernelEvent, clusters []policy.Cluster) ([]flow.KernelEvent, []policy.Cluster) {
 	kept := 0
 	for i, s := range events {
-		hasNoPod := func(a netip.AddrPort) bool { return isUnownedPodIP(b.resolveEndpoint(a, parts[i]), parts[i].Nodes) }
+		hasNoPod := func(a netip.AddrPort) bool {
+			return isUnownedPodIP(b.resolveEndpoint(a, clusters[i]), clusters[i].Nodes)
+		}
 		if s.Closing && (hasNoPod(s.Source) || hasNoPod(s.Destination)) {
 			continue
 		}
-		events[kept], parts[kept] = s, parts[i]
+		events[kept], clusters[kept] = s, clusters[i]
 		kept++
 	}
-	return events[:kept], parts[:kept]
+	return events[:kept], clusters[:kept]
 }
 
-func isUnownedPodIP(p flow.Party, nodes []policy.Node) bool {
-	return p.Who == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool { return podip.IsOn(n, p.Address) })
+func isUnownedPodIP(p flow.Endpoint, nodes []policy.Node) bool {
+	return p.Owner == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool { return podip.InPodCIDRs(n, p.Address) })
 }

@@ -13,13 +13,13 @@ import (
 )
 
 func TestSideEffectsOfRestartsAreStray(t *testing.T) {
-	midStream := func(s flow.Sight) flow.Sight { s.MidStream = true; return s }
+	midStream := func(s flow.KernelEvent) flow.KernelEvent { s.MidStream = true; return s }
 	lateDNS := deniedPacket(flow.Ingress, "10.244.1.5:53", "10.244.2.7:48587")
 	lateDNS.Protocol = 17
 	toCache := deniedPacket(flow.Egress, "10.244.2.7:40000", "192.0.2.96:53")
 	toCache.IsUntrackedToNode = true
 	for name, c := range map[string]struct {
-		packet flow.Sight
+		packet flow.KernelEvent
 		want   flow.Stray
 	}{
 		"a denial":                       {deniedPacket(flow.Ingress, "10.244.1.5:40000", "10.244.2.7:5432"), ""},
@@ -37,12 +37,12 @@ func TestSideEffectsOfRestartsAreStray(t *testing.T) {
 		o.ServiceName = func(_ string, a netip.AddrPort) string {
 			return map[string]string{"192.0.2.96": "shop/web"}[a.Addr().String()]
 		}
-		o.enqueueDenied([]flow.Sight{c.packet}, 0)
+		o.enqueueDenied([]flow.KernelEvent{c.packet}, 0)
 		o.processBatch(t.Context(), func() {})
 		var totals flow.Totals
 		totals.Add(sink.observed[0].Record)
-		if got := sink.observed[0].Stray; got != c.want || (len(totals.Most(0)) == 0) != (c.want != "") {
-			t.Errorf("%s: got %q and the totals %v, want %q", name, got, totals.Most(0), c.want)
+		if got := sink.observed[0].Stray; got != c.want || (len(totals.Top(0)) == 0) != (c.want != "") {
+			t.Errorf("%s: got %q and the totals %v, want %q", name, got, totals.Top(0), c.want)
 		}
 	}
 }
@@ -51,10 +51,10 @@ func TestRecordWaitsForUndelayedDNSAnswer(t *testing.T) {
 	o, sink := newNodeObserver()
 	name := ""
 	o.AwaitNames = func(context.Context) { name = "db.shop.svc.cluster.local" }
-	o.builder.resolvedDomainOf = func(_, _ netip.Addr, _ time.Time) flow.Party {
-		return flow.Party{Domain: name, Aliases: "db.example.com"}
+	o.builder.resolvedDomainOf = func(_, _ netip.Addr, _ time.Time) flow.Endpoint {
+		return flow.Endpoint{Domain: name, Aliases: "db.example.com"}
 	}
-	o.enqueueConntrackEvents([]flow.Event{newConnection("10.244.2.7:40000", "203.0.113.7:5432", time.Now())}, 0)
+	o.enqueueConntrackEvents([]flow.ConntrackEvent{newConnection("10.244.2.7:40000", "203.0.113.7:5432", time.Now())}, 0)
 	o.processBatch(t.Context(), func() {})
 	if got := sink.observed[0].Destination.Domains(); !slices.Equal(got, []string{"db.shop.svc.cluster.local", "db.example.com"}) {
 		t.Errorf("got the names %q", got)
@@ -63,7 +63,7 @@ func TestRecordWaitsForUndelayedDNSAnswer(t *testing.T) {
 
 func TestDenialByAnotherNodeReachesTheSink(t *testing.T) {
 	o, sink := newNodeObserver()
-	o.Hear("one", kithtest.Prefixes("10.244.1.0/24"), []byte(`{"protocol":6,"source":"10.244.2.7:40000","destination":"10.244.1.5:80"}`))
+	o.ReceiveNotice("one", kithtest.Prefixes("10.244.1.0/24"), []byte(`{"protocol":6,"source":"10.244.2.7:40000","destination":"10.244.1.5:80"}`))
 	o.processBatch(t.Context(), func() {})
 	if len(sink.remote) != 1 || sink.remote[0].Source.Pod != "db-0" {
 		t.Errorf("got %+v, want a denial of db-0", sink.remote)
@@ -74,7 +74,7 @@ func TestDenialByAnotherNodeReachesTheSink(t *testing.T) {
 // 10.244.1.99 and 10.244.2.99 are the IPs of finished pods.
 func TestEndOfFinishedPodsConnectionIsNotADenial(t *testing.T) {
 	for name, c := range map[string]struct {
-		end                   flow.End
+		end                   flow.Direction
 		client, server        string
 		isClosing, isRecorded bool
 	}{
@@ -88,7 +88,7 @@ func TestEndOfFinishedPodsConnectionIsNotADenial(t *testing.T) {
 		o, sink := newNodeObserver()
 		packet := deniedPacket(c.end, c.client, c.server)
 		packet.MidStream, packet.Closing = true, c.isClosing
-		o.enqueueDenied([]flow.Sight{packet, deniedPacket(flow.Ingress, "10.244.1.5:40001", "10.244.2.7:22")}, 0)
+		o.enqueueDenied([]flow.KernelEvent{packet, deniedPacket(flow.Ingress, "10.244.1.5:40001", "10.244.2.7:22")}, 0)
 		o.processBatch(t.Context(), func() {})
 		want := 1
 		if c.isRecorded {

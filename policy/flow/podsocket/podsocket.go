@@ -38,9 +38,9 @@ type Resolver struct {
 	lookupsByPod map[netip.Addr]int
 }
 
-// Complete sets the Service of each packet that came without a conntrack entry, if its pod still has a connected socket
+// SetServices sets the Service of each packet that came without a conntrack entry, if its pod still has a connected socket
 // with another destination.
-func (r *Resolver) Complete(denied []flow.Sight) {
+func (r *Resolver) SetServices(denied []flow.KernelEvent) {
 	pods := sync.OnceValue(r.Attachments)
 	for i, s := range denied {
 		if s.FromHeaders && (s.Protocol == unix.IPPROTO_TCP || s.Protocol == unix.IPPROTO_UDP) {

@@ -35,13 +35,13 @@ func connectOnLoopback(t *testing.T, network, ip string) (source, destination ne
 
 func TestServiceIsTheDestinationOfThePodsSocket(t *testing.T) {
 	pod, backend := kithtest.NewNamespace(t), netip.MustParseAddrPort("192.0.2.1:8080")
-	var denied []flow.Sight
+	var denied []flow.KernelEvent
 	var want []netip.AddrPort
 	add := func(protocol uint8, source, destination, service netip.AddrPort) {
-		denied = append(denied, flow.Sight{FromHeaders: true, Connection: flow.Connection{Protocol: protocol, Source: source, Destination: destination}})
+		denied = append(denied, flow.KernelEvent{FromHeaders: true, Connection: flow.Connection{Protocol: protocol, Source: source, Destination: destination}})
 		want = append(want, service)
 	}
-	kithtest.Inside(t, pod, func() {
+	kithtest.InNamespace(t, pod, func() {
 		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}}); err != nil {
 			t.Fatal(err)
 		}
@@ -57,16 +57,16 @@ func TestServiceIsTheDestinationOfThePodsSocket(t *testing.T) {
 	r := Resolver{Attachments: func() []cni.Attachment {
 		return []cni.Attachment{{Netns: fmt.Sprint("/proc/self/fd/", int(pod)), Addresses: kithtest.Addrs("127.0.0.1", "::1")}}
 	}}
-	r.Complete(denied)
+	r.SetServices(denied)
 	for i, s := range denied {
 		if s.Service != want[i] {
-			t.Errorf("%s from %s to %s: got Service %s, want %s", s.Name(), s.Source, s.Destination, s.Service, want[i])
+			t.Errorf("%s from %s to %s: got Service %s, want %s", s.ProtocolName(), s.Source, s.Destination, s.Service, want[i])
 		}
 	}
 	r.periodEnd = time.Now().Add(time.Hour)
 	for port := range uint16(100) {
 		denied[0].Source = netip.AddrPortFrom(denied[0].Source.Addr(), port+1)
-		r.Complete(denied[:1])
+		r.SetServices(denied[:1])
 	}
 	if got := r.lookupsByPod[denied[0].Source.Addr()]; got != maxPerPod {
 		t.Errorf("got %d lookups for a flood, want %d", got, maxPerPod)

@@ -82,11 +82,11 @@ func Read(ctx context.Context, socket string, q flow.Query, do func(flow.Record)
 		line, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 		return fmt.Errorf("the agent on this node rejected the request: %s: %s", resp.Status, strings.TrimSpace(string(line)))
 	}
-	return Lines(resp.Body, do)
+	return DecodeLines(resp.Body, do)
 }
 
-// Lines decodes newline-delimited JSON records, as Handler writes them, and calls do for each.
-func Lines(from io.Reader, do func(flow.Record) error) error {
+// DecodeLines decodes newline-delimited JSON records, as Handler writes them, and calls do for each.
+func DecodeLines(from io.Reader, do func(flow.Record) error) error {
 	for lines := json.NewDecoder(from); ; {
 		var r flow.Record
 		switch err := lines.Decode(&r); {

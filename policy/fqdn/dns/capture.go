@@ -5,8 +5,8 @@ import (
 	"net/netip"
 )
 
-// Audience is a capture filter: it specifies which DNS responses are inspected.
-type Audience struct {
+// CaptureFilter is a capture filter: it specifies which DNS responses are inspected.
+type CaptureFilter struct {
 	// Pods lists the IPs of the pods whose responses are inspected.
 	Pods []netip.Addr
 	// Undelayed lists the IPs in Pods whose responses are inspected without being delayed.
@@ -20,12 +20,12 @@ type Audience struct {
 	AnyServer bool
 }
 
-// Hear is a callback that receives the records of a DNS response to a pod.
-type Hear func(ctx context.Context, pod netip.Addr, records []Telling)
+// ResponseFunc is a callback that receives the records of a DNS response to a pod.
+type ResponseFunc func(ctx context.Context, pod netip.Addr, records []Record)
 
-// Unheard describes a DNS response that was delivered to a pod without being inspected. Busy gives the reason: if true,
+// MissedResponse describes a DNS response that was delivered to a pod without being inspected. RateLimited gives the reason: if true,
 // the response exceeded a rate limit; if false, it came from an untrusted server.
-type Unheard struct {
+type MissedResponse struct {
 	Server, Pod netip.Addr
-	Busy        bool
+	RateLimited bool
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Telling is a resolved DNS record: Name has Address for the duration TTL.
-type Telling struct {
+// Record is a resolved DNS record: Name has Address for the duration TTL.
+type Record struct {
 	Name    policy.Domain
 	Address netip.Addr
 	TTL     time.Duration
@@ -40,9 +40,9 @@ type answerRecord struct {
 	ttl     uint32
 }
 
-// Read returns the addresses that a DNS response resolves its question to. It returns nil for a query, an error
+// ParseResponse returns the addresses that a DNS response resolves its question to. It returns nil for a query, an error
 // response or a response without addresses.
-func Read(message []byte) ([]Telling, error) {
+func ParseResponse(message []byte) ([]Record, error) {
 	var p dnsmessage.Parser
 	h, err := p.Start(message)
 	if err != nil {
@@ -59,7 +59,7 @@ func Read(message []byte) ([]Telling, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read DNS answer: %w", err)
 	}
-	return followCNAMEs(policy.MakeDomain(questions[0].Name.String()), records), nil
+	return followCNAMEs(policy.NormalizeDomain(questions[0].Name.String()), records), nil
 }
 
 func parseAnswerSection(p *dnsmessage.Parser) (map[policy.Domain][]answerRecord, error) {
@@ -85,22 +85,22 @@ func parseAnswerSection(p *dnsmessage.Parser) (map[policy.Domain][]answerRecord,
 		case h.Class == dnsmessage.ClassINET && h.Type == dnsmessage.TypeCNAME:
 			var c dnsmessage.CNAMEResource
 			c, err = p.CNAMEResource()
-			r.cname = policy.MakeDomain(c.CNAME.String())
+			r.cname = policy.NormalizeDomain(c.CNAME.String())
 		default:
 			err = p.SkipAnswer()
 		}
 		if err != nil {
 			return nil, err
 		}
-		owner := policy.MakeDomain(h.Name.String())
+		owner := policy.NormalizeDomain(h.Name.String())
 		out[owner] = append(out[owner], r)
 	}
 }
 
 // followCNAMEs follows the CNAME chain from the queried name. For each address that it finds, it returns one record per
 // name in the chain so far, with the lowest TTL along the chain.
-func followCNAMEs(queried policy.Domain, records map[policy.Domain][]answerRecord) []Telling {
-	var out []Telling
+func followCNAMEs(queried policy.Domain, records map[policy.Domain][]answerRecord) []Record {
+	var out []Record
 	ttl, chain := ^uint32(0), []policy.Domain{}
 	for name := queried; name != "" && len(chain) < maxCNAMEChain; {
 		chain = append(chain, name)
@@ -108,7 +108,7 @@ func followCNAMEs(queried policy.Domain, records map[policy.Domain][]answerRecor
 		for _, r := range records[name] {
 			if isAllowableAddr(r.address) {
 				for _, n := range chain {
-					out = append(out, Telling{n, r.address, time.Duration(min(ttl, r.ttl)) * time.Second})
+					out = append(out, Record{n, r.address, time.Duration(min(ttl, r.ttl)) * time.Second})
 				}
 			}
 			if r.cname != "" {

@@ -62,12 +62,12 @@ func TestResponseParsingReturnsOnlyAddressesOfQueriedName(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		message dnsmessage.Message
-		want    []Telling
+		want    []Record
 	}{
-		"an address":                  {newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
-		"upper case":                  {newResponse("WWW.Example.com.", addrRecord("www.EXAMPLE.com.", "2001:db8::7", 0)), []Telling{{www, six, 0}}},
-		"CNAME":                       {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5), addrRecord("real.example.net.", "203.0.113.7", 30)), []Telling{{www, four, 5 * time.Second}, {real, four, 5 * time.Second}}},
-		"address before its CNAME":    {newResponse("www.example.com.", addrRecord("real.example.net.", "203.0.113.7", 3), cnameRecord("www.example.com.", "real.example.net.", 5)), []Telling{{www, four, 3 * time.Second}, {real, four, 3 * time.Second}}},
+		"an address":                  {newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), []Record{{www, four, 30 * time.Second}}},
+		"upper case":                  {newResponse("WWW.Example.com.", addrRecord("www.EXAMPLE.com.", "2001:db8::7", 0)), []Record{{www, six, 0}}},
+		"CNAME":                       {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5), addrRecord("real.example.net.", "203.0.113.7", 30)), []Record{{www, four, 5 * time.Second}, {real, four, 5 * time.Second}}},
+		"address before its CNAME":    {newResponse("www.example.com.", addrRecord("real.example.net.", "203.0.113.7", 3), cnameRecord("www.example.com.", "real.example.net.", 5)), []Record{{www, four, 3 * time.Second}, {real, four, 3 * time.Second}}},
 		"record for another name":     {newResponse("www.example.com.", addrRecord("bank.example.", "203.0.113.7", 30)), nil},
 		"CNAME without an address":    {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5)), nil},
 		"CNAME loop":                  {newResponse("www.example.com.", cnameRecord("www.example.com.", "www.example.com.", 5)), nil},
@@ -75,10 +75,10 @@ func TestResponseParsingReturnsOnlyAddressesOfQueriedName(t *testing.T) {
 		"query instead of a response": {query, nil},
 		"no such name":                {failed, nil},
 		"link-local, loopback and mapped addresses": {newResponse("www.example.com.", addrRecord("www.example.com.", "169.254.169.254", 1), addrRecord("www.example.com.", "127.0.0.1", 1), addrRecord("www.example.com.", "::ffff:1.2.3.4", 1), addrRecord("www.example.com.", "fe80::1", 1)), nil},
-		"another kind of record":                    {newResponse("www.example.com.", newResource("www.example.com.", 1, &dnsmessage.TXTResource{TXT: []string{"x"}}), addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
+		"another kind of record":                    {newResponse("www.example.com.", newResource("www.example.com.", 1, &dnsmessage.TXTResource{TXT: []string{"x"}}), addrRecord("www.example.com.", "203.0.113.7", 30)), []Record{{www, four, 30 * time.Second}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := Read(mustPack(t, tt.message))
+			got, err := ParseResponse(mustPack(t, tt.message))
 			if d := cmp.Diff(tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" || err != nil {
 				t.Errorf("%v (-want +got)\n%s", err, d)
 			}
@@ -118,7 +118,7 @@ func TestOnlyCompleteDNSMessagesAreExtractedFromPacket(t *testing.T) {
 		"empty packet":                   {nil, "error"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			to, messages, err := Unwrap(tt.packet)
+			to, messages, err := ExtractMessages(tt.packet)
 			got := to.String()
 			for _, m := range messages {
 				got += " " + string(m)
@@ -133,7 +133,7 @@ func TestOnlyCompleteDNSMessagesAreExtractedFromPacket(t *testing.T) {
 	}
 }
 
-// TestUDPChecksumMatchesReferenceValues compares the checksums that Sum computes with independently computed values.
+// TestUDPChecksumMatchesReferenceValues compares the checksums that SetUDPChecksum computes with independently computed values.
 func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 	for name, tt := range map[string]struct{ packet, want string }{
 		"IPv4": {hex.EncodeToString(buildIPPacket("10.0.0.1", "10.0.0.2", protocolUDP, []byte("abc"))), "8afd"},
@@ -141,7 +141,7 @@ func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, _ := hex.DecodeString(tt.packet)
-			Sum(b)
+			SetUDPChecksum(b)
 			if s, _ := parseIPPacket(b); !strings.EqualFold(hex.EncodeToString(s.transport[6:8]), tt.want) {
 				t.Errorf("sum %x, want %s", s.transport[6:8], tt.want)
 			}
@@ -149,25 +149,25 @@ func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that no input causes a panic, and that Read returns only canonical names and allowable addresses.
+// FuzzRead checks that no input causes a panic, and that ParseResponse returns only canonical names and allowable addresses.
 //
 //kith:network
 func FuzzRead(f *testing.F) {
 	f.Add(mustPack(f, newResponse("www.example.com.", cnameRecord("www.example.com.", "b.example.", 5), addrRecord("b.example.", "203.0.113.7", 30))))
 	f.Add(buildIPPacket("fd00:96::a", "fd00:1::5", protocolTCP, []byte("\x00\x03one")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		records, _ := Read(b)
+		records, _ := ParseResponse(b)
 		for _, x := range records {
-			if x.Name == "" || x.Name != policy.MakeDomain(string(x.Name)) || !isAllowableAddr(x.Address) || x.TTL < 0 {
+			if x.Name == "" || x.Name != policy.NormalizeDomain(string(x.Name)) || !isAllowableAddr(x.Address) || x.TTL < 0 {
 				t.Errorf("Read returned the invalid record %+v", x)
 			}
 		}
-		if _, messages, err := Unwrap(b); err == nil {
+		if _, messages, err := ExtractMessages(b); err == nil {
 			for _, m := range messages {
-				_, _ = Read(m)
+				_, _ = ParseResponse(m)
 			}
 		}
-		Sum(b)
-		_, _, _ = Ends(b)
+		SetUDPChecksum(b)
+		_, _, _ = PacketIPs(b)
 	})
 }

@@ -41,8 +41,8 @@ func parseIPPacket(packet []byte) (parsedPacket, error) {
 	return parsedPacket{}, errIncompletePacket
 }
 
-// Unwrap returns the destination IP of a UDP or TCP packet, and the complete DNS messages in it.
-func Unwrap(packet []byte) (netip.Addr, [][]byte, error) {
+// ExtractMessages returns the destination IP of a UDP or TCP packet, and the complete DNS messages in it.
+func ExtractMessages(packet []byte) (netip.Addr, [][]byte, error) {
 	s, err := parseIPPacket(packet)
 	switch {
 	case err != nil:
@@ -70,8 +70,8 @@ func splitTCPMessages(stream []byte) [][]byte {
 	return out
 }
 
-// Ends returns the source and destination IP of a packet, which may be truncated after the IP header.
-func Ends(packet []byte) (source, destination netip.Addr, ok bool) {
+// PacketIPs returns the source and destination IP of a packet, which may be truncated after the IP header.
+func PacketIPs(packet []byte) (source, destination netip.Addr, ok bool) {
 	if len(packet) >= 20 && packet[0]>>4 == 4 {
 		return netip.AddrFrom4([4]byte(packet[12:16])), netip.AddrFrom4([4]byte(packet[16:20])), true
 	}
@@ -81,9 +81,9 @@ func Ends(packet []byte) (source, destination netip.Addr, ok bool) {
 	return netip.Addr{}, netip.Addr{}, false
 }
 
-// Sum computes the checksum of a UDP packet in place, and leaves other packets unchanged. Locally generated packets may
+// SetUDPChecksum computes the checksum of a UDP packet in place, and leaves other packets unchanged. Locally generated packets may
 // lack a valid checksum, because the kernel defers it to checksum offload.
-func Sum(packet []byte) {
+func SetUDPChecksum(packet []byte) {
 	s, err := parseIPPacket(packet)
 	if err != nil || s.protocol != protocolUDP || len(s.transport) < udpHeaderLen {
 		return

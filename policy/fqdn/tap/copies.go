@@ -52,7 +52,7 @@ func (t *Tap) readCopies(ctx context.Context) error {
 }
 
 // drainCopies reads copies until wait is done and the socket is empty, or until ctx is done. The same socket receives
-// the kernel's notifications about responses that were not inspected, which are passed to onUninspectedResponse.
+// the kernel's notifications about responses that were not inspected, which are passed to onMissed.
 func (t *Tap) drainCopies(ctx, wait context.Context) error {
 	for ctx.Err() == nil {
 		responses, err := t.copySocket.read(wait, time.Time{})
@@ -64,8 +64,8 @@ func (t *Tap) drainCopies(ctx, wait context.Context) error {
 		}
 		for i, a := range responses {
 			if a.logPrefix != "" && !t.ignores(a.packet) {
-				server, pod, _ := dns.Ends(a.packet)
-				t.onUninspectedResponse(dns.Unheard{Server: server, Pod: pod, Busy: a.logPrefix == prefixRateLimited})
+				server, pod, _ := dns.PacketIPs(a.packet)
+				t.onMissed(dns.MissedResponse{Server: server, Pod: pod, RateLimited: a.logPrefix == prefixRateLimited})
 				continue
 			}
 			t.enqueue(responses[i : i+1])

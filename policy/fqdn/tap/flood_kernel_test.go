@@ -37,12 +37,12 @@ func newTwoPodNetwork(t *testing.T) (*testNetwork, *testNetwork) {
 	l := newTestNetwork(t)
 	neighbour := &testNetwork{t, l.node, kithtest.NewNamespace(t), l.server}
 	l.connectToNode(neighbour.pod, "kith-0000000002", secondPodAddresses, 3)
-	kithtest.Inside(t, l.server, func() {
+	kithtest.InNamespace(t, l.server, func() {
 		link, err := netlink.LinkByName("eth0")
 		must(t, err)
 		must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: hostPrefix(untrustedServer)}))
 	})
-	kithtest.Inside(t, l.node, func() {
+	kithtest.InNamespace(t, l.node, func() {
 		link, err := netlink.LinkByName("out0")
 		must(t, err)
 		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostPrefix(untrustedServer), Scope: netlink.SCOPE_LINK}))
@@ -51,23 +51,23 @@ func newTwoPodNetwork(t *testing.T) (*testNetwork, *testNetwork) {
 	return l, neighbour
 }
 
-func bothPodsFilter() dns.Audience {
+func bothPodsFilter() dns.CaptureFilter {
 	a := singlePodFilter()
 	a.Pods = append(a.Pods, mustParseAddrs(secondPodAddresses...)...)
 	return a
 }
 
 // openTap opens a tap in the node's namespace that passes inspected responses to onResponse. It does not start the tap.
-func (tn *testNetwork) openTap(onResponse dns.Hear) *Tap {
+func (tn *testNetwork) openTap(onResponse dns.ResponseFunc) *Tap {
 	tn.Helper()
-	return tn.openTapWithMissedCallback(onResponse, func(dns.Unheard) {})
+	return tn.openTapWithMissedCallback(onResponse, func(dns.MissedResponse) {})
 }
 
-func (tn *testNetwork) openTapWithMissedCallback(onResponse dns.Hear, onMissed func(dns.Unheard)) *Tap {
+func (tn *testNetwork) openTapWithMissedCallback(onResponse dns.ResponseFunc, onMissed func(dns.MissedResponse)) *Tap {
 	tn.Helper()
 	var tap *Tap
 	var err error
-	kithtest.Inside(tn, tn.node, func() {
+	kithtest.InNamespace(tn, tn.node, func() {
 		tap, err = Open(slog.New(slog.NewTextHandler(os.Stderr, nil)), onResponse, onMissed)
 	})
 	if err != nil && strings.Contains(err.Error(), "requires Linux 5.12") && kithtest.IsLinuxBefore(tn, 5, 12) {
@@ -100,7 +100,7 @@ func floodResponses(pods []*testNetwork, server string, addresses int, every tim
 	l.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr(server), dnsPort)
 	var c *net.UDPConn
-	kithtest.Inside(l, l.server, func() {
+	kithtest.InNamespace(l, l.server, func() {
 		var err error
 		c, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		must(l, err)
@@ -147,14 +147,14 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 			l, neighbour := newTwoPodNetwork(t)
 			var mu sync.Mutex
 			inspected := map[netip.Addr]int{}
-			busy := make(chan dns.Unheard, 1)
-			tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Telling) {
+			busy := make(chan dns.MissedResponse, 1)
+			tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Record) {
 				mu.Lock()
 				inspected[pod]++
 				mu.Unlock()
 				// simulate the time to write the set elements
 				time.Sleep(time.Duration(len(records)) * 100 * time.Microsecond)
-			}, func(u dns.Unheard) {
+			}, func(u dns.MissedResponse) {
 				select {
 				case busy <- u:
 				default: // the test needs only the first notification
@@ -168,10 +168,10 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 				next.connectToNode(next.pod, fmt.Sprintf("kith-00000001%02d", i), own, byte(100+i))
 				all.Pods, flooded = append(all.Pods, mustParseAddrs(own...)...), append(flooded, next)
 			}
-			must(t, tap.Listen(all))
+			must(t, tap.SetFilter(all))
 			l.serveDNS(serverAddresses[0], 0)
 			floodResponses(flooded, serverAddresses[1], c.addresses, c.interval)
-			kithtest.Inside(t, l.pod, func() { // wait until the flood reaches the pod
+			kithtest.InNamespace(t, l.pod, func() { // wait until the flood reaches the pod
 				s, err := net.ListenPacket("ip6:udp", podAddresses[1])
 				must(t, err)
 				defer s.Close()
@@ -193,7 +193,7 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 			if c.addresses < 100 {
 				select {
 				case u := <-busy:
-					if !u.Busy || c.pods == 1 && u.Pod != first {
+					if !u.RateLimited || c.pods == 1 && u.Pod != first {
 						t.Errorf("got notification %+v, want a rate limit for a flooded pod", u)
 					}
 				case <-time.After(20 * time.Second):
@@ -211,16 +211,16 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 func TestOnlyTrustedServersAreInspected(t *testing.T) {
 	l, _ := newTwoPodNetwork(t)
 	calls := make(chan inspectedResponse, 100)
-	unheard := make(chan dns.Unheard, 100)
-	tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Telling) {
+	unheard := make(chan dns.MissedResponse, 100)
+	tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Record) {
 		calls <- inspectedResponse{pod, records}
-	}, func(u dns.Unheard) { unheard <- u })
+	}, func(u dns.MissedResponse) { unheard <- u })
 	l.runTap(tap)
 	l.serveDNS(untrustedServer, 0)
 	l.serveDNS(serverAddresses[0], 0)
-	must(t, tap.Listen(bothPodsFilter()))
+	must(t, tap.SetFilter(bothPodsFilter()))
 	l.resolveOnce(untrustedServer)
-	if want, got := (dns.Unheard{Server: netip.MustParseAddr(untrustedServer), Pod: netip.MustParseAddr(podAddresses[0])}), receive(t, unheard); got != want {
+	if want, got := (dns.MissedResponse{Server: netip.MustParseAddr(untrustedServer), Pod: netip.MustParseAddr(podAddresses[0])}), receive(t, unheard); got != want {
 		t.Errorf("got notification %+v, want %+v", got, want)
 	}
 	if _, err := io.ReadFull(l.dial("tcp", untrustedServer), make([]byte, 40)); err != nil {
@@ -233,7 +233,7 @@ func TestOnlyTrustedServersAreInspected(t *testing.T) {
 	}
 	anyServer := bothPodsFilter()
 	anyServer.AnyServer = true
-	must(t, tap.Listen(anyServer))
+	must(t, tap.SetFilter(anyServer))
 	l.resolveOnce(untrustedServer)
 	receive(t, calls)
 }
@@ -242,12 +242,12 @@ func TestOnlyTrustedServersAreInspected(t *testing.T) {
 // the tap's callback is blocked, and that none of its packets is copied to the tap.
 func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
 	l, _ := newTwoPodNetwork(t)
-	tap := l.openTap(func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() })
+	tap := l.openTap(func(ctx context.Context, _ netip.Addr, _ []dns.Record) { <-ctx.Done() })
 	l.runTap(tap)
 	l.serveDNS(serverAddresses[0], 0)
-	must(t, tap.Listen(bothPodsFilter()))
+	must(t, tap.SetFilter(bothPodsFilter()))
 	var s net.Listener
-	kithtest.Inside(t, l.server, func() {
+	kithtest.InNamespace(t, l.server, func() {
 		var err error
 		s, err = net.Listen("tcp", untrustedServer+":53")
 		must(t, err)
@@ -276,14 +276,14 @@ func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
 // the inspection times out or the tap is closed. It also checks that the kernel stops delaying responses once the tap's
 // heartbeat expires.
 func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
-	stuck := func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() }
+	stuck := func(ctx context.Context, _ netip.Addr, _ []dns.Record) { <-ctx.Done() }
 	t.Run("inspection never finishes", func(t *testing.T) {
 		l := newTestNetwork(t)
 		l.serveDNS(serverAddresses[0], 0)
 		tap := l.openTap(stuck)
 		tap.holdTimeout = maxHoldTime
 		l.runTap(tap)
-		must(t, tap.Listen(singlePodFilter()))
+		must(t, tap.SetFilter(singlePodFilter()))
 		if l.resolveOnce(serverAddresses[0]); !t.Failed() {
 			l.resolveOnce(serverAddresses[0])
 		}
@@ -292,7 +292,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 		l := newTestNetwork(t)
 		l.serveDNS(serverAddresses[0], 0)
 		tap := l.openTap(stuck)
-		must(t, tap.Listen(singlePodFilter()))
+		must(t, tap.SetFilter(singlePodFilter()))
 		must(t, tap.table.renewHeartbeat())
 		c := l.dial("udp", serverAddresses[0])
 		_, err := c.Write(buildQuery(t))
@@ -318,7 +318,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 		tap := l.openTap(stuck)
 		tap.table.heartbeatTTL = heartbeatTimeout
 		defer tap.Close()
-		must(t, tap.Listen(singlePodFilter()))
+		must(t, tap.SetFilter(singlePodFilter()))
 		// the heartbeat has never been set, so the kernel must not hold this response
 		if l.resolveOnce(serverAddresses[0]); t.Failed() {
 			return
@@ -345,9 +345,9 @@ func TestNftToolCanPrintTapTable(t *testing.T) {
 	defer tap.Close()
 	filter := bothPodsFilter()
 	filter.Namespaces = map[netip.Addr]string{filter.Pods[0]: "0-shop"}
-	must(t, tap.Listen(filter))
+	must(t, tap.SetFilter(filter))
 	must(t, tap.table.renewHeartbeat())
-	kithtest.Inside(t, l.node, func() {
+	kithtest.InNamespace(t, l.node, func() {
 		out, err := exec.Command("nft", "list", "table", "inet", tableName).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -369,11 +369,11 @@ func TestNftToolCanPrintTapTable(t *testing.T) {
 func TestEmptyResponsesBypassInspection(t *testing.T) {
 	l := newTestNetwork(t)
 	at := netip.AddrPortFrom(netip.MustParseAddr(serverAddresses[0]), dnsPort)
-	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty response was inspected") })
+	tap := l.openTap(func(context.Context, netip.Addr, []dns.Record) { t.Error("an empty response was inspected") })
 	defer tap.Close() // the tap never runs, so a held response would never be released
-	must(t, tap.Listen(singlePodFilter()))
+	must(t, tap.SetFilter(singlePodFilter()))
 	must(t, tap.table.renewHeartbeat())
-	kithtest.Inside(t, l.server, func() {
+	kithtest.InNamespace(t, l.server, func() {
 		c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		must(t, err)
 		t.Cleanup(func() { c.Close() })

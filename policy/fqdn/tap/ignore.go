@@ -13,7 +13,7 @@ func (t *Tap) Ignore(match func(client netip.AddrPort) bool) { t.ignoredClient =
 
 // ignores reports whether the function passed to Ignore matches a packet, which may be truncated after its ports.
 func (t *Tap) ignores(packet []byte) bool {
-	_, pod, ok := dns.Ends(packet)
+	_, pod, ok := dns.PacketIPs(packet)
 	if !ok || t.ignoredClient == nil {
 		return false
 	}

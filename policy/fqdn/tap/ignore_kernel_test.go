@@ -17,10 +17,10 @@ func TestIgnoredResponseIsDeliveredWithoutInspection(t *testing.T) {
 	l := newTestNetwork(t)
 	var inspected atomic.Int64
 	var ignored sync.Map
-	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { inspected.Add(1) })
+	tap := l.openTap(func(context.Context, netip.Addr, []dns.Record) { inspected.Add(1) })
 	tap.Ignore(func(client netip.AddrPort) bool { _, found := ignored.Load(client.String()); return found })
 	l.runTap(tap)
-	must(t, tap.Listen(singlePodFilter()))
+	must(t, tap.SetFilter(singlePodFilter()))
 	for _, server := range serverAddresses {
 		l.serveDNS(server, 0)
 		c := l.dial("udp", server)

@@ -18,7 +18,7 @@ import (
 )
 
 // addPodsOfNamespace connects n more pods to the node of l, and adds them to filter.
-func addPodsOfNamespace(l *testNetwork, filter *dns.Audience, namespace string, n int) (pods []*testNetwork) {
+func addPodsOfNamespace(l *testNetwork, filter *dns.CaptureFilter, namespace string, n int) (pods []*testNetwork) {
 	l.Helper()
 	for i := range n {
 		next := &testNetwork{l.TB, l.node, kithtest.NewNamespace(l), l.server}
@@ -37,7 +37,7 @@ func sendResponses(pods []*testNetwork, address string, addresses, count int) {
 	l := pods[0]
 	l.Helper()
 	var server *net.UDPConn
-	kithtest.Inside(l, l.server, func() {
+	kithtest.InNamespace(l, l.server, func() {
 		var err error
 		server, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort)))
 		must(l, err)
@@ -67,7 +67,7 @@ func TestNamespaceCannotUseUpNodeRate(t *testing.T) {
 	defer tap.Close()
 	for _, namespace := range []string{"greedy", "deleted", "victim"} { // the IP moves between namespaces
 		filter.Namespaces[victim] = namespace
-		must(t, tap.Listen(filter))
+		must(t, tap.SetFilter(filter))
 	}
 	must(t, tap.table.renewHeartbeat())
 	start := time.Now()
@@ -93,18 +93,18 @@ func TestShapedPodDoesNotBlockResponsesToOthers(t *testing.T) {
 	const responses, bytesPerSecond = 100, 400 // the qdisc would take over three minutes
 	l, neighbour := newTwoPodNetwork(t)
 	inspected := make(chan struct{}, 2*responses)
-	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { inspected <- struct{}{} })
+	tap := l.openTap(func(context.Context, netip.Addr, []dns.Record) { inspected <- struct{}{} })
 	// The send buffer gets the minimum size, so that it fills at once.
 	must(t, unix.SetsockoptInt(tap.sender.socket, unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
 	l.runTap(tap)
-	must(t, tap.Listen(bothPodsFilter()))
-	kithtest.Inside(t, l.node, func() {
+	must(t, tap.SetFilter(bothPodsFilter()))
+	kithtest.InNamespace(t, l.node, func() {
 		link, err := netlink.LinkByName("kith-0000000001")
 		must(t, err)
 		attrs := netlink.QdiscAttrs{LinkIndex: link.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT}
 		must(t, netlink.QdiscAdd(&netlink.Tbf{QdiscAttrs: attrs, Rate: bytesPerSecond, Limit: 1 << 30, Buffer: netlink.Xmittime(bytesPerSecond, 1600)}))
 		// Deleting the link unblocks the tap if the test fails.
-		t.Cleanup(func() { kithtest.Inside(t, l.node, func() { must(t, netlink.LinkDel(link)) }) })
+		t.Cleanup(func() { kithtest.InNamespace(t, l.node, func() { must(t, netlink.LinkDel(link)) }) })
 	})
 	sendResponses([]*testNetwork{l}, serverAddresses[1], 50, responses)
 	timeout := time.After(30 * time.Second)
@@ -124,15 +124,15 @@ func TestShapedPodDoesNotBlockResponsesToOthers(t *testing.T) {
 func TestPodCannotTeachAnotherPod(t *testing.T) {
 	l, neighbour := newTwoPodNetwork(t)
 	calls := make(chan inspectedResponse, 10)
-	tap := l.openTap(func(_ context.Context, pod netip.Addr, records []dns.Telling) {
+	tap := l.openTap(func(_ context.Context, pod netip.Addr, records []dns.Record) {
 		calls <- inspectedResponse{pod, records}
 	})
 	l.runTap(tap)
 	filter := bothPodsFilter()
 	filter.AnyServer, filter.Servers = true, append(filter.Servers, mustParseAddrs(secondPodAddresses...)...)
-	must(t, tap.Listen(filter))
+	must(t, tap.SetFilter(filter))
 	listen := func(pod *testNetwork, address string) (c *net.UDPConn) {
-		kithtest.Inside(t, pod.pod, func() {
+		kithtest.InNamespace(t, pod.pod, func() {
 			var err error
 			c, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(address)))
 			must(t, err)

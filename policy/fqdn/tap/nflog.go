@@ -65,7 +65,7 @@ func (s *responseSocket) read(ctx context.Context, deadline time.Time) ([]captur
 	packets, err := s.Read(ctx, deadline)
 	var out []capturedResponse
 	for _, p := range packets {
-		if _, pod, ok := dns.Ends(p.Payload); ok {
+		if _, pod, ok := dns.PacketIPs(p.Payload); ok {
 			out = append(out, capturedResponse{packet: bytes.Clone(p.Payload), ifindex: p.OutInterface, held: s.receivesHeld, pod: pod, logPrefix: p.Prefix})
 		}
 	}

@@ -24,9 +24,9 @@ func TestUntrackedNodeLocalResponsesAreInspected(t *testing.T) {
 	l := newTestNetwork(t)
 	cache := &testNetwork{t, l.node, l.pod, l.node}
 	tap, calls := l.startBlockingTap()
-	must(t, tap.Listen(singlePodFilter()))
+	must(t, tap.SetFilter(singlePodFilter()))
 	for _, address := range []string{"169.254.20.10", serverAddresses[0]} {
-		kithtest.Inside(t, l.node, func() {
+		kithtest.InNamespace(t, l.node, func() {
 			lo, err := netlink.LinkByName("lo")
 			must(t, err)
 			must(t, netlink.LinkSetUp(lo))
@@ -44,7 +44,7 @@ func TestUntrackedNodeLocalResponsesAreInspected(t *testing.T) {
 		c := l.dial("udp", address)
 		_, err := c.Write(buildQuery(t))
 		must(t, err)
-		want := inspectedResponse{netip.MustParseAddr(podAddresses[0]), []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
+		want := inspectedResponse{netip.MustParseAddr(podAddresses[0]), []dns.Record{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
 		if d := cmp.Diff(want, receive(t, calls), cmp.AllowUnexported(inspectedResponse{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 			t.Errorf("%s: inspected (-want +got)\n%s", address, d)
 		}

@@ -58,17 +58,17 @@ func newFairQueue() *fairQueue {
 func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	l := q.byInterface[a.ifindex]
-	if l == nil {
-		l = &podQueue{}
-		q.byInterface[a.ifindex] = l
+	pod := q.byInterface[a.ifindex]
+	if pod == nil {
+		pod = &podQueue{}
+		q.byInterface[a.ifindex] = pod
 		n := q.queueOf(a.namespace)
 		n.roundRobin = append(n.roundRobin, a.ifindex)
-	} else if l.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
+	} else if pod.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
 		return false
 	}
 	w := &queuedResponse{a, now, !a.held}
-	l.responses, l.queuedBytes = append(l.responses, w), l.queuedBytes+len(a.packet)+entryOverheadBytes
+	pod.responses, pod.queuedBytes = append(pod.responses, w), pod.queuedBytes+len(a.packet)+entryOverheadBytes
 	if a.held {
 		q.held = append(q.held, w)
 	}
@@ -107,10 +107,10 @@ func (q *fairQueue) take() *queuedResponse {
 	q.virtualTime = n.usedTime
 	link := n.roundRobin[0]
 	n.roundRobin = n.roundRobin[1:]
-	l := q.byInterface[link]
-	w := l.responses[0]
-	l.responses, l.queuedBytes = l.responses[1:], l.queuedBytes-len(w.packet)-entryOverheadBytes
-	if len(l.responses) == 0 {
+	pod := q.byInterface[link]
+	w := pod.responses[0]
+	pod.responses, pod.queuedBytes = pod.responses[1:], pod.queuedBytes-len(w.packet)-entryOverheadBytes
+	if len(pod.responses) == 0 {
 		delete(q.byInterface, link)
 	} else {
 		n.roundRobin = append(n.roundRobin, link)

@@ -19,7 +19,7 @@ func TestUndelayedResponseIsInspectedBeforeCatchUpReturns(t *testing.T) {
 	tap, calls := l.startBlockingTap()
 	filter := singlePodFilter()
 	filter.Undelayed = filter.Pods
-	must(t, tap.Listen(filter))
+	must(t, tap.SetFilter(filter))
 	for _, server := range serverAddresses {
 		l.serveDNS(server, 0)
 		l.resolveOnce(server)
@@ -51,7 +51,7 @@ func (tn *testNetwork) isAnswered(server string, name policy.Domain, within time
 func TestWithheldNamesGetNoResponseUntilNextTapOrTimeout(t *testing.T) {
 	l, names := newTestNetwork(t), []policy.Domain{"a.io", "rotating.example.com"}
 	withhold := func(timeout time.Duration) {
-		kithtest.Inside(t, l.node, func() {
+		kithtest.InNamespace(t, l.node, func() {
 			pods := mustParseAddrs(podAddresses...)
 			must(t, new(Tap).Withhold(map[netip.Addr][]policy.Domain{pods[0]: names, pods[1]: names}, timeout))
 			if out, err := exec.Command("nft", "list", "ruleset").CombinedOutput(); err != nil {

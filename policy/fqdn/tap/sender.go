@@ -59,7 +59,7 @@ func (s *packetSender) close() error {
 }
 
 func (s *packetSender) send(a capturedResponse) error {
-	dns.Sum(a.packet)
+	dns.SetUDPChecksum(a.packet)
 	mac, err := s.lookupMAC(neighborKey{a.ifindex, a.pod})
 	if err != nil {
 		return err

@@ -128,10 +128,10 @@ func (t *captureTable) create() error {
 }
 
 // setFilter updates the pod and server sets and the namespaces' rate limits to match a.
-func (t *captureTable) setFilter(a dns.Audience) error {
+func (t *captureTable) setFilter(filter dns.CaptureFilter) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	want := desiredContents(a)
+	want := desiredContents(filter)
 	for name, keys := range want {
 		if err := errors.Join(t.applyDifference(name, keys, t.installed[name], t.nft.SetAddElements),
 			t.applyDifference(name, t.installed[name], keys, t.nft.SetDeleteElements)); err != nil {
@@ -142,13 +142,13 @@ func (t *captureTable) setFilter(a dns.Audience) error {
 		return err
 	}
 	t.installed = want
-	return t.setNamespaces(a.Namespaces)
+	return t.setNamespaces(filter.Namespaces)
 }
 
 // desiredContents returns the set contents that implement the filter a.
-func desiredContents(a dns.Audience) setContents {
+func desiredContents(filter dns.CaptureFilter) setContents {
 	out := setContents{setAnyServer: {}}
-	for kind, all := range map[string][]netip.Addr{setPods: a.Pods, setServers: a.Servers, setUndelayed: a.Undelayed} {
+	for kind, all := range map[string][]netip.Addr{setPods: filter.Pods, setServers: filter.Servers, setUndelayed: filter.Undelayed} {
 		for _, family := range []string{"4", "6"} {
 			out[kind+family] = map[string]struct{}{}
 		}
@@ -160,7 +160,7 @@ func desiredContents(a dns.Audience) setContents {
 			out[name][string(address.AsSlice())] = struct{}{}
 		}
 	}
-	if a.AnyServer {
+	if filter.AnyServer {
 		maps.Copy(out[setAnyServer], map[string]struct{}{string(rune(unix.IPPROTO_TCP)): {}, string(rune(unix.IPPROTO_UDP)): {}})
 	}
 	return out

@@ -52,24 +52,24 @@ const (
 
 // Tap intercepts DNS responses to pods. The caller must Close it.
 type Tap struct {
-	log                   *slog.Logger
-	onResponse            dns.Hear
-	holdTimeout           time.Duration
-	heldSocket            *responseSocket
-	copySocket            *responseSocket
-	table                 *captureTable
-	sender                *packetSender
-	queue                 *fairQueue
-	onUninspectedResponse func(dns.Unheard)
-	ignoredClient         func(netip.AddrPort) bool
-	catchUpRequests       chan chan struct{} // each is closed once the copies that were pending are inspected
-	namespaceByPod        atomic.Pointer[map[netip.Addr]string]
+	log             *slog.Logger
+	onResponse      dns.ResponseFunc
+	holdTimeout     time.Duration
+	heldSocket      *responseSocket
+	copySocket      *responseSocket
+	table           *captureTable
+	sender          *packetSender
+	queue           *fairQueue
+	onMissed        func(dns.MissedResponse)
+	ignoredClient   func(netip.AddrPort) bool
+	catchUpRequests chan chan struct{} // each is closed once the copies that were pending are inspected
+	namespaceByPod  atomic.Pointer[map[netip.Addr]string]
 }
 
-// Open creates a Tap that monitors no pods until Listen is called. The tap passes each inspected response to
-// onResponse, and calls onUninspectedResponse for a sample of the responses that were not inspected.
-func Open(log *slog.Logger, onResponse dns.Hear, onMissed func(dns.Unheard)) (*Tap, error) {
-	t := &Tap{log: log, onResponse: onResponse, onUninspectedResponse: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue(), catchUpRequests: make(chan chan struct{})}
+// Open creates a Tap that monitors no pods until SetFilter is called. The tap passes each inspected response to
+// onResponse, and calls onMissed for a sample of the responses that were not inspected.
+func Open(log *slog.Logger, onResponse dns.ResponseFunc, onMissed func(dns.MissedResponse)) (*Tap, error) {
+	t := &Tap{log: log, onResponse: onResponse, onMissed: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue(), catchUpRequests: make(chan chan struct{})}
 	t.namespaceByPod.Store(&map[netip.Addr]string{})
 	if err := t.open(); err != nil {
 		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
@@ -138,8 +138,8 @@ func (t *Tap) flushHeld() {
 	}
 }
 
-// Listen replaces the set of monitored pods and trusted servers.
-func (t *Tap) Listen(a dns.Audience) error {
+// SetFilter replaces the set of monitored pods and trusted servers.
+func (t *Tap) SetFilter(a dns.CaptureFilter) error {
 	t.sender.clearCache()
 	t.namespaceByPod.Store(new(maps.Clone(a.Namespaces)))
 	if err := t.table.setFilter(a); err != nil {
@@ -223,9 +223,9 @@ func (t *Tap) processQueue(ctx context.Context) {
 
 // inspect parses a response and passes its records to the callback.
 func (t *Tap) inspect(ctx context.Context, a capturedResponse) {
-	pod, messages, err := dns.Unwrap(a.packet)
+	pod, messages, err := dns.ExtractMessages(a.packet)
 	for _, message := range messages {
-		records, bad := dns.Read(message)
+		records, bad := dns.ParseResponse(message)
 		err = errors.Join(err, bad)
 		if len(records) > 0 {
 			t.onResponse(ctx, pod, records)

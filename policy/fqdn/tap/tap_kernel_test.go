@@ -47,7 +47,7 @@ func newTestNetwork(t testing.TB) *testNetwork {
 	l := &testNetwork{t, kithtest.NewNamespace(t), kithtest.NewNamespace(t), kithtest.NewNamespace(t)}
 	l.connectToNode(l.pod, "kith-0000000001", podAddresses, 1)
 	l.connectToNode(l.server, "out0", serverAddresses, 2)
-	kithtest.Inside(t, l.node, func() {
+	kithtest.InNamespace(t, l.node, func() {
 		must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644))
 		must(t, os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0o644))
 	})
@@ -59,7 +59,7 @@ func newTestNetwork(t testing.TB) *testNetwork {
 func (tn *testNetwork) connectToNode(ns netns.NsHandle, name string, addresses []string, n byte) {
 	tn.Helper()
 	near, far := net.HardwareAddr{2, 0, 0, 0, 0, n}, net.HardwareAddr{2, 0, 0, 0, 1, n}
-	kithtest.Inside(tn, tn.node, func() {
+	kithtest.InNamespace(tn, tn.node, func() {
 		must(tn, netlink.LinkAdd(&netlink.Veth{
 			LinkAttrs: netlink.LinkAttrs{Name: name, HardwareAddr: near}, PeerName: "eth0", PeerHardwareAddr: far, PeerNamespace: netlink.NsFd(ns),
 		}))
@@ -69,7 +69,7 @@ func (tn *testNetwork) connectToNode(ns netns.NsHandle, name string, addresses [
 			must(tn, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostPrefix(a), Scope: netlink.SCOPE_LINK}))
 		}
 	})
-	kithtest.Inside(tn, ns, func() {
+	kithtest.InNamespace(tn, ns, func() {
 		link := tn.setLinkUp("eth0")
 		for i, gateway := range []string{"169.254.1.1", "fe80::1"} {
 			must(tn, netlink.AddrAdd(link, &netlink.Addr{IPNet: hostPrefix(addresses[i]), Flags: unix.IFA_F_NODAD}))
@@ -96,7 +96,7 @@ func (tn *testNetwork) awaitLinkReady(ns netns.NsHandle, name string, addresses 
 		}
 		return link.Attrs().OperState == netlink.OperUp
 	}
-	kithtest.Inside(tn, ns, func() {
+	kithtest.InNamespace(tn, ns, func() {
 		for end := time.Now().Add(time.Minute); !ready(); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				tn.Fatalf("timed out waiting for link %s", name)
@@ -154,7 +154,7 @@ func buildQuery(t testing.TB) []byte {
 func (tn *testNetwork) serveDNS(address string, extraRecords int) {
 	tn.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort)
-	kithtest.Inside(tn, tn.server, func() {
+	kithtest.InNamespace(tn, tn.server, func() {
 		c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		must(tn, err)
 		s, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
@@ -186,7 +186,7 @@ func (tn *testNetwork) serveDNS(address string, extraRecords int) {
 // dial connects from the pod to port 53 of address.
 func (tn *testNetwork) dial(network, address string) (c net.Conn) {
 	tn.Helper()
-	kithtest.Inside(tn, tn.pod, func() {
+	kithtest.InNamespace(tn, tn.pod, func() {
 		var err error
 		c, err = net.DialTimeout(network, netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort).String(), 20*time.Second)
 		must(tn, err)
@@ -226,14 +226,14 @@ func receive[T any](t testing.TB, c <-chan T) (v T) {
 
 type inspectedResponse struct {
 	pod     netip.Addr
-	records []dns.Telling
+	records []dns.Record
 }
 
 // startBlockingTap runs a tap whose callback blocks until the test receives from the returned channel.
 func (tn *testNetwork) startBlockingTap() (*Tap, chan inspectedResponse) {
 	tn.Helper()
 	calls := make(chan inspectedResponse)
-	tap := tn.openTap(func(ctx context.Context, pod netip.Addr, records []dns.Telling) {
+	tap := tn.openTap(func(ctx context.Context, pod netip.Addr, records []dns.Record) {
 		select {
 		case calls <- inspectedResponse{pod, records}:
 		case <-ctx.Done():
@@ -252,8 +252,8 @@ func mustParseAddrs(s ...string) []netip.Addr {
 }
 
 // singlePodFilter returns a filter for the test pod and its DNS server.
-func singlePodFilter() dns.Audience {
-	return dns.Audience{Pods: mustParseAddrs(podAddresses...), Servers: mustParseAddrs(serverAddresses...)}
+func singlePodFilter() dns.CaptureFilter {
+	return dns.CaptureFilter{Pods: mustParseAddrs(podAddresses...), Servers: mustParseAddrs(serverAddresses...)}
 }
 
 // TestResponseIsHeldUntilInspected checks that a pod receives a DNS response only after the tap's callback has
@@ -262,17 +262,17 @@ func TestResponseIsHeldUntilInspected(t *testing.T) {
 	l := newTestNetwork(t)
 	tap, calls := l.startBlockingTap()
 	for i, server := range serverAddresses {
-		must(t, tap.Listen(dns.Audience{}))
+		must(t, tap.SetFilter(dns.CaptureFilter{}))
 		l.serveDNS(server, 0)
 		l.resolveOnce(server)
-		must(t, tap.Listen(singlePodFilter()))
+		must(t, tap.SetFilter(singlePodFilter()))
 		c := l.dial("udp", server)
 		_, err := c.Write(buildQuery(t))
 		must(t, err)
 		if n, err := readWithTimeout(t, c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: the pod read %d bytes (error %v) before inspection, want a timeout", server, n, err)
 		}
-		want := inspectedResponse{netip.MustParseAddr(podAddresses[i]), []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
+		want := inspectedResponse{netip.MustParseAddr(podAddresses[i]), []dns.Record{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
 		if d := cmp.Diff(want, receive(t, calls), cmp.AllowUnexported(inspectedResponse{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 			t.Errorf("inspected (-want +got)\n%s", d)
 		}
@@ -291,7 +291,7 @@ func TestLargeAndTCPResponsesAreInspectedWithoutDelay(t *testing.T) {
 		l.resolveOnce(server)
 	}
 	tap, calls := l.startBlockingTap()
-	must(t, tap.Listen(singlePodFilter()))
+	must(t, tap.SetFilter(singlePodFilter()))
 	for _, server := range serverAddresses {
 		l.resolveOnce(server)
 		if h := receive(t, calls); len(h.records) != 81 {
@@ -314,7 +314,7 @@ func TestDNSWorksBeforeAndAfterTapRuns(t *testing.T) {
 	t.Run("while the tap runs", func(t *testing.T) {
 		here := &testNetwork{t, l.node, l.pod, l.server}
 		tap, calls := here.startBlockingTap()
-		must(t, tap.Listen(singlePodFilter()))
+		must(t, tap.SetFilter(singlePodFilter()))
 		inspected := make(chan struct{})
 		go func() { defer close(inspected); <-calls }()
 		here.resolveOnce(serverAddresses[0])

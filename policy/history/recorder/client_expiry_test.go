@@ -17,8 +17,8 @@ const day = 24 * time.Hour
 // ingress returns an allowed connection from an external client to port 443 of the Deployment web.
 func (c *testCluster) ingress(client string) observe.Observation {
 	o := c.egress("10.244.0.5:443")
-	o.End, o.Destination.Who = flow.Ingress, o.Source.Who
-	o.Source = flow.Party{Address: netip.MustParseAddr(client)}
+	o.Direction, o.Destination.Owner = flow.Ingress, o.Source.Owner
+	o.Source = flow.Endpoint{Address: netip.MustParseAddr(client)}
 	return o
 }
 

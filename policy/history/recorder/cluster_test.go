@@ -91,8 +91,8 @@ func (c *testCluster) start(name string) {
 			take(n.open)
 			return nil
 		},
-		Tracked:      func(func(flow.Tracked)) error { return nil },
-		SaveProgress: func(text []byte) error { n.progress = text; return nil },
+		DumpConntrack: func(func(flow.ConntrackEntry)) error { return nil },
+		SaveProgress:  func(text []byte) error { n.progress = text; return nil },
 	})
 	n.NamespacesChanged(identity.NamespaceChange{All: true, Put: []identity.Namespace{{Name: "shop"}}})
 	n.PodsChanged(identity.PodChange{All: true, Put: slices.Collect(maps.Values(c.pods))})
@@ -156,15 +156,15 @@ func (c *testCluster) run(d time.Duration) {
 func (c *testCluster) egress(server string) observe.Observation {
 	connection := flow.Connection{Protocol: 6, Source: netip.MustParseAddrPort("10.244.0.5:40000"), Destination: netip.MustParseAddrPort(server)}
 	return observe.Observation{Connection: connection, Record: flow.Record{
-		Time: c.now, End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 1,
-		Source:      flow.Party{Address: connection.Source.Addr(), Port: 40000, Who: &flow.Who{Namespace: "shop", Pod: "web", Workload: "Deployment/web"}},
-		Destination: flow.Party{Address: connection.Destination.Addr(), Port: connection.Destination.Port()},
+		Time: c.now, Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 1,
+		Source:      flow.Endpoint{Address: connection.Source.Addr(), Port: 40000, Owner: &flow.Owner{Namespace: "shop", Pod: "web", Workload: "Deployment/web"}},
+		Destination: flow.Endpoint{Address: connection.Destination.Addr(), Port: connection.Destination.Port()},
 	}}
 }
 
-func (c *testCluster) connect(node string, o observe.Observation, ending flow.Ending) {
+func (c *testCluster) connect(node string, o observe.Observation, ending flow.FinalStats) {
 	c.nodes[node].Observed([]observe.Observation{o})
-	c.nodes[node].Ended(o.End, flow.Event{Connection: o.Connection, Ending: &ending})
+	c.nodes[node].Ended(o.Direction, flow.ConntrackEvent{Connection: o.Connection, FinalStats: &ending})
 }
 
 func (c *testCluster) history() history.History {

@@ -34,32 +34,32 @@ type coordinator struct {
 	liveNodes, candidates []string
 	nodes                 map[string]*nodeProgress
 	checks                map[string]*schedule // by namespace; a missing one is due
-	// collectingSince is when this node became a candidate, and patientUntil the end of the time that other nodes get
+	// collectingSince is when this node became a candidate, and graceUntil the end of the time that other nodes get
 	// to catch up after an API outage.
-	collectingSince, patientUntil time.Time
+	collectingSince, graceUntil time.Time
 }
 
 // nodeProgress holds a node's latest report, and the last one of its previous process.
 type nodeProgress struct {
 	latest, beforeRestart report
-	silent                bool
+	unresponsive          bool
 }
 
 func newCoordinator() coordinator {
 	return coordinator{nodes: map[string]*nodeProgress{}, checks: map[string]*schedule{}}
 }
 
-func (r *Recorder) noteReport(node string, p report) {
+func (r *Recorder) storeReport(node string, p report) {
 	known := r.coordinator.nodes[node]
 	if known == nil {
-		known = &nodeProgress{silent: true}
+		known = &nodeProgress{unresponsive: true}
 		r.coordinator.nodes[node] = known
 	}
 	if known.latest.Started != p.Started {
 		known.beforeRestart = known.latest
 	}
-	if known.latest = p; known.silent {
-		known.silent = false
+	if known.latest = p; known.unresponsive {
+		known.unresponsive = false
 		r.checkNamespacesOn(node)
 	}
 }
@@ -88,18 +88,18 @@ func (r *Recorder) elect(now time.Time) {
 	for node, p := range c.nodes {
 		if silence := now.Sub(p.latest.received); silence > r.placementRetention() {
 			delete(c.nodes, node)
-		} else if silence > reportTimeout && !p.silent {
-			p.silent = true
+		} else if silence > reportTimeout && !p.unresponsive {
+			p.unresponsive = true
 			r.checkNamespacesOn(node)
 		}
 	}
-	reporting := slices.DeleteFunc(slices.Clone(c.candidates), func(node string) bool { return c.nodes[node] == nil || c.nodes[node].silent })
+	reporting := slices.DeleteFunc(slices.Clone(c.candidates), func(node string) bool { return c.nodes[node] == nil || c.nodes[node].unresponsive })
 	// A new candidate first waits for the reports of the others, which may have recorded longer.
 	c.active = slices.Contains(reporting, r.Node) && (len(reporting) == len(c.candidates) || now.Sub(c.collectingSince) > reportTimeout)
 	// A node does not coordinate if it reaches fewer than half of the nodes. It would record gaps for nodes that work.
 	c.active = c.active && 2*len(c.liveNodes) >= c.nodeCount
-	if able := slices.DeleteFunc(slices.Clone(reporting), func(node string) bool { return !c.nodes[node].latest.CanWrite }); len(able) > 0 {
-		reporting = able
+	if writable := slices.DeleteFunc(slices.Clone(reporting), func(node string) bool { return !c.nodes[node].latest.CanWrite }); len(writable) > 0 {
+		reporting = writable
 	}
 	c.active = c.active && r.Node == slices.MinFunc(reporting, func(a, b string) int {
 		return cmp.Or(cmp.Compare(c.nodes[a].latest.Started, c.nodes[b].latest.Started), cmp.Compare(a, b))
@@ -226,7 +226,7 @@ func (r *Recorder) verify(name string, stored Object) verification {
 func (r *Recorder) unobservedGap(from, nextCheck time.Time) []history.Gap {
 	now, c := r.Now(), &r.coordinator
 	observedSince := history.Later(r.started, time.Unix(int64(r.placements.prunedUntil), 0)).Truncate(time.Second)
-	doesNotReport := func(node string) bool { return c.nodes[node] == nil || c.nodes[node].silent }
+	doesNotReport := func(node string) bool { return c.nodes[node] == nil || c.nodes[node].unresponsive }
 	if observedSince.After(nextCheck) || r.downtime > maxUnnoticedDowntime ||
 		now.Sub(c.collectingSince) > reportTimeout && slices.ContainsFunc(c.liveNodes, doesNotReport) {
 		return []history.Gap{{Cause: history.CauseStopped, From: from, Until: observedSince}}

@@ -31,7 +31,7 @@ func TestFullHistoryEvictsTheOldestDeletedNamespaceFirst(t *testing.T) {
 	b := c.nodes["b"]
 	b.NamespacesChanged(identity.NamespaceChange{Put: []identity.Namespace{{Name: "billing"}, {Name: "preview-0"}}})
 	o := c.ingress("10.244.1.7")
-	o.Source.Who = &flow.Who{Namespace: "billing", Pod: "invoices", Workload: "Deployment/invoices"}
+	o.Source.Owner = &flow.Owner{Namespace: "billing", Pod: "invoices", Workload: "Deployment/invoices"}
 	c.connect("b", o, answered())
 	c.now = c.now.Add(history.WriteDelay)
 	b.SyncDue(t.Context())

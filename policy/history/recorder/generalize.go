@@ -78,10 +78,10 @@ func (g *generalizer) generalize(e history.Entry) (history.Entry, bool) {
 	e.Subject, e.Peer = g.generalizeWorkload(e.Subject), g.generalizeWorkload(e.Peer)
 	switch kind := e.Peer.Kind; {
 	case kind == history.KindNode && g.exceeds(peerGroup(e), e.Peer.Name, maxNodePeers):
-		e.Peer.Name = history.Many
+		e.Peer.Name = history.Wildcard
 	case kind == history.KindExternal && g.exceeds(peerGroup(e), e.Peer.Name, maxExternalPeers),
 		kind == history.KindDomain && g.exceeds(peerGroup(e), e.Peer.Name, maxDomainPeers):
-		e.Peer, e.OtherDomains = history.Endpoint{Kind: history.KindExternal, Name: history.Many}, nil
+		e.Peer, e.OtherDomains = history.Endpoint{Kind: history.KindExternal, Name: history.Wildcard}, nil
 	case len(e.Peer.Aliases) > 0 && g.exceeds(e.Peer.String(), e.Peer.Key(), maxAliasSets):
 		e.Peer.Aliases = nil
 	}
@@ -114,14 +114,14 @@ func (g *generalizer) generalizeWorkload(p history.Endpoint) history.Endpoint {
 		return p
 	}
 	if kind, _, _ := strings.Cut(p.Name, "/"); (kind == "Job" || kind == "Pod") && g.exceeds(runGroup(p), p.Name, maxRunNames) {
-		p.Name = kind + "/" + history.Many
+		p.Name = kind + "/" + history.Wildcard
 	}
 	if !g.exceeds(p.String(), p.Key(), maxLabelSets) {
 		return p
 	}
 	// Pod/* and Job/* may have more label sets, because they represent unrelated pods. In any other workload, a label
 	// with a new value is taken for a version, and is omitted below.
-	if limit := maxGeneralLabelSets / 2; strings.HasSuffix(p.Name, "/"+history.Many) && !g.exceeds(p.String(), p.Key(), limit) {
+	if limit := maxGeneralLabelSets / 2; strings.HasSuffix(p.Name, "/"+history.Wildcard) && !g.exceeds(p.String(), p.Key(), limit) {
 		return p
 	}
 	known, kept := g.labelSets[p.String()], maps.Clone(p.Labels)
@@ -134,7 +134,7 @@ func (g *generalizer) generalizeWorkload(p history.Endpoint) history.Endpoint {
 	}
 	slices.Sort(omitted)
 	if p.Labels, p.OmittedLabels = kept, omitted; g.exceeds(p.String(), p.Key(), maxGeneralLabelSets) {
-		p.Labels, p.OmittedLabels = nil, []string{history.Many}
+		p.Labels, p.OmittedLabels = nil, []string{history.Wildcard}
 	}
 	return p
 }

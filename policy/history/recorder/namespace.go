@@ -18,7 +18,7 @@ const (
 	// maxNamespaceEntries limits the local entries of one namespace.
 	maxNamespaceEntries = 2000
 	// lossUncertainty is the time by which a loss may precede its report.
-	lossUncertainty = flow.Window + time.Second
+	lossUncertainty = flow.MergeWindow + time.Second
 	// gapJoinDistance is the time within which losses count as one gap, so that recurring bursts cause few writes.
 	gapJoinDistance = 30 * time.Minute
 	// minSyncInterval and maxSyncJitter space the requests for one namespace, within history.WriteDelay.
@@ -130,8 +130,8 @@ func sameDetails(a, b history.Entry) bool {
 		slices.Equal(a.OtherDomains, b.OtherDomains) && a.NodePort == b.NodePort && a.ViaNode == b.ViaNode && a.SameClients(b)
 }
 
-// noteLabels records the current labels of a namespace that the entries of n refer to.
-func (r *Recorder) noteLabels(n *namespaceState, name string, labels map[string]string) {
+// recordLabels records the current labels of a namespace that the entries of n refer to.
+func (r *Recorder) recordLabels(n *namespaceState, name string, labels map[string]string) {
 	const maxLabels = 64 // the labels of a peer's namespace must not fill the history
 	if len(labels) > maxLabels {
 		return
@@ -140,7 +140,7 @@ func (r *Recorder) noteLabels(n *namespaceState, name string, labels map[string]
 	if isKnown && maps.Equal(known.Labels, labels) {
 		return
 	}
-	n.labels[name] = history.Namespace{Labels: labels, Seen: r.Now()}
+	n.labels[name] = history.Namespace{Labels: labels, ObservedAt: r.Now()}
 	if isKnown {
 		r.markPending(n, r.Now())
 	}

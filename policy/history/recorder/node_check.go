@@ -27,7 +27,7 @@ func (k *nodeCheck) run(c *coordinator, placed map[unique.Handle[string]]placeme
 	// A node without a known placement also holds back until, if its report lists the namespace. It may have unstored
 	// observations of pods that ended before this agent started.
 	for node, p := range c.nodes {
-		if stored, _, listed := p.latest.progress(k.nameHash); listed && !p.silent && k.now.Sub(stored) < maxLag {
+		if stored, _, listed := p.latest.progress(k.nameHash); listed && !p.unresponsive && k.now.Sub(stored) < maxLag {
 			if _, wasChecked := placed[unique.Make(node)]; !wasChecked {
 				k.until = history.Earlier(k.until, stored)
 			}
@@ -58,7 +58,7 @@ func (k *nodeCheck) checkNode(c *coordinator, node string, from, until time.Time
 	isCatchingUp := isReporting && (k.now.Sub(stored) < maxLag || k.now.Sub(started).Abs() < maxLag)
 	switch {
 	case !stored.Before(until):
-	case isCatchingUp, k.now.Before(c.patientUntil), !isReporting && k.now.Sub(c.collectingSince) <= reportTimeout:
+	case isCatchingUp, k.now.Before(c.graceUntil), !isReporting && k.now.Sub(c.collectingSince) <= reportTimeout:
 		k.until = history.Earlier(k.until, history.Later(from, stored))
 	default:
 		k.addGap(node, history.Later(from, stored), until)

@@ -17,8 +17,8 @@ import (
 
 const (
 	// Limits on the connections in probation. A port scan passes the flow recorder at up to 1,000 ports per second,
-	// but refused connections leave at once. A namespace with fewer than guaranteedProbation may exceed maxProbation.
-	maxProbation, maxProbationPerNamespace, guaranteedProbation = 2048, 1024, 128
+	// but refused connections leave at once. A namespace with fewer than guaranteedPending may exceed maxPending.
+	maxPending, maxPendingPerNamespace, guaranteedPending = 2048, 1024, 128
 	// replyTimeout is the age from which a connection without a reply counts as unanswered.
 	replyTimeout = 2 * time.Second
 )
@@ -31,22 +31,24 @@ type connectionKey struct {
 	outgoing bool // the local pod is the client
 }
 
-func keyOf(direction flow.End, c flow.Connection) connectionKey {
+func keyOf(direction flow.Direction, c flow.Connection) connectionKey {
 	return connectionKey{c.Protocol, c.Source.Addr(), c.Destination, direction == flow.Egress}
 }
 
-// probation holds new kinds of allowed connections until it is known whether they got a reply. Only then can a port
+// pendingConnections holds new kinds of allowed connections until it is known whether they got a reply. Only then can a port
 // scan be told from real use.
-type probation struct {
+type pendingConnections struct {
 	entries          map[connectionKey]history.Entry
 	countByNamespace map[string]int
 }
 
-func newProbation() probation { return probation{map[connectionKey]history.Entry{}, map[string]int{}} }
+func newPendingConnections() pendingConnections {
+	return pendingConnections{map[connectionKey]history.Entry{}, map[string]int{}}
+}
 
-func (p probation) isFull(namespace string) bool {
+func (p pendingConnections) isFull(namespace string) bool {
 	n := p.countByNamespace[namespace]
-	return n >= maxProbationPerNamespace || n >= guaranteedProbation && len(p.entries) >= maxProbation
+	return n >= maxPendingPerNamespace || n >= guaranteedPending && len(p.entries) >= maxPending
 }
 
 // openConnection identifies a connection across scans of the conntrack table.
@@ -64,13 +66,13 @@ func (r *Recorder) Observed(all []observe.Observation) {
 		if !ok {
 			continue
 		}
-		n, key := r.namespace(e.Subject.Namespace), keyOf(o.End, o.Connection)
-		known := n.settledEntry(e)
-		waiting, isWaiting := r.probation.entries[key]
+		n, key := r.namespace(e.Subject.Namespace), keyOf(o.Direction, o.Connection)
+		known := n.knownEntry(e)
+		waiting, isWaiting := r.pending.entries[key]
 		switch {
 		case e.Verdict == history.Denied:
 			r.record(e, fromEvent)
-			if o.End == flow.Ingress && o.Source.Who != nil && o.Source.Node == r.Node {
+			if o.Direction == flow.Ingress && o.Source.Owner != nil && o.Source.Node == r.Node {
 				r.recordDenialByPeer(o)
 			}
 		case known != nil:
@@ -78,21 +80,21 @@ func (r *Recorder) Observed(all []observe.Observation) {
 			r.record(e, fromEvent)
 		case isWaiting && waiting.Key() == e.Key():
 			e.Repeated = true
-			r.probation.entries[key] = e.Merge(waiting)
+			r.pending.entries[key] = e.Merge(waiting)
 		case isWaiting:
 			r.record(e, fromEvent)
-		case r.probation.isFull(e.Subject.Namespace):
+		case r.pending.isFull(e.Subject.Namespace):
 			r.record(e, fromEvent)
 			r.extendGap(n, history.CauseOverflow) // the entry may have been taken for part of a scan
 		default:
-			r.probation.entries[key] = e
-			r.probation.countByNamespace[e.Subject.Namespace]++
+			r.pending.entries[key] = e
+			r.pending.countByNamespace[e.Subject.Namespace]++
 		}
 	}
 }
 
-// settledEntry returns the local entry that represents e whether or not it gets a reply, or nil.
-func (n *namespaceState) settledEntry(e history.Entry) *localEntry {
+// knownEntry returns the local entry that represents e whether or not it gets a reply, or nil.
+func (n *namespaceState) knownEntry(e history.Entry) *localEntry {
 	known := n.entries[e.Key()]
 	if known == nil {
 		e.Answered = true
@@ -106,14 +108,14 @@ func (n *namespaceState) settledEntry(e history.Entry) *localEntry {
 }
 
 // Ended implements observe.Sink.
-func (r *Recorder) Ended(direction flow.End, event flow.Event) {
+func (r *Recorder) Ended(direction flow.Direction, event flow.ConntrackEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	key := keyOf(direction, event.Connection)
 	// A repeated entry stays in probation when one connection ends unanswered, because another may still get a reply.
-	if e, isWaiting := r.probation.entries[key]; isWaiting && (event.Ending.Answered || !e.Repeated) {
-		e.Answered, e.Unanswered = event.Ending.Answered, !event.Ending.Answered
-		r.endProbation(key, e)
+	if e, isWaiting := r.pending.entries[key]; isWaiting && (event.FinalStats.Answered || !e.Repeated) {
+		e.Answered, e.Unanswered = event.FinalStats.Answered, !event.FinalStats.Answered
+		r.recordPending(key, e)
 	}
 }
 
@@ -129,10 +131,10 @@ func (r *Recorder) DeniedRemotely(all []observe.Observation) {
 // recordDenialByPeer records an ingress denial in the history of its client, which is a local pod. The client's users
 // may not be able to read the server's history.
 func (r *Recorder) recordDenialByPeer(o observe.Observation) {
-	if o.Source.Who == nil || o.Destination.Who == nil || o.Source.Namespace == o.Destination.Namespace {
+	if o.Source.Owner == nil || o.Destination.Owner == nil || o.Source.Namespace == o.Destination.Namespace {
 		return
 	}
-	o.End, o.Audit = flow.Egress, nil
+	o.Direction, o.Audit = flow.Egress, nil
 	if e, ok := r.entryOf(o); ok {
 		e.DeniedByPeer = true
 		r.record(e, fromEvent)
@@ -162,10 +164,10 @@ func lossCause(verdict flow.Verdict) history.Cause {
 	return history.CauseEventsLost
 }
 
-func (r *Recorder) endProbation(key connectionKey, e history.Entry) {
-	delete(r.probation.entries, key)
-	if r.probation.countByNamespace[e.Subject.Namespace]--; r.probation.countByNamespace[e.Subject.Namespace] == 0 {
-		delete(r.probation.countByNamespace, e.Subject.Namespace)
+func (r *Recorder) recordPending(key connectionKey, e history.Entry) {
+	delete(r.pending.entries, key)
+	if r.pending.countByNamespace[e.Subject.Namespace]--; r.pending.countByNamespace[e.Subject.Namespace] == 0 {
+		delete(r.pending.countByNamespace, e.Subject.Namespace)
 	}
 	r.record(e, fromEvent)
 }
@@ -174,14 +176,14 @@ func (r *Recorder) endProbation(key connectionKey, e history.Entry) {
 // those that have, and those that are at least minAge old.
 func (r *Recorder) ResolveReplies(minAge time.Duration) {
 	r.mu.Lock()
-	waiting, now := maps.Clone(r.probation.entries), r.Now()
+	waiting, now := maps.Clone(r.pending.entries), r.Now()
 	r.mu.Unlock()
 	if len(waiting) == 0 {
 		return
 	}
 	answered := map[connectionKey]bool{}
-	err := r.Tracked(func(c flow.Tracked) {
-		for _, direction := range []flow.End{flow.Egress, flow.Ingress} {
+	err := r.DumpConntrack(func(c flow.ConntrackEntry) {
+		for _, direction := range []flow.Direction{flow.Egress, flow.Ingress} {
 			key := keyOf(direction, c.Connection)
 			if _, isWaiting := waiting[key]; isWaiting {
 				answered[key] = answered[key] || c.Answered
@@ -194,11 +196,11 @@ func (r *Recorder) ResolveReplies(minAge time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key := range waiting {
-		e, isWaiting := r.probation.entries[key]
+		e, isWaiting := r.pending.entries[key]
 		gotReply, isTracked := answered[key]
 		if isWaiting && (gotReply || now.Sub(e.FirstSeen) >= minAge) {
 			e.Answered, e.Unanswered = gotReply, isTracked && !gotReply
-			r.endProbation(key, e)
+			r.recordPending(key, e)
 		}
 	}
 }
@@ -211,8 +213,8 @@ func (r *Recorder) RecordOpen(ctx context.Context) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for _, o := range all {
-			key, current := keyOf(o.End, o.Connection), openConnection{clientPort: o.Source.Port}
-			if _, peer := subjectAndPeer(o.Record); peer.Who != nil {
+			key, current := keyOf(o.Direction, o.Connection), openConnection{clientPort: o.Source.Port}
+			if _, peer := subjectAndPeer(o.Record); peer.Owner != nil {
 				current.peerHash = hash32(peer.Namespace + "/" + peer.Pod)
 			}
 			before, wasOpen := r.openBefore[key]
@@ -236,8 +238,8 @@ func (r *Recorder) RecordOpen(ctx context.Context) {
 	r.openBefore = found
 }
 
-func subjectAndPeer(record flow.Record) (subject, peer flow.Party) {
-	if record.End == flow.Egress {
+func subjectAndPeer(record flow.Record) (subject, peer flow.Endpoint) {
+	if record.Direction == flow.Egress {
 		return record.Source, record.Destination
 	}
 	return record.Destination, record.Source
@@ -247,11 +249,11 @@ func subjectAndPeer(record flow.Record) (subject, peer flow.Party) {
 // no pod, if the pod is its own peer without a Service, or for a stray record.
 func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	subject, peer := subjectAndPeer(o.Record)
-	if subject.Who == nil || subject.Pod == "" || subject.Address == peer.Address && !o.Service.IsValid() || o.Stray != "" {
+	if subject.Owner == nil || subject.Pod == "" || subject.Address == peer.Address && !o.Service.IsValid() || o.Stray != "" {
 		return history.Entry{}, false
 	}
 	e := history.Entry{
-		Subject: endpointOf(subject, o.Cluster), Peer: endpointOf(peer, o.Cluster), Direction: history.Direction(o.End), Protocol: o.Protocol,
+		Subject: endpointOf(subject, o.Cluster), Peer: endpointOf(peer, o.Cluster), Direction: history.Direction(o.Direction), Protocol: o.Protocol,
 		Port: o.Destination.Port, Verdict: history.Verdict(o.Verdict), Answered: o.Answered, Repeated: o.Count > 1, FirstSeen: o.Time, LastSeen: o.Time,
 		PortNames: portNames(o), DomainExpired: peer.DomainExpired, OtherDomains: strings.Fields(peer.OtherDomains), ViaNode: o.ViaNode,
 	}
@@ -267,8 +269,8 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	if e.Peer.Kind != history.KindWorkload && e.Peer.Kind != history.KindUnknown {
 		e.PeerCIDRs = []netip.Prefix{netip.PrefixFrom(ipBlockAddress(peer.Address, o.Cluster), peer.Address.BitLen())}
 	}
-	if e.Peer.Kind == history.KindExternal && o.End == flow.Ingress {
-		e.Peer.Name = history.Many
+	if e.Peer.Kind == history.KindExternal && o.Direction == flow.Ingress {
+		e.Peer.Name = history.Wildcard
 		e.PeerCIDRs = peercidrs.Merge(append(e.PeerCIDRs, o.OtherClientCIDRs...))
 	}
 	if e.Peer.Kind == history.KindDomain && !e.Valid() { // a DNS name may contain any byte
@@ -280,21 +282,21 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 		return e, false
 	}
 	for _, namespace := range o.Cluster.Namespaces {
-		r.noteLabels(n, namespace.Name, namespace.Labels)
+		r.recordLabels(n, namespace.Name, namespace.Labels)
 	}
 	return e, true
 }
 
-func endpointOf(p flow.Party, cluster policy.Cluster) history.Endpoint {
+func endpointOf(p flow.Endpoint, cluster policy.Cluster) history.Endpoint {
 	inPodCIDR := func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) })
 	}
 	switch {
-	case p.Who != nil && p.Pod != "":
+	case p.Owner != nil && p.Pod != "":
 		return history.PodEndpoint(p.Namespace, p.Pod, p.Workload, p.Labels)
 	case p.APIServer:
 		return history.Endpoint{Kind: history.KindAPIServer}
-	case p.Who != nil:
+	case p.Owner != nil:
 		return history.Endpoint{Kind: history.KindNode, Name: p.Node}
 	case slices.ContainsFunc(cluster.Nodes, inPodCIDR):
 		return history.Endpoint{Kind: history.KindUnknown}
@@ -308,8 +310,8 @@ func endpointOf(p flow.Party, cluster policy.Cluster) history.Endpoint {
 // reader without access to the Nodes could not translate it.
 func ipBlockAddress(a netip.Addr, cluster policy.Cluster) netip.Addr {
 	for _, n := range cluster.Nodes {
-		if slices.Contains(n.Mesh, a) {
-			return n.Behind(a, policy.Accept)
+		if slices.Contains(n.MeshIPs, a) {
+			return n.NodeIPForMeshIP(a, policy.Accept)
 		}
 	}
 	return a

@@ -17,7 +17,7 @@ func TestStrayRecordIsNotAConnection(t *testing.T) {
 	c := newTestCluster(t)
 	reply := c.egress("203.0.113.7:48587")
 	reply.Stray = flow.StrayLateReply
-	c.connect("a", reply, flow.Ending{})
+	c.connect("a", reply, flow.FinalStats{})
 	c.run(2 * time.Minute)
 	if got := c.history().Entries; len(got) != 0 {
 		t.Errorf("got %+v, want no entries", got)
@@ -36,8 +36,8 @@ func TestClientsHistoryHasDenialByAnotherNamespace(t *testing.T) {
 	c := newTestCluster(t)
 	denial := func(server string) []observe.Observation {
 		o := c.egress(server)
-		o.End, o.Verdict, o.Source.Node = flow.Ingress, flow.Denied, "a"
-		o.Destination.Who = &flow.Who{Namespace: "data", Pod: "db-0", Workload: "StatefulSet/db"}
+		o.Direction, o.Verdict, o.Source.Node = flow.Ingress, flow.Denied, "a"
+		o.Destination.Owner = &flow.Owner{Namespace: "data", Pod: "db-0", Workload: "StatefulSet/db"}
 		return []observe.Observation{o}
 	}
 	c.nodes["a"].DeniedRemotely(denial("10.244.1.7:5432"))
@@ -71,7 +71,7 @@ func TestChangingAliasesDoNotFillTheHistory(t *testing.T) {
 	for i := range 50 {
 		o := c.egress("203.0.113.7:443")
 		o.Destination.Domain, o.Destination.Aliases = "pay.example.com", fmt.Sprintf("edge%d.example.net", i)
-		c.connect("a", o, flow.Ending{Answered: true})
+		c.connect("a", o, flow.FinalStats{Answered: true})
 	}
 	c.run(time.Minute)
 	if got := c.history().Entries; len(got) != maxAliasSets+1 || len(got[0].Peer.Aliases) != 0 || len(got[1].Peer.Aliases) != 1 {
@@ -83,9 +83,9 @@ func TestChangingAliasesDoNotFillTheHistory(t *testing.T) {
 func TestNamespaceWith200WorkloadsFits(t *testing.T) {
 	const workloads, peers = 200, 6
 	c := newTestCluster(t)
-	who := func(i int) *flow.Who {
+	who := func(i int) *flow.Owner {
 		name := fmt.Sprint("checkout-service-", i%workloads)
-		return &flow.Who{Namespace: "shop", Pod: name, Workload: "Deployment/" + name, Labels: map[string]string{
+		return &flow.Owner{Namespace: "shop", Pod: name, Workload: "Deployment/" + name, Labels: map[string]string{
 			"app.kubernetes.io/name": name, "app.kubernetes.io/instance": name, "app.kubernetes.io/managed-by": "Helm",
 			"app.kubernetes.io/part-of": "storefront", "app.kubernetes.io/version": "1.2.3", "helm.sh/chart": "service-1.0.0", "pod-template-hash": "6f9c7",
 		}}
@@ -93,11 +93,11 @@ func TestNamespaceWith200WorkloadsFits(t *testing.T) {
 	for i := range workloads * peers {
 		client, server := i/peers, i/peers+1+i%peers
 		o := c.egress("10.244.1.7:8080")
-		o.Source.Who, o.Destination.Who = who(client), who(server)
+		o.Source.Owner, o.Destination.Owner = who(client), who(server)
 		o.ServiceName = "shop/" + o.Destination.Pod
-		c.connect([]string{"a", "b", "c"}[client%3], o, flow.Ending{Answered: true})
-		o.End = flow.Ingress
-		c.connect([]string{"a", "b", "c"}[server%3], o, flow.Ending{Answered: true})
+		c.connect([]string{"a", "b", "c"}[client%3], o, flow.FinalStats{Answered: true})
+		o.Direction = flow.Ingress
+		c.connect([]string{"a", "b", "c"}[server%3], o, flow.FinalStats{Answered: true})
 	}
 	c.run(2 * time.Minute)
 	c.checkGaps()
@@ -110,13 +110,13 @@ func TestNamespaceWith200WorkloadsFits(t *testing.T) {
 func TestDetailsThatMatterAfterAChangeAreStored(t *testing.T) {
 	c := newTestCluster(t)
 	self, shared := c.egress("10.244.0.5:8080"), c.egress("203.0.113.7:443")
-	self.Destination.Who, self.Service, self.ViaNodePort = self.Source.Who, netip.MustParseAddrPort("192.0.2.11:30909"), true
+	self.Destination.Owner, self.Service, self.ViaNodePort = self.Source.Owner, netip.MustParseAddrPort("192.0.2.11:30909"), true
 	shared.Destination.Domain = "pay.example.com"
-	c.connect("a", self, flow.Ending{Answered: true})
-	c.connect("a", shared, flow.Ending{Answered: true})
+	c.connect("a", self, flow.FinalStats{Answered: true})
+	c.connect("a", shared, flow.FinalStats{Answered: true})
 	c.run(time.Minute)
 	shared.Destination.OtherDomains = "auth.example.com"
-	c.connect("a", shared, flow.Ending{Answered: true})
+	c.connect("a", shared, flow.FinalStats{Answered: true})
 	c.run(time.Minute)
 	if e := c.entry(8080); e.Peer.Name != e.Subject.Name || e.NodePort != self.Service {
 		t.Errorf("got %+v, want a connection of the workload to itself, through a node port", e)

@@ -92,7 +92,7 @@ func (r *Recorder) NamespacesChanged(c identity.NamespaceChange) {
 		delete(r.placements.byNamespace, name)
 	}
 	for _, n := range c.Put {
-		if r.placements.active[n.Name] = true; n.Ends {
+		if r.placements.active[n.Name] = true; n.Terminating {
 			drop(n.Name)
 		}
 	}

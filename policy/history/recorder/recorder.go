@@ -68,9 +68,9 @@ type Options struct {
 	Nodes func() (live []string, count int)
 	// Send sends a message to another agent, which passes it to Receive. Delivery is not guaranteed.
 	Send func(node string, message []byte)
-	// ScanOpen and Tracked are observe.Observer.ScanOpen and observe.Options.Tracked.
-	ScanOpen func(context.Context, func([]observe.Observation)) error
-	Tracked  func(func(flow.Tracked)) error
+	// ScanOpen and DumpConntrack are observe.Observer.ScanOpen and observe.Options.DumpConntrack.
+	ScanOpen      func(context.Context, func([]observe.Observation)) error
+	DumpConntrack func(func(flow.ConntrackEntry)) error
 	// SaveProgress stores the recorder's progress on the node. The next process passes it to Start.
 	SaveProgress func([]byte) error
 }
@@ -86,7 +86,7 @@ type Recorder struct {
 	placements placements
 	namespaces map[string]*namespaceState // those that have or recently had local pods
 	entryCount int                        // local entries of all namespaces
-	probation  probation
+	pending    pendingConnections
 	openBefore map[connectionKey]openConnection // result of the previous scan; nil before the first
 
 	pauseBackoff task.Backoff
@@ -99,8 +99,8 @@ type Recorder struct {
 // New returns a Recorder. It must receive the pod and namespace watches from their start.
 func New(o Options) *Recorder {
 	return &Recorder{
-		Options: o, placements: newPlacements(), namespaces: map[string]*namespaceState{}, probation: newProbation(),
-		pauseBackoff: task.Backoff{First: time.Second, Last: time.Minute}, coordinator: newCoordinator(),
+		Options: o, placements: newPlacements(), namespaces: map[string]*namespaceState{}, pending: newPendingConnections(),
+		pauseBackoff: task.Backoff{Initial: time.Second, Max: time.Minute}, coordinator: newCoordinator(),
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/history"
 )
 
-func answered() flow.Ending { return flow.Ending{Answered: true} }
+func answered() flow.FinalStats { return flow.FinalStats{Answered: true} }
 
 func TestHistoryIsNeverCompleteBeforeAConnectionIsStored(t *testing.T) {
 	c := newTestCluster(t)
@@ -198,7 +198,7 @@ func TestNewerFormatAndTerminatingNamespaceAreLeftAlone(t *testing.T) {
 	}
 	c.requests = 0
 	for _, r := range c.recorders() {
-		r.NamespacesChanged(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Ends: true}}})
+		r.NamespacesChanged(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Terminating: true}}})
 	}
 	c.connect("b", c.egress("192.0.2.1:81"), answered())
 	if c.run(time.Hour); c.requests > 0 || len(c.nodes["b"].Diagnostics()) > 0 || c.nodes["b"].Status().Entries > 0 {
@@ -238,8 +238,8 @@ func TestPortScanIsMergedAndHidesNoRealConnection(t *testing.T) {
 	c := newTestCluster(t)
 	c.connect("b", c.egress("192.0.2.1:5432"), answered())
 	for port := range 2000 {
-		c.connect("b", c.egress(fmt.Sprint("192.0.2.1:", 10000+port)), flow.Ending{})
-		c.connect("c", c.egress(fmt.Sprintf("198.51.%d.%d:22", port/256, port%256)), flow.Ending{})
+		c.connect("b", c.egress(fmt.Sprint("192.0.2.1:", 10000+port)), flow.FinalStats{})
+		c.connect("c", c.egress(fmt.Sprintf("198.51.%d.%d:22", port/256, port%256)), flow.FinalStats{})
 		if port%200 == 0 {
 			c.run(time.Minute)
 		}
@@ -262,10 +262,10 @@ func TestChurnOfPodsAndClientsStopsCausingWrites(t *testing.T) {
 	var writesAtHalf uint64
 	for i := range 160 {
 		job, rollout, client := c.egress("192.0.2.1:1"), c.egress("192.0.2.1:2"), c.egress("10.244.0.5:3")
-		job.Source.Who = &flow.Who{Namespace: "shop", Pod: "job", Workload: fmt.Sprint("Job/build", i), Labels: map[string]string{"app": "ci", "run": fmt.Sprint(i)}}
+		job.Source.Owner = &flow.Owner{Namespace: "shop", Pod: "job", Workload: fmt.Sprint("Job/build", i), Labels: map[string]string{"app": "ci", "run": fmt.Sprint(i)}}
 		rollout.Source.Labels = map[string]string{"app": "web", "commit": fmt.Sprint(i)}
-		client.End, client.Destination.Who = flow.Ingress, client.Source.Who
-		client.Source = flow.Party{Address: netip.AddrFrom4([4]byte{byte(11 + i), 2, 3, 4})}
+		client.Direction, client.Destination.Owner = flow.Ingress, client.Source.Owner
+		client.Source = flow.Endpoint{Address: netip.AddrFrom4([4]byte{byte(11 + i), 2, 3, 4})}
 		for _, o := range []observe.Observation{job, rollout, client} {
 			c.connect("b", o, answered())
 		}

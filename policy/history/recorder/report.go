@@ -66,7 +66,7 @@ func (r *Recorder) SendReport() {
 	r.mu.Lock()
 	own := r.ownReport()
 	r.coordinator.liveNodes, r.coordinator.nodeCount, r.coordinator.candidates = live, nodeCount, candidates
-	r.noteReport(r.Node, own)
+	r.storeReport(r.Node, own)
 	r.mu.Unlock()
 	body := new(bytes.Buffer)
 	_ = binary.Write(body, binary.BigEndian, own.reportHeader) // fixed-size values and a buffer cannot fail
@@ -110,7 +110,7 @@ func (r *Recorder) storedUntil(now time.Time) map[string]time.Time {
 	for name, n := range r.namespaces {
 		all[name] = history.Earlier(now.Add(-pipelineDelay), history.Earlier(n.pendingSince, n.syncingSince))
 	}
-	for _, e := range r.probation.entries {
+	for _, e := range r.pending.entries {
 		if until, exists := all[e.Subject.Namespace]; exists {
 			all[e.Subject.Namespace] = history.Earlier(until, e.FirstSeen)
 		}
@@ -137,6 +137,6 @@ func (r *Recorder) Receive(node string, kind peermessage.Kind, body []byte) {
 	if binary.Read(reader, binary.BigEndian, p.namespaces) == nil && reader.Len() == 0 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.noteReport(node, p)
+		r.storeReport(node, p)
 	}
 }

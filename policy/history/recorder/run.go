@@ -82,7 +82,7 @@ func (r *Recorder) Run(ctx context.Context) {
 				step()
 				select {
 				case <-ctx.Done():
-				case <-task.Beat(interval):
+				case <-task.AfterAligned(interval):
 				}
 			}
 		})

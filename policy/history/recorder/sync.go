@@ -148,7 +148,7 @@ func (r *Recorder) retryLater(ctx context.Context, namespace string, s *schedule
 		s.due = now.Add(10 * time.Second << min(s.failures, 6))
 	default:
 		s.due = now.Add(10 * time.Second << min(s.failures, 2))
-		r.pausedUntil, r.coordinator.patientUntil = now.Add(r.pauseBackoff.Next()), now.Add(maxLag)
+		r.pausedUntil, r.coordinator.graceUntil = now.Add(r.pauseBackoff.Next()), now.Add(maxLag)
 	}
 	if s.failures == 1 {
 		r.Log.Warn("failed to write the traffic history; retrying", "namespace", namespace, "error", err)

@@ -34,7 +34,7 @@ const (
 type simulatedPod struct {
 	identity.Pod
 	node, namespace, deployment int // the CronJob has the deployment index -1
-	who                         *flow.Who
+	owner                       *flow.Owner
 }
 
 type cluster struct {
@@ -131,9 +131,9 @@ func (c *cluster) run(ctx context.Context, d time.Duration) {
 // startPod starts a pod on a random node.
 func (c *cluster) startPod(namespace, deployment int) simulatedPod {
 	c.podCount++
-	p := simulatedPod{node: c.random.IntN(len(c.recorders)), namespace: namespace, deployment: deployment, who: c.workload(namespace, deployment)}
-	p.who.Pod = fmt.Sprint("pod-", c.podCount)
-	p.Pod = identity.Pod{Namespace: p.who.Namespace, Name: p.who.Pod, Node: c.nodeNames[p.node], Created: c.now}
+	p := simulatedPod{node: c.random.IntN(len(c.recorders)), namespace: namespace, deployment: deployment, owner: c.workload(namespace, deployment)}
+	p.owner.Pod = fmt.Sprint("pod-", c.podCount)
+	p.Pod = identity.Pod{Namespace: p.owner.Namespace, Name: p.owner.Pod, Node: c.nodeNames[p.node], Created: c.now}
 	c.notify(p, identity.PodChange{Put: []identity.Pod{p.Pod}})
 	return p
 }
@@ -147,15 +147,15 @@ func (c *cluster) notify(p simulatedPod, change identity.PodChange) {
 	}
 }
 
-func (c *cluster) workload(namespace, deployment int) *flow.Who {
+func (c *cluster) workload(namespace, deployment int) *flow.Owner {
 	name := fmt.Sprint("service-", deployment)
-	who := &flow.Who{Namespace: c.namespaces[namespace].Name, Pod: name, Workload: "Deployment/" + name, Labels: map[string]string{
+	owner := &flow.Owner{Namespace: c.namespaces[namespace].Name, Pod: name, Workload: "Deployment/" + name, Labels: map[string]string{
 		"app.kubernetes.io/name": name, "app.kubernetes.io/part-of": c.namespaces[namespace].Name, "pod-template-hash": fmt.Sprint(c.podCount),
 	}}
 	if deployment < 0 {
-		who.Workload = fmt.Sprint("Job/backup-", c.now.Unix()/60)
+		owner.Workload = fmt.Sprint("Job/backup-", c.now.Unix()/60)
 	}
-	return who
+	return owner
 }
 
 // connect makes two connections of each kind that a pod has, as its node would observe them.
@@ -163,24 +163,24 @@ func (c *cluster) connect(p simulatedPod) {
 	local, remote := netip.MustParseAddr("10.244.0.2"), netip.MustParseAddr("10.245.0.2")
 	next, previous := (p.namespace+1)%len(c.namespaces), (p.namespace+len(c.namespaces)-1)%len(c.namespaces)
 	deployment := max(p.deployment, 0)
-	peers := []flow.Party{
-		{Who: &flow.Who{Namespace: "kube-system", Pod: "coredns", Workload: "Deployment/coredns", Labels: map[string]string{"k8s-app": "kube-dns"}}},
-		{Domain: "api.example.org"}, {Who: c.workload(p.namespace, (deployment+1)%deployments)}, {Who: c.workload(next, deployment)},
+	peers := []flow.Endpoint{
+		{Owner: &flow.Owner{Namespace: "kube-system", Pod: "coredns", Workload: "Deployment/coredns", Labels: map[string]string{"k8s-app": "kube-dns"}}},
+		{Domain: "api.example.org"}, {Owner: c.workload(p.namespace, (deployment+1)%deployments)}, {Owner: c.workload(next, deployment)},
 	}
 	servers := len(peers)
 	if p.deployment >= 0 {
-		peers = append(peers, flow.Party{Who: c.workload(p.namespace, (deployment+deployments-1)%deployments)}, flow.Party{Who: c.workload(previous, deployment)})
+		peers = append(peers, flow.Endpoint{Owner: c.workload(p.namespace, (deployment+deployments-1)%deployments)}, flow.Endpoint{Owner: c.workload(previous, deployment)})
 	}
 	for i, peer := range peers {
 		peer.Address = remote
-		r := flow.Record{Time: c.now, End: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 2, Source: flow.Party{Address: local, Who: p.who}, Destination: peer}
+		r := flow.Record{Time: c.now, Direction: flow.Egress, Verdict: flow.Allowed, Protocol: "TCP", Count: 2, Source: flow.Endpoint{Address: local, Owner: p.owner}, Destination: peer}
 		if i >= servers {
-			r.End, r.Source, r.Destination = flow.Ingress, r.Destination, r.Source
+			r.Direction, r.Source, r.Destination = flow.Ingress, r.Destination, r.Source
 		}
 		r.Destination.Port = uint16(8080 + i)
 		connection := flow.Connection{Protocol: 6, Source: netip.AddrPortFrom(r.Source.Address, 0), Destination: netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
 		cluster := policy.Cluster{Namespaces: []identity.Namespace{c.namespaces[p.namespace]}}
 		c.recorders[p.node].Observed([]observe.Observation{{Record: r, Connection: connection, Cluster: cluster}})
-		c.recorders[p.node].Ended(r.End, flow.Event{Connection: connection, Ending: &flow.Ending{Answered: true}})
+		c.recorders[p.node].Ended(r.Direction, flow.ConntrackEvent{Connection: connection, FinalStats: &flow.FinalStats{Answered: true}})
 	}
 }

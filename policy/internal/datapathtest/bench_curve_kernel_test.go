@@ -63,7 +63,7 @@ func (l *lab) cpuPerConnection(from, to endpoint) time.Duration {
 	const burst = 200
 	target := net.UDPAddrFromAddrPort(netip.AddrPortFrom(to.addresses[0], 80))
 	var elapsed time.Duration
-	kithtest.Inside(l, from.ns, func() {
+	kithtest.InNamespace(l, from.ns, func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		start := threadCPUTime(l)

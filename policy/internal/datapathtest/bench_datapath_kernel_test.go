@@ -43,7 +43,7 @@ func (l *lab) addKubeProxyChains() {
 func (l *lab) subscribeToConntrack() (fd int) {
 	l.Helper()
 	var err error
-	kithtest.Inside(l, l.router.ns, func() {
+	kithtest.InNamespace(l, l.router.ns, func() {
 		fd, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 	})
 	must(l, "open a netlink socket", err)

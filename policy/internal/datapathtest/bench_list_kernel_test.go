@@ -18,9 +18,9 @@ import (
 func cidrPeers(n int) []policy.Peer {
 	var out []policy.Peer
 	for i := range n - 1 {
-		out = append(out, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(i >> 7), byte(i << 1), 0}), 24)}})
+		out = append(out, policy.Peer{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(i >> 7), byte(i << 1), 0}), 24)}})
 	}
-	return append(out, policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}})
+	return append(out, policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("10.244.0.0/16")}})
 }
 
 // BenchmarkHalveList alternately shrinks a rule with one port from 10,000 CIDRs to 5,000 and grows it back. It measures

@@ -49,7 +49,7 @@ func (l *lab) dialUDP(from, to endpoint) net.Conn {
 	l.Helper()
 	var conn net.Conn
 	var err error
-	kithtest.Inside(l, from.ns, func() { conn, err = dialFlow(l.newFlow(from, to, 0, identity.UDP, 80), longTimeout) })
+	kithtest.InNamespace(l, from.ns, func() { conn, err = dialFlow(l.newFlow(from, to, 0, identity.UDP, 80), longTimeout) })
 	must(l, "dial", err)
 	l.Cleanup(func() { conn.Close() })
 	return conn

@@ -24,7 +24,7 @@ func deepestCluster() policy.Cluster {
 		Nodes:      []policy.Node{{Name: "one", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}},
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Pods: []identity.Pod{{
-			Namespace: "shop", Name: "web", Addresses: kithtest.Addrs("10.244.1.5"), Pending: new(identity.MakeLabels(labels.Set{"app": "0"})),
+			Namespace: "shop", Name: "web", Addresses: kithtest.Addrs("10.244.1.5"), PendingLabels: new(identity.MakeLabels(labels.Set{"app": "0"})),
 		}},
 	}
 	for tier, actions := range map[policy.Tier][]policy.Action{
@@ -41,9 +41,9 @@ func deepestCluster() policy.Cluster {
 			}
 		}
 		p := policy.Policy{Tier: tier, Name: tier.String(), Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &rules}
-		p.Term.Until = time.Unix(4_000_000_000+int64(tier), 0)
+		p.Window.Until = time.Unix(4_000_000_000+int64(tier), 0)
 		if tier == policy.NetworkPolicy {
-			p.Namespace, p.Term.Until = "shop", time.Unix(3_000_000_000, 0)
+			p.Namespace, p.Window.Until = "shop", time.Unix(3_000_000_000, 0)
 		}
 		c.Policies = append(c.Policies, p)
 	}
@@ -52,7 +52,7 @@ func deepestCluster() policy.Cluster {
 
 func rulesetWithLogging(c policy.Cluster) ruleset.Ruleset {
 	in := sim.Input(c, c.Nodes[0].Name)
-	in.Network.Reports = true
+	in.Network.LogDenials = true
 	return compile.Compile(in)
 }
 
@@ -113,10 +113,10 @@ func TestNoRulesetNestsMoreChainsThanTheKernelAllows(t *testing.T) {
 	for seed := range testscale.Seeds(t, 100) {
 		c := random.Cluster(random.New(seed))
 		for i := range c.Policies {
-			c.Policies[i].Term.Until = time.Unix(4_000_000_000, 0)
+			c.Policies[i].Window.Until = time.Unix(4_000_000_000, 0)
 		}
 		for i := range c.Pods {
-			c.Pods[i].Pending = new(identity.MakeLabels(c.Pods[0].Labels))
+			c.Pods[i].PendingLabels = new(identity.MakeLabels(c.Pods[0].Labels))
 		}
 		if got := validationOf(rulesetWithLogging(c)).depth; got > want {
 			t.Fatalf("KITH_SEED=%d: got %d levels of chains, want at most the %d of deepestCluster", seed, got, want)
@@ -127,7 +127,7 @@ func TestNoRulesetNestsMoreChainsThanTheKernelAllows(t *testing.T) {
 func TestFirstPassAtMostTriplesTheKernelsValidation(t *testing.T) {
 	c := deepestCluster()
 	with := validationOf(rulesetWithLogging(c)).rulesVisited
-	c.Pods[0].Pending = nil
+	c.Pods[0].PendingLabels = nil
 	without := validationOf(rulesetWithLogging(c)).rulesVisited
 	if with <= without || with > 3*without {
 		t.Errorf("got %d visits of rules with a first pass, want between one and three times the %d without it", with, without)

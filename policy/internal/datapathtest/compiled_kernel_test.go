@@ -29,7 +29,7 @@ func gatewayRules() egress.Rules {
 	})
 	o.Name = "billing"
 	objects := egress.Resolve([]egress.Object{o})
-	return egress.Rules{Node: "own", Objects: objects, Local: o.Addresses, Routed: egress.RoutedRanges(objects, nil), Internal: egress.InternalRanges(localPodCIDRs), Mark: 0x4d000000}
+	return egress.Rules{Node: "own", Objects: objects, LocalIPs: o.Addresses, Routed: egress.RoutedRanges(objects, nil), InternalCIDRs: egress.InternalRanges(localPodCIDRs), Mark: 0x4d000000}
 }
 
 func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {

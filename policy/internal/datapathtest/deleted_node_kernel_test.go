@@ -19,10 +19,10 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
-// enforceWithVacated applies policies in a cluster that retains the given pod CIDRs of deleted Nodes.
-func (l *lab) enforceWithVacated(network compile.Network, vacated []netip.Prefix, policies ...policy.Policy) {
+// enforceWithReleasedCIDRs applies policies in a cluster that retains the given pod CIDRs of deleted Nodes.
+func (l *lab) enforceWithReleasedCIDRs(network compile.Network, vacated []netip.Prefix, policies ...policy.Policy) {
 	cluster := l.cluster()
-	network.Vacated = vacated
+	network.ReleasedCIDRs = vacated
 	nfttest.Reconcile(l, l.table, compile.Compile(compile.Input{
 		Pods: cluster.Pods, Namespaces: cluster.Namespaces, Attachments: l.attachments(), Network: network, Policies: policies,
 	}))
@@ -39,7 +39,7 @@ func (l *lab) addServiceForAllClients(service, server netip.AddrPort) {
 }
 
 func (l *lab) dialError(from endpoint, to netip.AddrPort, timeout time.Duration) (err error) {
-	kithtest.Inside(l.TB, from.ns, func() {
+	kithtest.InNamespace(l.TB, from.ns, func() {
 		var conn net.Conn
 		if conn, err = net.DialTimeout("tcp", to.String(), timeout); err == nil {
 			conn.Close()
@@ -66,7 +66,7 @@ func TestSYNForDeletedNodeIsRefused(t *testing.T) {
 		server := netip.AddrPortFrom(vacated[family].Addr().Next(), 80)
 		nodePort := netip.AddrPortFrom(localNodeIPs[family], firstNodePort)
 		l.addServiceForAllClients(nodePort, server)
-		l.enforceWithVacated(l.network(), vacated,
+		l.enforceWithReleasedCIDRs(l.network(), vacated,
 			isolatingPolicy("pod1", policy.Egress, policy.Rule{AllPeers: true, AllPorts: true}), isolatingPolicy("pod1", policy.Ingress),
 			isolatingPolicy("pod2", policy.Egress))
 		for _, from := range []endpoint{l.pods[0].endpoint, l.pods[1].endpoint, l.router.endpoint} {
@@ -91,7 +91,7 @@ func TestSYNForDeletedNodeIsRefusedThroughIPVS(t *testing.T) {
 		l.addIPVSServices()
 		server, network := l.remotePods[0].addresses[family], l.network()
 		network.Nodes = network.Nodes[:1]
-		l.enforceWithVacated(network, remotePodCIDRs)
+		l.enforceWithReleasedCIDRs(network, remotePodCIDRs)
 		service := netip.AddrPortFrom(serviceIPFor(server), echoPorts[0])
 		l.addRoute(l.outside, "eth0", hostPrefix(service.Addr()), localNodeIPs[family])
 		for _, from := range []endpoint{l.pods[0].endpoint, l.router.endpoint, l.outside.endpoint} {
@@ -117,14 +117,14 @@ func TestLivePodsInPodCIDRsOfDeletedNodesAreNotRefused(t *testing.T) {
 			{"this node has another pod CIDR", renumbered, localPodCIDRs, l.pods[1].endpoint},
 		} {
 			server := netip.AddrPortFrom(c.server.addresses[family], 90)
-			kithtest.Inside(t, c.server.ns, func() {
+			kithtest.InNamespace(t, c.server.ns, func() {
 				listener, err := net.Listen("tcp", server.String())
 				must(t, "listen", err)
 				t.Cleanup(func() { listener.Close() })
 			})
 			dialed := netip.AddrPortFrom(externalIPs[family], uint16(80+i))
 			l.addServiceForAllClients(dialed, server)
-			l.enforceWithVacated(c.network, c.vacated)
+			l.enforceWithReleasedCIDRs(c.network, c.vacated)
 			if err := l.dialError(l.router.endpoint, dialed, longTimeout); err != nil {
 				t.Errorf("%s: got %v, want a connection", c.name, err)
 			}

@@ -79,7 +79,7 @@ func TestSYNForUnassignedIPIsRefused(t *testing.T) {
 		dial := func(from endpoint, to netip.Addr, timeout time.Duration) (err error) {
 			f := l.newFlow(from, l.pods[3].endpoint, family, identity.TCP, 80)
 			f.Destination = to
-			kithtest.Inside(t, from.ns, func() { _, err = dialFlow(f, timeout) })
+			kithtest.InNamespace(t, from.ns, func() { _, err = dialFlow(f, timeout) })
 			return err
 		}
 		// The kernel sends a source about six ICMP errors at once, and they would not read as a refusal.

@@ -58,7 +58,7 @@ func TestFastPathSkipsPolicyEvaluation(t *testing.T) {
 		must(t, "connect to the Service", unix.Connect(conns[0].client, toSockaddr(netip.AddrPortFrom(services[family], 80))))
 		l.expectTraffic("before the denial", true, conns...)
 		denying := l.compilePolicies(isolatingPolicy("pod0", policy.Egress))
-		defaultFastPathMarkMask().Put(denying, defaultFastPathMarkMask().Current(nfttest.MustRead(t, l.table)))
+		defaultFastPathMarkMask().PutChains(denying, defaultFastPathMarkMask().CurrentGeneration(nfttest.MustRead(t, l.table)))
 		nfttest.Reconcile(t, l.table, denying)
 		l.expectTraffic("with a valid stamp", true, conns...)
 		if fresh := l.connectPod0ToPod1(family, 81); isDelivered(t, fresh.client, fresh.server, false) {
@@ -142,7 +142,7 @@ func TestConnectionsWithVariableVerdictStayOffFastPath(t *testing.T) {
 	everything := policy.Rule{AllPeers: true, AllPorts: true}
 	scheduled := func(pod string, d policy.Direction) policy.Policy {
 		p := isolatingPolicy(pod, d, everything)
-		p.Term.Until = time.Now().Add(time.Hour)
+		p.Window.Until = time.Now().Add(time.Hour)
 		return p
 	}
 	forEachIPFamily(t, func(t *testing.T, family int) {
@@ -185,7 +185,7 @@ func TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround(t *testing.T) {
 		t.Fatalf("the connection has mark %#x in generation %d", mark, first)
 	}
 	reused := false
-	for n := range int(smallStampMask.Last()) {
+	for n := range int(smallStampMask.MaxGeneration()) {
 		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
 		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns...)
 		reused = reused || g == first
@@ -214,7 +214,7 @@ func TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections(t *testing.T) 
 	l.expectTraffic("without an agent", true, active)
 
 	a = l.startAgent(smallStampMask, unrelatedPolicy(0))
-	if g, writes := a.fastPathGeneration(), a.enforcer.Enforcement().Apply.Transactions; g != before || writes != 0 {
+	if g, writes := a.fastPathGeneration(), a.enforcer.Status().Apply.Transactions; g != before || writes != 0 {
 		t.Errorf("a restart changed the generation from %d to %d, with %d transactions", before, g, writes)
 	}
 	a.stop()
@@ -255,7 +255,7 @@ func TestOtherTablesMarksArePreservedAndDoNotBypassPolicy(t *testing.T) {
 	// Make the other table clear its bit 0x80. The remaining mark of the connection to port 82 then looks like a stamp
 	// of generation 2.
 	nfttest.RunNft(t, l.router.ns, "", "add", "rule", "inet", "other", "restore", "udp", "dport", "82", "ct", "mark", "set", "ct", "mark", "and", "0xffffff7f")
-	for n := range int(smallStampMask.Last()) {
+	for n := range int(smallStampMask.MaxGeneration()) {
 		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
 		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns[80], conns[81], conns[82])
 	}

@@ -32,7 +32,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()
-		kithtest.Inside(t, l.router.ns, func() { must(t, "report", nft.CanReport()) })
+		kithtest.InNamespace(t, l.router.ns, func() { must(t, "report", nft.CheckLogging()) })
 		var known atomic.Pointer[policy.Cluster]
 		var finishedPod string
 		enforce := func(policies ...policy.Policy) {
@@ -43,16 +43,16 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 			l.enforce(c, l.attachments())
 		}
 		o := observe.New(observe.Options{
-			Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil },
-			Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
-				kithtest.Inside(t, l.router.ns, func() { err = capture.Denied(ctx, ruleset.LogGroup, take) })
+			Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, CheckLogging: func() error { return nil },
+			ReadDenied: func(ctx context.Context, take func([]flows.KernelEvent, uint64)) (err error) {
+				kithtest.InNamespace(t, l.router.ns, func() { err = capture.ReadDenied(ctx, ruleset.LogGroup, take) })
 				return err
 			},
-			Connections: func(ctx context.Context, take func([]flows.Event, uint64)) (err error) {
-				kithtest.Inside(t, l.router.ns, func() { err = capture.Connections(ctx, take) })
+			WatchConnections: func(ctx context.Context, take func([]flows.ConntrackEvent, uint64)) (err error) {
+				kithtest.InNamespace(t, l.router.ns, func() { err = capture.WatchConnections(ctx, take) })
 				return err
 			},
-			Ask: func(_ context.Context, question func(*compile.Compiler)) error {
+			WithCompiler: func(_ context.Context, question func(*compile.Compiler)) error {
 				c := known.Load()
 				question(compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Network: l.network()}))
 				return nil

@@ -42,8 +42,8 @@ func TestDNATDoesNotCaptureMeshTraffic(t *testing.T) {
 			t.Fatal("without Kith's table, the host port does not capture the packet")
 		}
 		l.enforcePolicies()
-		reserved := compile.CompilerOf(l.compilerInput(l.cluster())).Reserved()
-		kithtest.Inside(t, l.router.ns, func() { must(t, "delete captured entries", kernel.New("/proc/sys").DeleteRedirected(reserved)) })
+		reserved := compile.CompilerOf(l.compilerInput(l.cluster())).ReservedPortMatcher()
+		kithtest.InNamespace(t, l.router.ns, func() { must(t, "delete captured entries", kernel.New("/proc/sys").DeleteRedirected(reserved)) })
 		for _, port := range []uint16{51820, 51821, 7946} {
 			if !reaches(l.router.endpoint, port) {
 				t.Errorf("a packet for port %d does not reach the node", port)

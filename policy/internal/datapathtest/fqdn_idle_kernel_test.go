@@ -27,30 +27,30 @@ import (
 // silentTap is a DNS tap that sees no responses.
 type silentTap struct{}
 
-func (silentTap) Listen(dns.Audience) error     { return nil }
-func (silentTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (silentTap) Close() error                  { return nil }
-func (silentTap) CatchUp(context.Context)       {}
+func (silentTap) SetFilter(dns.CaptureFilter) error { return nil }
+func (silentTap) Run(ctx context.Context) error     { <-ctx.Done(); return nil }
+func (silentTap) Close() error                      { return nil }
+func (silentTap) CatchUp(context.Context)           {}
 
 func (silentTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
 // routerConntrack is the conntrack table of a lab's node.
 type routerConntrack struct{ l *lab }
 
-func (r routerConntrack) Each(do func(conntrack.Connection, func() conntrack.Name)) (err error) {
-	kithtest.Inside(r.l, r.l.router.ns, func() { err = kernel.New("/proc/sys").Each(do) })
+func (r routerConntrack) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) (err error) {
+	kithtest.InNamespace(r.l, r.l.router.ns, func() { err = kernel.New("/proc/sys").Each(do) })
 	return err
 }
 
 // startTracker runs a new agent's FQDN tracker for a pod with one domain, until the returned function is called.
 func (l *lab) startTracker(pod netip.Addr, d policy.Domain) (stop func()) {
-	openTap := func(dns.Hear, func(dns.Unheard)) (fqdn.DNSTap, error) { return silentTap{}, nil }
+	openTap := func(dns.ResponseFunc, func(dns.MissedResponse)) (fqdn.DNSTap, error) { return silentTap{}, nil }
 	tracker := fqdn.New(slog.Default(), l.table.SetWriter(), openTap)
 	tracker.KeepIdleConnections(routerConntrack{l})
 	ctx, cancel := context.WithCancel(l.Context())
 	done := make(chan error, 1)
 	go func() { done <- tracker.Run(ctx) }()
-	tracker.Listen(map[netip.Addr]compile.Listener{pod: {Addresses: []netip.Addr{pod}, Domains: []policy.Domain{d}}})
+	tracker.SetClients(map[netip.Addr]compile.DNSClient{pod: {Addresses: []netip.Addr{pod}, Domains: []policy.Domain{d}}})
 	return func() { cancel(); must(l, "run the tracker", <-done) }
 }
 
@@ -58,7 +58,7 @@ func (l *lab) startTracker(pod netip.Addr, d policy.Domain) (stop func()) {
 // while the kernel resizes a set.
 func (l *lab) lifetimeOf(e ruleset.ElementChange) (left time.Duration) {
 	kithtest.Eventually(l, "the element is in "+e.Set, func() bool {
-		remaining, err := l.table.SetWriter().Remaining(e.Set)
+		remaining, err := l.table.SetWriter().RemainingTimeouts(e.Set)
 		must(l, "list lifetimes", err)
 		left = remaining[e]
 		return left > 0
@@ -71,9 +71,9 @@ func (l *lab) age(d time.Duration, elements ...ruleset.ElementChange) {
 	for _, e := range elements {
 		one := []ruleset.ElementChange{e}
 		if left := l.lifetimeOf(e) - d; left > 0 {
-			must(l, "shorten a lifetime", l.table.SetWriter().Learn(l.Context(), withLifetime(one, left)))
+			must(l, "shorten a lifetime", l.table.SetWriter().AddWithTimeout(l.Context(), withLifetime(one, left)))
 		} else {
-			must(l, "expire an element", l.table.SetWriter().Forget(one))
+			must(l, "expire an element", l.table.SetWriter().Delete(one))
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestIdleConnectionOutlivesItsDNSAnswer(t *testing.T) {
 		connect := func(f testFlow) tcpConn {
 			answer := compile.AnswerElement(domain, f.Source, f.Destination)
 			answers, open = append(answers, answer), append(open, compile.OpenConnectionElement(answer))
-			must(t, "learn", l.table.SetWriter().Learn(t.Context(), withLifetime(answers, idle)))
+			must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(answers, idle)))
 			c := l.openTCP(f)
 			for _, end := range []net.Conn{c.client, c.server} { // a keepalive would refresh the element
 				must(t, "turn off keepalives", end.(*net.TCPConn).SetKeepAlive(false))
@@ -119,7 +119,7 @@ func TestIdleConnectionOutlivesItsDNSAnswer(t *testing.T) {
 		for _, e := range open {
 			kithtest.Eventually(t, "an idle connection is renewed", func() bool { return l.lifetimeOf(e) > idle })
 		}
-		if left := l.lifetimeOf(withoutEntry); left > ruleset.ActiveFor-idle {
+		if left := l.lifetimeOf(withoutEntry); left > ruleset.DynamicSetTimeout-idle {
 			t.Errorf("an element without a conntrack entry has %v left, want no renewal", left)
 		}
 		l.age(idle, open...)

@@ -27,7 +27,7 @@ import (
 // to.
 func allowOnlyDomain(pod string, d policy.Domain, ports ...policy.Port) policy.Policy {
 	all := func(cidr string) policy.Peer {
-		return policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}
+		return policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}}
 	}
 	return policy.Policy{
 		Tier: policy.Admin, Name: "named", Namespaces: labels.Everything(), Subject: mustParseSelector("app=" + pod),
@@ -57,7 +57,7 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		l.enforcePolicies(allowOnlyDomain("pod0", "*.example", singlePort(identity.TCP, 8090), singlePort(identity.TCP, echoPorts[0])))
 		elements := []ruleset.ElementChange{compile.AnswerElement("*.example", pod.addresses[family], remote.addresses[family])}
 		learn := func(lifetime time.Duration) {
-			must(t, "learn", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, lifetime)))
+			must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, lifetime)))
 		}
 		open := l.newFlow(pod, remote, family, identity.TCP, echoPorts[0])
 		reaches := func(when string, f testFlow, want bool) {
@@ -70,8 +70,8 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		learn(time.Hour)
 		learn(time.Hour)
 		reaches("answered twice", open, true)
-		must(t, "forget", l.table.SetWriter().Forget(slices.Concat(elements, []ruleset.ElementChange{compile.AnswerElement("gone.example", pod.addresses[family], remote.addresses[family])})))
-		must(t, "forget again", l.table.SetWriter().Forget(elements))
+		must(t, "forget", l.table.SetWriter().Delete(slices.Concat(elements, []ruleset.ElementChange{compile.AnswerElement("gone.example", pod.addresses[family], remote.addresses[family])})))
+		must(t, "forget again", l.table.SetWriter().Delete(elements))
 		reaches("after Forget", open, false)
 		learn(time.Hour)
 		reaches("another port", l.newFlow(pod, remote, family, identity.TCP, echoPorts[1]), false)
@@ -111,13 +111,13 @@ func TestOneWayUDPOutlivesItsDNSAnswer(t *testing.T) {
 		pod, remote := l.pods[0].endpoint, l.remotePods[0]
 		l.enforcePolicies(allowOnlyDomain("pod0", "logs.example", singlePort(identity.UDP, 514)))
 		elements := []ruleset.ElementChange{compile.AnswerElement("logs.example", pod.addresses[family], remote.addresses[family])}
-		must(t, "learn", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, time.Hour)))
+		must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, time.Hour)))
 		f := l.newFlow(pod, remote, family, identity.UDP, 514)
 		open, later := l.connectUDP(f, 20000), l.connectUDP(f, 20001)
 		if !isDelivered(t, open.client, open.server, true) {
 			t.Fatal("a datagram was dropped while the answer was valid")
 		}
-		must(t, "shorten the lifetime", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, 50*time.Millisecond)))
+		must(t, "shorten the lifetime", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, 50*time.Millisecond)))
 		time.Sleep(200 * time.Millisecond)
 		if !isDelivered(t, open.client, open.server, true) {
 			t.Error("the open connection was cut")
@@ -138,13 +138,13 @@ func TestTableWatchIgnoresOwnDNSElementWrites(t *testing.T) {
 	defer cancel()
 	changes := l.table.Watch(ctx)
 	elements := []ruleset.ElementChange{compile.AnswerElement("a.example", l.pods[0].addresses[0], l.remotePods[0].addresses[0])}
-	must(t, "learn", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, time.Hour)))
+	must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, time.Hour)))
 	select {
 	case <-changes:
 		t.Error("Watch reported the table's own learned element")
 	case <-time.After(shortTimeout):
 	}
-	must(t, "learn", openTable(t, l.router.ns).SetWriter().Learn(t.Context(), withLifetime(elements, time.Hour)))
+	must(t, "learn", openTable(t, l.router.ns).SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, time.Hour)))
 	select {
 	case <-changes:
 	case <-time.After(longTimeout):
@@ -164,15 +164,15 @@ func TestFQDNTrafficPassesWhenOpenConnectionSetIsFull(t *testing.T) {
 		elements := func(to endpoint) []ruleset.ElementChange {
 			return []ruleset.ElementChange{compile.AnswerElement("*.example", pod.addresses[family], to.addresses[family])}
 		}
-		must(t, "learn", writer.Learn(t.Context(), withLifetime(elements(l.remotePods[0]), time.Hour)))
+		must(t, "learn", writer.AddWithTimeout(t.Context(), withLifetime(elements(l.remotePods[0]), time.Hour)))
 		c := l.openTCP(l.newFlow(pod, l.remotePods[0], family, identity.TCP, 8090))
 		fillOpenConnectionSet(t, writer, compile.AnswerElement("*.example", pod.addresses[family], pod.addresses[family]))
-		must(t, "learn", writer.Learn(t.Context(), withLifetime(elements(l.remotePods[1]), time.Hour)))
+		must(t, "learn", writer.AddWithTimeout(t.Context(), withLifetime(elements(l.remotePods[1]), time.Hour)))
 		reached := l.newFlow(pod, l.remotePods[1], family, identity.TCP, echoPorts[0])
 		if mismatched := l.findMismatches([]testFlow{reached}, func(testFlow) bool { return true }); len(mismatched) > 0 {
 			t.Errorf("%s does not reach the learned IP when the set is full", reached)
 		}
-		must(t, "forget", writer.Forget(elements(l.remotePods[0])))
+		must(t, "forget", writer.Delete(elements(l.remotePods[0])))
 		l.checkDelivery(c, "after the DNS record expired", true)
 	})
 }
@@ -193,12 +193,12 @@ func fillOpenConnectionSet(t *testing.T, p *nft.SetWriter, template ruleset.Elem
 				template.Key.Low = pod + string(next.AsSlice())
 				elements[template], next = time.Hour, next.Next()
 			}
-			err := p.Learn(t.Context(), elements)
+			err := p.AddWithTimeout(t.Context(), elements)
 			if errors.Is(err, unix.ENFILE) {
 				break
 			}
 			must(t, "fill", err)
-			if done > 2*ruleset.LearnedSize {
+			if done > 2*ruleset.DynamicSetSize {
 				t.Fatalf("set %s is never full", template.Set)
 			}
 		}

@@ -43,7 +43,7 @@ func TestManyDomainRulesOnOnePodAreApplied(t *testing.T) {
 	}
 	c.Policies = append(c.Policies, allowOnlyDomain("pod0", "last.example"))
 	pod := l.pods[0].endpoint
-	c.Answers = []policy.Answer{{Pod: identity.PodKey{Namespace: "even", Name: "pod0"}, Name: "n-0-99.example", Address: l.remotePods[0].addresses[0]}}
+	c.DNSAnswers = []policy.DNSAnswer{{Pod: identity.PodKey{Namespace: "even", Name: "pod0"}, Name: "n-0-99.example", Address: l.remotePods[0].addresses[0]}}
 	l.enforce(c, l.attachments())
 	allowed, denied := l.newFlow(pod, l.remotePods[0], 0, identity.TCP, echoPorts[0]), l.newFlow(pod, l.remotePods[1], 0, identity.TCP, echoPorts[0])
 	if mismatched := l.findMismatches([]testFlow{allowed}, func(testFlow) bool { return true }); len(mismatched) > 0 {
@@ -70,7 +70,7 @@ func TestRuleOverDomainLimitIsClosedInKernel(t *testing.T) {
 	}{{0, 0, "first-0-39.example", true}, {0, 1, "first-0-0.example", true}, {2, 0, "second-0-0.example", false}, {1, 0, "second-0-0.example", true}}
 	for _, tt := range cases {
 		name := l.pods[tt.pod].name
-		c.Answers = append(c.Answers, policy.Answer{Pod: identity.PodKey{Namespace: namespaceOf(name), Name: name}, Name: tt.name, Address: l.outside.addresses[tt.family]})
+		c.DNSAnswers = append(c.DNSAnswers, policy.DNSAnswer{Pod: identity.PodKey{Namespace: namespaceOf(name), Name: name}, Name: tt.name, Address: l.outside.addresses[tt.family]})
 	}
 	l.enforce(c, l.attachments())
 	for _, tt := range cases {

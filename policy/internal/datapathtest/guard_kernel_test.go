@@ -187,7 +187,7 @@ func TestNodeCannotSpoofSourcesOverLoopback(t *testing.T) {
 // sendWithIPHeader sends a packet from the router through a raw socket, with its IP header unchanged.
 func (l *lab) sendWithIPHeader(p ipPacket) {
 	l.Helper()
-	kithtest.Inside(l, l.router.ns, func() {
+	kithtest.InNamespace(l, l.router.ns, func() {
 		domain, to := unix.AF_INET, unix.Sockaddr(nil)
 		if p.source.Is6() {
 			domain, to = unix.AF_INET6, &unix.SockaddrInet6{Addr: p.destination.As16()}
@@ -353,11 +353,11 @@ func TestICMPErrorsOfAllowedConnectionsPass(t *testing.T) {
 		for _, f := range []testFlow{l.newFlow(subject, remote, family, identity.UDP, closedPort), l.newFlow(remote, subject, family, identity.UDP, closedPort)} {
 			var conn net.Conn
 			var err error
-			kithtest.Inside(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
+			kithtest.InNamespace(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
 			must(t, "dial", err)
 			expectRefusal(t, conn, f.String()+": the server's closed port")
 			client := conn.LocalAddr().(*net.UDPAddr)
-			kithtest.Inside(t, f.to.ns, func() { conn, err = net.DialUDP("udp", conn.RemoteAddr().(*net.UDPAddr), client) })
+			kithtest.InNamespace(t, f.to.ns, func() { conn, err = net.DialUDP("udp", conn.RemoteAddr().(*net.UDPAddr), client) })
 			must(t, "dial in the reply direction", err)
 			expectRefusal(t, conn, f.String()+": the client's closed port")
 		}
@@ -385,7 +385,7 @@ func TestPodsCannotSendRouterOrSpoofedNDPMessages(t *testing.T) {
 	allNodes := netip.MustParseAddr("ff02::1")
 	var conn net.PacketConn
 	var err error
-	kithtest.Inside(t, l.router.ns, func() { conn, err = net.ListenPacket("ip6:ipv6-icmp", "::") })
+	kithtest.InNamespace(t, l.router.ns, func() { conn, err = net.ListenPacket("ip6:ipv6-icmp", "::") })
 	must(t, "open raw socket", err)
 	defer conn.Close()
 	for _, c := range []struct {

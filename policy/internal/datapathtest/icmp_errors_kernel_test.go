@@ -166,7 +166,7 @@ func TestICMPErrorsAreDeliveredThroughNAT(t *testing.T) {
 		in.serviceAddr = l.nodePort(pod.addresses[family], 80)
 		var conn net.Conn
 		var err error
-		kithtest.Inside(t, in.from.ns, func() { conn, err = dialFlow(in, longTimeout) })
+		kithtest.InNamespace(t, in.from.ns, func() { conn, err = dialFlow(in, longTimeout) })
 		must(t, "dial", err)
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(longTimeout))

@@ -174,7 +174,7 @@ func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 			// Before Linux 6.17, a preempted map lookup can miss an element that is being replaced. The packet then
 			// matches no verdict and is dropped in the chain in_isolated, so tolerate as many lost packets as that
 			// chain counted.
-			counted, err := nft.NewTally(nft.InNamespace(int(l.router.ns))).Read()
+			counted, err := nft.NewCounterReader(nft.InNamespace(int(l.router.ns))).Read()
 			must(t, "read the counters", err)
 			missed := 0
 			for _, rule := range counted {
@@ -251,7 +251,7 @@ func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
 			}
 		}
 		copies := slices.DeleteFunc(slices.Collect(maps.Keys(nfttest.MustRead(t, l.table).Sets)), func(name string) bool {
-			return name == ruleset.MapIdentity4 || transition.Original(name) != ruleset.MapIdentity4
+			return name == ruleset.MapIdentity4 || transition.OriginalName(name) != ruleset.MapIdentity4
 		})
 		if len(copies) > 2 {
 			t.Errorf("stopped after %d commits: got the copies %v, want at most two", limit, copies)

@@ -21,7 +21,7 @@ func packetSocket(t testing.TB, p endpoint) int {
 	t.Helper()
 	var fd int
 	var err error
-	kithtest.Inside(t, p.ns, func() {
+	kithtest.InNamespace(t, p.ns, func() {
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(htons(unix.ETH_P_ALL)))
 	})
 	must(t, "open packet socket", err)
@@ -106,7 +106,7 @@ func (l *lab) deliversSCTP(f testFlow, timeout time.Duration) bool {
 func (l *lab) deliversToNode(f testFlow, marker string, timeout time.Duration, do func()) bool {
 	var conn net.PacketConn
 	var err error
-	kithtest.Inside(l, f.to.ns, func() { conn, err = net.ListenPacket(rawNetwork(f), f.Destination.String()) })
+	kithtest.InNamespace(l, f.to.ns, func() { conn, err = net.ListenPacket(rawNetwork(f), f.Destination.String()) })
 	if err != nil {
 		l.Errorf("open raw socket: %v", err)
 		return false
@@ -135,7 +135,7 @@ func rawNetwork(f testFlow) string {
 // sendRaw sends a payload from the router through a raw IP socket. It ignores EPERM, which means that the output hook
 // dropped the packet.
 func (l *lab) sendRaw(f testFlow, payload []byte) {
-	kithtest.Inside(l, f.from.ns, func() {
+	kithtest.InNamespace(l, f.from.ns, func() {
 		conn, err := net.DialIP(rawNetwork(f), &net.IPAddr{IP: f.Source.AsSlice()}, &net.IPAddr{IP: f.Destination.AsSlice()})
 		if err != nil {
 			l.Errorf("open raw socket: %v", err)

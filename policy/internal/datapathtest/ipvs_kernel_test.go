@@ -181,7 +181,7 @@ func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 			f.serviceAddr = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 			var conn net.Conn
 			var err error
-			kithtest.Inside(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
+			kithtest.InNamespace(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
 			must(t, "dial", err)
 			defer conn.Close()
 			if !echoSucceeds(conn, longTimeout) {
@@ -209,7 +209,7 @@ func TestIPVSEgressPolicyMatchesBackendNotServiceIP(t *testing.T) {
 		f := l.newFlow(l.pods[0].endpoint, l.pods[1].endpoint, family, identity.TCP, 80)
 		f.serviceAddr = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 		deny := isolatingPolicy("pod0", policy.Egress, policy.Rule{
-			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(f.serviceAddr.Addr())}}}, AllPorts: true,
+			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: hostPrefix(f.serviceAddr.Addr())}}}, AllPorts: true,
 		})
 		deny.Tier = policy.Admin
 		deny.Namespace = ""

@@ -39,20 +39,20 @@ func (l *lab) resumeFastPath() {
 	if len(l.unusedGenerations) == 0 {
 		remaining, err := l.clearMarks(uint32(defaultFastPathMarkMask()))
 		must(l, "clear the stamps", err)
-		l.unusedGenerations = defaultFastPathMarkMask().Unused(remaining)
+		l.unusedGenerations = defaultFastPathMarkMask().UnusedGenerations(remaining)
 	}
 	must(l, "resume the fast path", l.table.Apply(l.Context(), ruleset.Transaction{SetRules: defaultFastPathMarkMask().Chains(l.unusedGenerations[0])}))
 	l.unusedGenerations = l.unusedGenerations[1:]
 }
 
 func (l *lab) clearMarks(mask uint32) (remaining []uint32, err error) {
-	kithtest.Inside(l, l.router.ns, func() { remaining, err = kernel.New("/proc/sys").ClearMarks(mask) })
+	kithtest.InNamespace(l, l.router.ns, func() { remaining, err = kernel.New("/proc/sys").ClearMarks(mask) })
 	return remaining, err
 }
 
 // enforcerOptions returns the options that the agent gives its enforcer, with the fast path on.
 func (l *lab) enforcerOptions(mask fastpath.Mask) enforce.Options {
-	return enforce.Options{Unsupported: l.table.Unsupported(), FastPath: enforce.FastPath{Mask: uint32(mask), Drain: nft.Drain, Clear: l.clearMarks}}
+	return enforce.Options{Unsupported: l.table.UnsupportedExprs(), FastPath: enforce.FastPath{Mask: uint32(mask), Drain: nft.Drain, Clear: l.clearMarks}}
 }
 
 // conntrackMark returns the conntrack mark of a connection.
@@ -121,7 +121,7 @@ func (l *lab) startAgent(mask fastpath.Mask, policies ...policy.Policy) *labAgen
 		c.ReplacePolicies(policies)
 		c.ReplaceAttachments(l.attachments())
 	})
-	a.enforcer.Complete()
+	a.enforcer.MarkSynced()
 	a.applyPolicies(policies...)
 	return a
 }
@@ -149,7 +149,7 @@ func (a *labAgent) fastPathGeneration() fastpath.Generation {
 	must(a, "open a reader", err)
 	defer reader.Close()
 	found := ruleset.Ruleset{Chains: map[string]*ruleset.Chain{}}
-	must(a, "read the fast path", reader.Look(func(v *nft.View) (err error) {
+	must(a, "read the fast path", reader.WithView(func(v *nft.View) (err error) {
 		for _, c := range a.mask.Chains(fastpath.Suspended) {
 			if c.Rules, err = v.Rules(c.Name); err != nil {
 				return err
@@ -158,7 +158,7 @@ func (a *labAgent) fastPathGeneration() fastpath.Generation {
 		}
 		return nil
 	}))
-	return a.mask.Current(found)
+	return a.mask.CurrentGeneration(found)
 }
 
 // addForeignTable queues the creation of a table that is not Kith's. The caller must flush the connection.

@@ -149,7 +149,7 @@ func must(t testing.TB, what string, err error) {
 
 func (l *lab) setSysctls(p *labHost, value string, keys ...string) {
 	l.Helper()
-	kithtest.Inside(l, p.ns, func() {
+	kithtest.InNamespace(l, p.ns, func() {
 		for _, k := range keys {
 			must(l, "set "+k, os.WriteFile("/proc/sys/net/"+k, []byte(value), 0o644))
 		}
@@ -293,9 +293,9 @@ func (l *lab) isLocalPodIP(a netip.Addr) bool {
 }
 
 func (l *lab) network() compile.Network {
-	return compile.Network{Node: "own", Resets: true, Reports: true, Ports: compile.Ports{Gossip: 7946, WireGuard: 51820, Probe: 7947, Announce: 7948}, Nodes: []policy.Node{
-		{Name: "own", Labels: map[string]string{"node": "own"}, PodCIDRs: localPodCIDRs, Addresses: localNodeIPs, Mesh: localMeshIPs},
-		{Name: "remote", Labels: map[string]string{"node": "remote"}, PodCIDRs: remotePodCIDRs, Addresses: remoteNodeIPs, Mesh: remoteMeshIPs},
+	return compile.Network{Node: "own", CanReset: true, LogDenials: true, Ports: compile.Ports{Gossip: 7946, WireGuard: 51820, Probe: 7947, Announce: 7948}, Nodes: []policy.Node{
+		{Name: "own", Labels: map[string]string{"node": "own"}, PodCIDRs: localPodCIDRs, Addresses: localNodeIPs, MeshIPs: localMeshIPs},
+		{Name: "remote", Labels: map[string]string{"node": "remote"}, PodCIDRs: remotePodCIDRs, Addresses: remoteNodeIPs, MeshIPs: remoteMeshIPs},
 	}}
 }
 
@@ -345,7 +345,7 @@ func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	in.Policies = c.Policies
 	compiler := compile.CompilerOf(in)
 	nfttest.Reconcile(l, l.table, compiler.Ruleset())
-	l.hasLearnedIPs = len(c.Answers) > 0
+	l.hasLearnedIPs = len(c.DNSAnswers) > 0
 	l.resumeFastPath()
-	must(l, "learn", l.table.SetWriter().Learn(l.Context(), withLifetime(compiler.Lessons(c.Answers), time.Hour)))
+	must(l, "learn", l.table.SetWriter().AddWithTimeout(l.Context(), withLifetime(compiler.AnswerElements(c.DNSAnswers), time.Hour)))
 }

@@ -87,12 +87,12 @@ func (l *lab) openTCP(f testFlow) tcpConn {
 	c := tcpConn{testFlow: f, openedAt: time.Now()}
 	var listener *net.TCPListener
 	var err error
-	kithtest.Inside(l, f.to.ns, func() {
+	kithtest.InNamespace(l, f.to.ns, func() {
 		listener, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(f.Destination, f.Port)))
 	})
 	must(l, "listen", err)
 	defer listener.Close()
-	kithtest.Inside(l, f.from.ns, func() { c.client, err = dialFlow(f, longTimeout) })
+	kithtest.InNamespace(l, f.from.ns, func() { c.client, err = dialFlow(f, longTimeout) })
 	must(l, "dial "+f.String(), err)
 	c.server, err = listener.Accept()
 	must(l, "accept", err)

@@ -32,7 +32,7 @@ func (r randomGenerator) withNamedPeersFor(c policy.Cluster, flows []testFlow) p
 		case f.Protocol == identity.TCP && !slices.ContainsFunc(slices.Concat(localPodCIDRs, remotePodCIDRs), func(p netip.Prefix) bool { return p.Contains(f.Destination) }) && r.withPercentChance(70):
 			c = c.WithAPIServerAt(netip.AddrPortFrom(f.Destination, f.Port))
 		case r.withPercentChance(50):
-			c.Answers = append(c.Answers, policy.Answer{Pod: c.Pods[source].Key(), Name: "a.example", Address: f.Destination})
+			c.DNSAnswers = append(c.DNSAnswers, policy.DNSAnswer{Pod: c.Pods[source].Key(), Name: "a.example", Address: f.Destination})
 		}
 	}
 	return c
@@ -43,7 +43,7 @@ type namedPeerCounts struct{ toAPIServer, fromAPIServer, toDomain int }
 
 func (n *namedPeerCounts) count(l *lab, c policy.Cluster, flows []testFlow) {
 	noAPIServer, noAnswers := c, c
-	noAPIServer.APIServer, noAnswers.Answers = nil, nil
+	noAPIServer.APIServer, noAnswers.DNSAnswers = nil, nil
 	for _, f := range flows {
 		switch {
 		case !l.referenceAllows(c, f):

@@ -36,7 +36,7 @@ func TestIPVSServiceOnOwnNodeMatchesTargetPort(t *testing.T) {
 	for family, node := range localNodeIPs {
 		service := netip.AddrPortFrom(serviceIPFor(l.pods[1].addresses[family]), 443)
 		l.addVirtualServer(handle, service, netip.AddrPortFrom(node, 80))
-		toNode := []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(node)}}}
+		toNode := []policy.Peer{{Block: &policy.IPBlock{CIDR: hostPrefix(node)}}}
 		for name, r := range map[string]policy.Rule{
 			"all ports":       {Peers: toNode, AllPorts: true},
 			"the target port": {Peers: toNode, Ports: []policy.Port{singlePort(identity.TCP, 80), singlePort(identity.UDP, 80)}},
@@ -80,7 +80,7 @@ func TestStoppedDNSCacheRefusesAllowedQuery(t *testing.T) {
 		l.enforcePolicies(policies...)
 		var conn net.Conn
 		var err error
-		kithtest.Inside(t, l.pods[0].ns, func() { conn, err = net.Dial("udp", netip.AddrPortFrom(cache, 53).String()) })
+		kithtest.InNamespace(t, l.pods[0].ns, func() { conn, err = net.Dial("udp", netip.AddrPortFrom(cache, 53).String()) })
 		must(t, "dial", err)
 		defer conn.Close()
 		must(t, "set a deadline", conn.SetDeadline(time.Now().Add(longTimeout)))
@@ -95,9 +95,9 @@ func TestDNSCacheOutlivesDNSPods(t *testing.T) {
 	l := newLab(t)
 	l.addNodeLocalDNSIP()
 	cache := netip.MustParseAddr(nodeLocalDNSIP)
-	kithtest.Inside(t, l.router.ns, func() { l.serveUDP(netip.AddrPortFrom(cache, 53)) })
+	kithtest.InNamespace(t, l.router.ns, func() { l.serveUDP(netip.AddrPortFrom(cache, 53)) })
 	l.notrackLikeNodeLocalDNS(cache)
-	podRange := policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}}, AllPorts: true}
+	podRange := policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}}, AllPorts: true}
 	for _, tt := range []struct {
 		name   string
 		labels map[string]string

@@ -38,7 +38,7 @@ func (l *lab) bindSocket(at endpoint, kind int, address netip.AddrPort) int {
 	if address.Addr().Is6() {
 		family = unix.AF_INET6
 	}
-	kithtest.Inside(l, at.ns, func() {
+	kithtest.InNamespace(l, at.ns, func() {
 		var err error
 		fd, err = unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0)
 		must(l, "make a socket", err)

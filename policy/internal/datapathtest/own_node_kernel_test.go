@@ -16,7 +16,7 @@ import (
 )
 
 func allowCIDR(cidr string, ports ...policy.Port) policy.Rule {
-	return policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}}, AllPorts: len(ports) == 0, Ports: ports}
+	return policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}}}, AllPorts: len(ports) == 0, Ports: ports}
 }
 
 func adminPolicy(action policy.Action, r policy.Rule) policy.Policy {
@@ -26,7 +26,7 @@ func adminPolicy(action policy.Action, r policy.Rule) policy.Policy {
 
 // serveOnNode starts a TCP and a UDP echo server at each address.
 func (l *lab) serveOnNode(addresses ...netip.AddrPort) {
-	kithtest.Inside(l, l.router.ns, func() {
+	kithtest.InNamespace(l, l.router.ns, func() {
 		for _, a := range addresses {
 			l.serveTCP(a)
 			l.serveUDP(a)
@@ -107,10 +107,10 @@ func TestDNSCacheAnswersOnlyPodsThatMayUseClusterDNS(t *testing.T) {
 	}
 }
 
-// TestRedirectedDNSIsJudgedByDialedAddress sets the node up as kind does.
+// TestRedirectedDNSIsEvaluatedByDialedAddress sets the node up as kind does.
 //
 //kith:guest
-func TestRedirectedDNSIsJudgedByDialedAddress(t *testing.T) {
+func TestRedirectedDNSIsEvaluatedByDialedAddress(t *testing.T) {
 	l := newLab(t)
 	dialed, resolver := netip.MustParseAddrPort("198.51.100.1:53"), netip.MustParseAddrPort("127.0.0.11:41234")
 	proxied := netip.AddrPortFrom(dialed.Addr(), 80)

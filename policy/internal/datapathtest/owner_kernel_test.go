@@ -21,7 +21,7 @@ import (
 // runNftIgnoringErrors passes commands to the nft tool, and only logs the result, because the kernel may reject them.
 func runNftIgnoringErrors(t testing.TB, l *lab, commands string) {
 	t.Helper()
-	kithtest.Inside(t, l.router.ns, func() {
+	kithtest.InNamespace(t, l.router.ns, func() {
 		cmd := exec.Command("nft", "-f", "-")
 		cmd.Stdin = bytes.NewBufferString(commands)
 		out, err := cmd.CombinedOutput()

@@ -69,7 +69,7 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	c := l.cluster()
 	s.compiler = compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
 	s.setConfirmedMTUs()
-	kithtest.Inside(t, l.router.ns, func() {
+	kithtest.InNamespace(t, l.router.ns, func() {
 		conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: 51820})
 		must(t, "listen", err)
 		t.Cleanup(func() { conn.Close() })
@@ -77,11 +77,11 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	return s
 }
 
-// setConfirmedMTUs replaces the path MTUs that probes have confirmed (ruleset.Proof), and writes the resulting rules to
+// setConfirmedMTUs replaces the path MTUs that probes have confirmed (ruleset.ConfirmedMTU), and writes the resulting rules to
 // the kernel.
-func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
+func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.ConfirmedMTU) {
 	m.Helper()
-	m.compiler.SetProved(all)
+	m.compiler.SetConfirmedMTUs(all)
 	nfttest.Reconcile(m, m.table, m.compiler.Ruleset())
 	nfttest.CheckRuleset(m, m.table, m.compiler.Ruleset())
 }
@@ -94,9 +94,9 @@ func TestForgedICMPTooBigWithExtraHeadersIsIgnored(t *testing.T) {
 		size := 1400
 		for _, next := range []byte{unix.IPPROTO_DSTOPTS, unix.IPPROTO_HOPOPTS, unix.IPPROTO_FRAGMENT} {
 			for _, proved := range []bool{true, false} {
-				s.setConfirmedMTUs(ruleset.Proof{Address: s.controlIP, Size: 1280})
+				s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 				if proved {
-					s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: 1500}, ruleset.Proof{Address: s.controlIP, Size: 1280})
+					s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 				}
 				size--
 				s.inject(s.outside, s.frameToRouter(s.outside, tooBigPacket(s.outside.addresses[family], localNodeIPs[family], s.udpPacketToQuote(s.targetIP, 51820), size).withExtraHeader(next)))
@@ -157,7 +157,7 @@ func TestICMPTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 		s := newPathMTULab(t, family)
 		controlMTU := 1450
 		for _, proof := range []uint16{1500, 1390} {
-			s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: proof}, ruleset.Proof{Address: s.controlIP, Size: 1280})
+			s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.targetIP, Size: proof}, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 			for what, quoted := range map[string]ipPacket{
 				"the tunnel": s.udpPacketToQuote(s.targetIP, 51820), "an unknown connection": s.udpPacketToQuote(s.targetIP, 9), "a ping": s.pingPacketToQuote(s.targetIP),
 			} {
@@ -186,10 +186,10 @@ func TestICMPTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
-		proof := ruleset.Proof{Address: s.targetIP, Size: 1500}
-		s.setConfirmedMTUs(proof, ruleset.Proof{Address: s.controlIP, Size: 1280})
+		proof := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
+		s.setConfirmedMTUs(proof, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 		count := func() uint64 {
-			n, err := nft.Dropped([]string{proof.Chain(), "none"}, nft.InNamespace(int(s.router.ns)))
+			n, err := nft.ReadDropCounts([]string{proof.Chain(), "none"}, nft.InNamespace(int(s.router.ns)))
 			must(t, "count", err)
 			if len(n) != 2 || n["none"] != 0 {
 				t.Fatalf("got counts %v, want both chains, with zero for the missing one", n)
@@ -211,8 +211,8 @@ func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 func TestOtherICMPErrorsReachNodeSockets(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
-		s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: 1500})
-		kithtest.Inside(t, s.router.ns, func() {
+		s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500})
+		kithtest.InNamespace(t, s.router.ns, func() {
 			conn, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: s.targetIP.AsSlice(), Port: 9})
 			must(t, "dial", err)
 			defer conn.Close()
@@ -236,7 +236,7 @@ func TestDontFragmentIsSetOnlyOnMTUProbes(t *testing.T) {
 		port, ecn int
 		wantDF    bool
 	}{
-		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "tunnel traffic with ECT(0)": {51821, 2, false},
+		"a probe": {51821, 1, kithtest.CanSetDontFragment(t)}, "of the tunnel": {51821, 0, false}, "tunnel traffic with ECT(0)": {51821, 2, false},
 		"tunnel traffic with CE": {51821, 3, false}, "another port": {5555, 1, false},
 	} {
 		marker := newMarker()
@@ -288,7 +288,7 @@ func TestFragmentedMTUProbesAreDropped(t *testing.T) {
 // sendWithECN sends a UDP packet with an ECN codepoint and without the DF bit from a port of the node.
 func (m *pathMTULab) sendWithECN(port, ecn int, marker string) {
 	m.Helper()
-	kithtest.Inside(m, m.router.ns, func() {
+	kithtest.InNamespace(m, m.router.ns, func() {
 		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		must(m, "open socket", err)
 		defer unix.Close(fd)

@@ -19,7 +19,7 @@ import (
 func TestPortRangesApplyOnlyToTheirOwnCIDRs(t *testing.T) {
 	allow := func(a netip.Addr, first, last uint16) policy.Rule {
 		return policy.Rule{
-			Peers: []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(a)}}},
+			Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: hostPrefix(a)}}},
 			Ports: []policy.Port{{Protocol: identity.TCP, First: first, Last: last}},
 		}
 	}

@@ -27,7 +27,7 @@ var echoPorts = []uint16{80, 81, 5000, 5003, 8080}
 // startEchoServers starts TCP and UDP echo servers on every port of every endpoint.
 func (l *lab) startEchoServers() {
 	for _, e := range l.endpoints() {
-		kithtest.Inside(l, e.ns, func() {
+		kithtest.InNamespace(l, e.ns, func() {
 			for _, a := range e.addresses {
 				for _, p := range echoPorts {
 					l.serveTCP(netip.AddrPortFrom(a, p))
@@ -86,7 +86,7 @@ func (f testFlow) String() string {
 // connects reports whether a flow gets a reply or, for SCTP, whether its first packet arrives.
 func (l *lab) connects(f testFlow, timeout time.Duration) bool {
 	var passed bool
-	kithtest.Inside(l, f.from.ns, func() {
+	kithtest.InNamespace(l, f.from.ns, func() {
 		switch f.Protocol {
 		case protoICMP, protoICMPv6:
 			passed = ping(f, timeout)

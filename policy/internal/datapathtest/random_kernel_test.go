@@ -59,7 +59,7 @@ func (r randomGenerator) cluster(l *lab) policy.Cluster {
 	}
 	for range r.IntN(30) {
 		e := pickRandom(r, l.endpoints()...)
-		c.Answers = append(c.Answers, policy.Answer{Pod: pickRandom(r, c.Pods...).Key(), Name: pickRandom[policy.Domain](r, "a.example", "b.a.example"), Address: pickRandom(r, e.addresses...)})
+		c.DNSAnswers = append(c.DNSAnswers, policy.DNSAnswer{Pod: pickRandom(r, c.Pods...).Key(), Name: pickRandom[policy.Domain](r, "a.example", "b.a.example"), Address: pickRandom(r, e.addresses...)})
 	}
 	for range r.IntN(12) {
 		host := pickRandom(r, l.mesh.endpoint, l.outside.endpoint)
@@ -137,11 +137,11 @@ func (r randomGenerator) maybeEnlargeRule(rule *policy.Rule) {
 	if r.withPercentChance(10) {
 		for range pickRandom(r, 50, 700) {
 			a := netip.AddrFrom4(pickRandom(r, [4]byte{10, 244, byte(1 + r.IntN(2)), byte(r.IntN(16))}, [4]byte{192, 0, 2, byte(r.IntN(8))}, [4]byte{198, 18, byte(r.IntN(256)), byte(r.IntN(256))}))
-			rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(a, 32)}})
+			rule.Peers = append(rule.Peers, policy.Peer{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(a, 32)}})
 		}
 	}
 	if r.withPercentChance(10) {
-		b := &policy.Block{CIDR: netip.MustParsePrefix("0.0.0.0/0")}
+		b := &policy.IPBlock{CIDR: netip.MustParsePrefix("0.0.0.0/0")}
 		for range 50 {
 			b.Except = append(b.Except, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 244, byte(1 + r.IntN(2)), byte(r.IntN(16))}), 32))
 		}
@@ -182,8 +182,8 @@ func (r randomGenerator) peer(t policy.Tier) policy.Peer {
 	return policy.Peer{Block: r.ipBlock()}
 }
 
-func (r randomGenerator) ipBlock() *policy.Block {
-	b := &policy.Block{CIDR: netip.MustParsePrefix(pickRandom(r, "0.0.0.0/0", "10.244.0.0/16", "10.244.2.0/24", "10.244.1.8/29", "192.0.2.0/24", "::/0", "fd00::/16", "fd00:2::/64", "2001:db8::/32"))}
+func (r randomGenerator) ipBlock() *policy.IPBlock {
+	b := &policy.IPBlock{CIDR: netip.MustParsePrefix(pickRandom(r, "0.0.0.0/0", "10.244.0.0/16", "10.244.2.0/24", "10.244.1.8/29", "192.0.2.0/24", "::/0", "fd00::/16", "fd00:2::/64", "2001:db8::/32"))}
 	for range r.IntN(3) {
 		except := netip.MustParsePrefix(pickRandom(r, "10.244.1.8/30", "10.244.2.11/32", "192.0.2.128/25", "192.0.2.2/32", "10.244.2.1/32", "fd00:1::/112", "fd00:2::10/128", "2001:db8::/64"))
 		if except.Addr().Is4() == b.CIDR.Addr().Is4() && b.CIDR.Contains(except.Addr()) && except.Bits() > b.CIDR.Bits() {

@@ -36,7 +36,7 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 		}
 		if (seed+i)%3 == 0 {
 			for p := range c.Pods {
-				c.Pods[p].Pending = new(identity.MakeLabels(pickRandom(r, c.Pods...).Labels))
+				c.Pods[p].PendingLabels = new(identity.MakeLabels(pickRandom(r, c.Pods...).Labels))
 			}
 		}
 		l.enforce(c, l.attachments())

@@ -54,29 +54,29 @@ func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab 
 		Network: l.network,
 		Pods: func() (all []ruletrace.Pod) {
 			for _, at := range l.attachments() {
-				all = append(all, ruletrace.Pod{Attachment: cni.Attachment{Addresses: at.Addresses}, Seen: at})
+				all = append(all, ruletrace.Pod{Attachment: cni.Attachment{Addresses: at.Addresses}, CompilerInput: at})
 			}
 			return all
 		},
-		Look: func(look func(sim.Table) error) error {
+		WithTable: func(look func(sim.Table) error) error {
 			r, err := nft.OpenReader(nft.InNamespace(int(l.router.ns)))
 			if err != nil {
 				return err
 			}
-			return errors.Join(r.Look(func(v *nft.View) error { return look(v) }), r.Close())
+			return errors.Join(r.WithView(func(v *nft.View) error { return look(v) }), r.Close())
 		},
 	}
 	a.checker = selfcheck.New(selfcheck.Options{
-		Log: slog.New(slog.DiscardHandler), Node: "own", Ask: a.enforcer.Ask, Written: a.enforcer.Written, Pass: node.Pass, Compare: a.enforcer.Compare,
+		Log: slog.New(slog.DiscardHandler), Node: "own", QueryCompiler: a.enforcer.Query, TransactionCount: a.enforcer.TransactionCount, Simulate: node.Simulate, Resync: a.enforcer.Resync,
 	})
 	o := observe.New(observe.Options{
-		Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil }, Ask: a.enforcer.Ask, Differs: a.checker.Take,
-		Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
-			kithtest.Inside(t, l.router.ns, func() { err = capture.Denied(ctx, ruleset.LogGroup, take) })
+		Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, CheckLogging: func() error { return nil }, WithCompiler: a.enforcer.Query, OnVerdictMismatch: a.checker.Enqueue,
+		ReadDenied: func(ctx context.Context, take func([]flows.KernelEvent, uint64)) (err error) {
+			kithtest.InNamespace(t, l.router.ns, func() { err = capture.ReadDenied(ctx, ruleset.LogGroup, take) })
 			return err
 		},
-		Connections: func(ctx context.Context, take func([]flows.Event, uint64)) (err error) {
-			kithtest.Inside(t, l.router.ns, func() { err = capture.Connections(ctx, take) })
+		WatchConnections: func(ctx context.Context, take func([]flows.ConntrackEvent, uint64)) (err error) {
+			kithtest.InNamespace(t, l.router.ns, func() { err = capture.WatchConnections(ctx, take) })
 			return err
 		},
 	})
@@ -105,7 +105,7 @@ func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab 
 		}
 		c.ReplaceAttachments(l.attachments())
 	})
-	a.enforcer.Complete()
+	a.enforcer.MarkSynced()
 	must(t, "write", a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }))
 	return a
 }
@@ -211,7 +211,7 @@ func TestSelfCheckRaisesNoFalseAlarms(t *testing.T) {
 	time.Sleep(longTimeout)
 	if all := a.checker.State(); all.Disagreements > 0 {
 		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(agentapi.ProblemTexts(a.checker.Diagnostics()), "\n"))
-		for _, k := range all.Kept {
+		for _, k := range all.Recent {
 			t.Log(k.Source, k.Destination, strings.Join(k.Inputs, "\n"))
 		}
 	}

@@ -117,10 +117,10 @@ func TestBandwidthLimitKeepsConntrackEstablishedTimeout(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatalf("the idle connection's conntrack entry expires in %s", timeout)
 		}
-		kithtest.Inside(t, l.router.ns, func() {
-			must(t, "list conntrack entries", kernel.New("/proc/sys").Each(func(entry conntrack.Connection, _ func() conntrack.Name) {
-				if entry.Opener == c.Source && entry.Class.Protocol == unix.IPPROTO_TCP {
-					timeout = entry.Rest
+		kithtest.InNamespace(t, l.router.ns, func() {
+			must(t, "list conntrack entries", kernel.New("/proc/sys").Each(func(entry conntrack.Connection, _ func() conntrack.EntryKey) {
+				if entry.ClientIP == c.Source && entry.Class.Protocol == unix.IPPROTO_TCP {
+					timeout = entry.Timeout
 				}
 			}))
 		})

@@ -121,7 +121,7 @@ func TestEgressPolicyAppliesToNodeLocalDNS(t *testing.T) {
 	l.startEchoServers()
 	l.notrackPodToNode()
 	allowAll := policy.Rule{AllPeers: true, AllPorts: true}
-	at := policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.MustParseAddr(nodeLocalDNSIP), 32)}}}, AllPorts: true}
+	at := policy.Rule{Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.PrefixFrom(netip.MustParseAddr(nodeLocalDNSIP), 32)}}}, AllPorts: true}
 	deny := func(r policy.Rule) policy.Rule { r.Action = policy.Deny; return r }
 	for _, tt := range []struct {
 		name  string

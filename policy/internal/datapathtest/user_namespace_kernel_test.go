@@ -18,7 +18,7 @@ func TestPoliciesAreEnforcedInUserNamespace(t *testing.T) {
 		return
 	}
 	a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
-	t.Logf("unsupported: %v", openTable(t, kithtest.NewNamespace(t)).Unsupported())
+	t.Logf("unsupported: %v", openTable(t, kithtest.NewNamespace(t)).UnsupportedExprs())
 	a.awaitMessage(a.flowRecords, "odd/pod3 → odd/pod1:80 TCP  allowed", func() {
 		a.connects(a.newFlow(a.pods[3].endpoint, a.pods[1].endpoint, 0, identity.TCP, 80), longTimeout)
 	})

@@ -37,8 +37,8 @@ const Suspended Generation = 0
 
 func (m Mask) ingressBit() uint32 { return uint32(m & -m) }
 
-// Last returns the highest generation that fits in the mask.
-func (m Mask) Last() Generation { return m.generationOf(math.MaxUint32) }
+// MaxGeneration returns the highest generation that fits in the mask.
+func (m Mask) MaxGeneration() Generation { return m.generationOf(math.MaxUint32) }
 
 func (m Mask) generationShift() int { return bits.TrailingZeros32(uint32(m)) + 1 }
 
@@ -49,14 +49,14 @@ func (m Mask) generationOf(mark uint32) Generation {
 // Stamp returns the mark of connections that skip evaluation in generation g.
 func (m Mask) Stamp(g Generation) uint32 { return uint32(g)<<m.generationShift() | m.ingressBit() }
 
-// Unused returns, in ascending order, the generations that none of the marks contains.
-func (m Mask) Unused(marks []uint32) []Generation {
+// UnusedGenerations returns, in ascending order, the generations that none of the marks contains.
+func (m Mask) UnusedGenerations(marks []uint32) []Generation {
 	used := map[Generation]bool{}
 	for _, mark := range marks {
 		used[m.generationOf(mark)] = true
 	}
 	var unused []Generation
-	for g := range m.Last() {
+	for g := range m.MaxGeneration() {
 		if !used[g+1] {
 			unused = append(unused, g+1)
 		}
@@ -68,8 +68,8 @@ func (m Mask) Unused(marks []uint32) []Generation {
 func (m Mask) Chains(g Generation) []ruleset.Chain {
 	chains := []ruleset.Chain{
 		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainFastPath}},
-		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainStampEgress}},
-		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainStampIngress}},
+		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainMarkEgress}},
+		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainMarkIngress}},
 	}
 	chains = append(chains, recheckChains(g)...)
 	if g == Suspended {
@@ -116,9 +116,9 @@ func recheckChains(g Generation) []ruleset.Chain {
 	return []ruleset.Chain{forward, output}
 }
 
-// Put sets the fast path's chains in r to generation g. It skips chains that r lacks, as in the table of a release
+// PutChains sets the fast path's chains in r to generation g. It skips chains that r lacks, as in the table of a release
 // without the fast path.
-func (m Mask) Put(r ruleset.Ruleset, g Generation) {
+func (m Mask) PutChains(r ruleset.Ruleset, g Generation) {
 	for _, c := range m.Chains(g) {
 		if r.Chains[c.Name] != nil {
 			r.Chains[c.Name] = &c
@@ -126,9 +126,9 @@ func (m Mask) Put(r ruleset.Ruleset, g Generation) {
 	}
 }
 
-// Current returns the generation that the fast path chains in r were built for. It returns Suspended if the chains were
+// CurrentGeneration returns the generation that the fast path chains in r were built for. It returns Suspended if the chains were
 // built for another mask, or were modified.
-func (m Mask) Current(r ruleset.Ruleset) Generation {
+func (m Mask) CurrentGeneration(r ruleset.Ruleset) Generation {
 	first := r.Chains[ruleset.ChainFastPath]
 	if first == nil || len(first.Rules) == 0 || len(first.Rules[0].Exprs) == 0 {
 		return Suspended
@@ -157,7 +157,7 @@ func Invalidates(t ruleset.Transaction) bool {
 		names = append(names, c.Name)
 	}
 	affectsVerdicts := func(name string) bool {
-		return !strings.HasPrefix(name, ruleset.MapProved4) && !strings.HasPrefix(name, ruleset.MapProved6)
+		return !strings.HasPrefix(name, ruleset.ChainConfirmedMTU4) && !strings.HasPrefix(name, ruleset.ChainConfirmedMTU6)
 	}
 	element := func(e ruleset.ElementChange) bool { return affectsVerdicts(e.Set) }
 	return slices.ContainsFunc(names, affectsVerdicts) || slices.ContainsFunc(t.AddElements, element) || slices.ContainsFunc(t.DeleteElements, element)

@@ -41,7 +41,7 @@ func RunNftBinary(t testing.TB, program string, ns netns.NsHandle, stdin string,
 		t.Fatalf("find the nft tool (apt-get install nftables): %v", err)
 	}
 	var out, errs bytes.Buffer
-	kithtest.Inside(t, ns, func() {
+	kithtest.InNamespace(t, ns, func() {
 		cmd := exec.Command(path, args...)
 		cmd.Stdin = strings.NewReader(stdin)
 		cmd.Stdout, cmd.Stderr = &out, &errs

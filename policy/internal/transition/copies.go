@@ -12,8 +12,8 @@ import (
 // copyMarker, followed by a number, is the name suffix of a temporary copy of a chain or set.
 const copyMarker = "_copy"
 
-// Original returns the name of the chain or set of which name is a temporary copy. It returns other names unchanged.
-func Original(name string) string {
+// OriginalName returns the name of the chain or set of which name is a temporary copy. It returns other names unchanged.
+func OriginalName(name string) string {
 	if original, isCopy := strings.CutSuffix(strings.TrimRight(name, "0123456789"), copyMarker); isCopy {
 		return original
 	}
@@ -68,7 +68,7 @@ func (p *Planner) planThroughCopies(tx ruleset.Transaction) []Step {
 func (p *Planner) splitAbandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
 	used := reachableObjects(p.table.Ruleset)
 	isAbandoned := func(kind objectKind) func(string) bool {
-		return func(name string) bool { return Original(name) != name && !used[objectID{kind, name}] }
+		return func(name string) bool { return OriginalName(name) != name && !used[objectID{kind, name}] }
 	}
 	abandoned.DeleteChains, tx.DeleteChains = partition(tx.DeleteChains, isAbandoned(chainKind))
 	abandoned.DeleteSets, tx.DeleteSets = partition(tx.DeleteSets, isAbandoned(setKind))

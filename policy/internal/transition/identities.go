@@ -33,7 +33,7 @@ func (s *updateSplitter) splitIdentities(c identityChanges) {
 			s.visible.recordEdit(objectID{setKind, e.Set})
 			// A ClusterNetworkPolicy chain may look up a set more than once, and so see both versions. Only the sets of
 			// NetworkPolicy chains can be edited in place.
-			tier, _, ok := ruleset.DeciderOf(e.Set)
+			tier, _, ok := ruleset.ParseChainName(e.Set)
 			s.needsCopies = s.needsCopies || !ok || tier != policy.NetworkPolicy
 		}
 		s.splitMapChanges(c, nil)
@@ -62,7 +62,7 @@ func (s *updateSplitter) onlyUnusedNumbersChange(c identityChanges) bool {
 	}
 	// Treat the number Unknown as always in use: it is never in an identity map, but every unmapped pod IP gets it.
 	inUse := func(e ruleset.ElementChange, delta map[uint32]int) bool {
-		return identityNumberOf(e.Key) == ruleset.Unknown || s.table.ipCounts[identityNumberOf(e.Key)]+delta[identityNumberOf(e.Key)] > 0
+		return identityNumberOf(e.Key) == ruleset.UnknownIdentity || s.table.ipCounts[identityNumberOf(e.Key)]+delta[identityNumberOf(e.Key)] > 0
 	}
 	return !slices.ContainsFunc(c.setAdds, func(e ruleset.ElementChange) bool { return inUse(e, nil) }) &&
 		!slices.ContainsFunc(c.setDeletes, func(e ruleset.ElementChange) bool { return inUse(e, delta) })
@@ -81,7 +81,7 @@ func (s *updateSplitter) splitMapChanges(c identityChanges, touched map[uint32]b
 	// identity number or the number Unknown.
 	invisible := func(e ruleset.ElementChange, number uint32, delta map[uint32]int) bool {
 		matched := func(n uint32) bool { return s.table.matchCounts[n]+delta[n] > 0 }
-		return changes[elementIDOf(e)] == 1 && !touched[number] && !matched(number) && !matched(ruleset.Unknown)
+		return changes[elementIDOf(e)] == 1 && !touched[number] && !matched(number) && !matched(ruleset.UnknownIdentity)
 	}
 	for _, e := range c.mapAdds {
 		if invisible(e, e.Value.Priority, nil) {
@@ -159,7 +159,7 @@ func (s *updateSplitter) requireDrainIfRetiredElementsApply() {
 		switch set := s.table.Sets[id.set]; {
 		case revived[id]:
 		case isIdentityMap(set.SetSpec):
-			s.needsDrain = s.needsDrain || nowMatched[set.Elements[id.key].Priority] || nowMatched[ruleset.Unknown]
+			s.needsDrain = s.needsDrain || nowMatched[set.Elements[id.key].Priority] || nowMatched[ruleset.UnknownIdentity]
 		default:
 			s.needsDrain = s.needsDrain || nowMapped[identityNumberOf(id.key)]
 		}

@@ -30,7 +30,7 @@ func referenceOf(e ruleset.Expr) (target objectID, rename func(string) ruleset.E
 		return objectID{setKind, e.Set}, func(name string) ruleset.Expr { e.Set = name; return e }
 	case ruleset.VerdictMap:
 		return objectID{setKind, e.Map}, func(name string) ruleset.Expr { e.Map = name; return e }
-	case ruleset.PriorityMap:
+	case ruleset.SetPriorityFromMap:
 		return objectID{setKind, e.Map}, func(name string) ruleset.Expr { e.Map = name; return e }
 	case ruleset.Verdict:
 		return objectID{chainKind, e.Chain}, func(name string) ruleset.Expr { e.Chain = name; return e }

@@ -29,8 +29,8 @@ const (
 
 func roleOf(set ruleset.SetSpec) setRole {
 	switch set.Name {
-	case ruleset.SetOpened, ruleset.SetPods4, ruleset.SetPods6, ruleset.SetSelf4, ruleset.SetSelf6,
-		ruleset.SetPerPacket4, ruleset.SetPerPacket6, ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6:
+	case ruleset.SetUnblocked, ruleset.SetPods4, ruleset.SetPods6, ruleset.SetSamePod4, ruleset.SetSamePod6,
+		ruleset.SetPerPacket4, ruleset.SetPerPacket6, ruleset.MapClientLimits4, ruleset.MapClientLimits6, ruleset.MapServerLimits4, ruleset.MapServerLimits6:
 		return roleIndependent
 	case ruleset.SetSubjects4, ruleset.SetSubjects6,
 		ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6, ruleset.MapEgress4, ruleset.MapEgress6,
@@ -54,7 +54,7 @@ func roleOf(set ruleset.SetSpec) setRole {
 // isPolicyChain reports whether a chain holds the rules of policies. It excludes the fixed chains such as in_isolated,
 // which have the same name prefixes.
 func isPolicyChain(name string) bool {
-	_, _, ok := ruleset.DeciderOf(name)
+	_, _, ok := ruleset.ParseChainName(name)
 	return ok && !strings.Contains(name, "_isolated")
 }
 
@@ -68,12 +68,12 @@ func isRateLimitChain(name string) bool { return name == "makers" || strings.Has
 
 func isFastPathChain(name string) bool {
 	switch name {
-	case ruleset.ChainFastPath, ruleset.ChainStampEgress, ruleset.ChainStampIngress, ruleset.ChainRecheckForward, ruleset.ChainRecheckOutput:
+	case ruleset.ChainFastPath, ruleset.ChainMarkEgress, ruleset.ChainMarkIngress, ruleset.ChainRecheckForward, ruleset.ChainRecheckOutput:
 		return true
 	}
 	return false
 }
 
 func isPathMTUObject(name string) bool {
-	return strings.HasPrefix(name, ruleset.MapProved4) || strings.HasPrefix(name, ruleset.MapProved6)
+	return strings.HasPrefix(name, ruleset.ChainConfirmedMTU4) || strings.HasPrefix(name, ruleset.ChainConfirmedMTU6)
 }

@@ -92,7 +92,7 @@ func (s *updateSplitter) splitSets() {
 		missing[spec.Name] = len(s.table.Sets[spec.Name].Elements)
 		// A set that awaits deletion can be reused only if its type is the same and it is not dynamic. The caller
 		// expects a new dynamic set to be empty, and the mirror does not know what the old one contains.
-		s.needsDrain = s.needsDrain || spec.Learned || !reflect.DeepEqual(s.table.Sets[spec.Name].SetSpec, spec)
+		s.needsDrain = s.needsDrain || spec.Dynamic || !reflect.DeepEqual(s.table.Sets[spec.Name].SetSpec, spec)
 	}
 	for _, e := range s.tx.AddElements {
 		if _, revived := missing[e.Set]; revived {

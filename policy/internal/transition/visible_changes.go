@@ -58,7 +58,7 @@ func (c visibleChanges) isAtomicForPackets() bool {
 	type level struct{ isFirstPass, isAdmin bool }
 	levels, edited := map[level]bool{}, map[string]objectID{}
 	for o := range c.editedObjects {
-		tier, direction, _ := ruleset.DeciderOf(o.name)
+		tier, direction, _ := ruleset.ParseChainName(o.name)
 		prefix := ruleset.ChainName(tier, direction, "")
 		hash, _, _ := strings.Cut(strings.TrimPrefix(o.name, prefix), "_")
 		levels[level{strings.HasPrefix(hash, ruleset.FirstPassMarker), tier == policy.Admin}] = true

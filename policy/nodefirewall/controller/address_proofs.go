@@ -50,7 +50,7 @@ type AddressProofs struct {
 }
 
 type claimState struct {
-	nodefirewall.Claim
+	nodefirewall.AddressClaim
 	token  [tokenLen]byte
 	proved bool
 	// since is when the claim appeared, due is the time of the next challenge, and expiry is the end of the proof.
@@ -66,7 +66,7 @@ func (p *AddressProofs) inherit(table ruleset.Ruleset) {
 }
 
 // setClaims replaces the addresses to prove.
-func (p *AddressProofs) setClaims(claims map[netip.Addr]nodefirewall.Claim) {
+func (p *AddressProofs) setClaims(claims map[netip.Addr]nodefirewall.AddressClaim) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	next := map[netip.Addr]*claimState{}
@@ -80,7 +80,7 @@ func (p *AddressProofs) setClaims(claims map[netip.Addr]nodefirewall.Claim) {
 			s.due, s.delay = time.Now(), firstChallengeDelay
 			p.dueChanged.Notify()
 		}
-		s.Claim, next[addr] = claim, s
+		s.AddressClaim, next[addr] = claim, s
 	}
 	p.claims, p.inherited = next, nil
 }

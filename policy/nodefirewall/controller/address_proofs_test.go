@@ -13,9 +13,9 @@ import (
 
 func TestOnlyAClaimantWithTheTokenProvesAnAddress(t *testing.T) {
 	floating, bridge := netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("172.17.0.1")
-	self := overlay.Node{Name: "self", Secondary: []netip.Addr{bridge}}
-	claims := nodefirewall.Claims(self, []overlay.Node{
-		self, {Name: "owner", Secondary: []netip.Addr{bridge, floating}}, {Name: "liar", Secondary: kithtest.Addrs("198.51.100.9")},
+	self := overlay.Node{Name: "self", SecondaryIPs: []netip.Addr{bridge}}
+	claims := nodefirewall.AddressClaims(self, []overlay.Node{
+		self, {Name: "owner", SecondaryIPs: []netip.Addr{bridge, floating}}, {Name: "liar", SecondaryIPs: kithtest.Addrs("198.51.100.9")},
 	})
 	p := AddressProofs{Changed: func() {}, Lifetime: time.Hour}
 	requireProved := func(step, want string) {
@@ -53,7 +53,7 @@ func TestOnlyAClaimantWithTheTokenProvesAnAddress(t *testing.T) {
 
 func TestUnreachableAddressIsChallengedEverLessOften(t *testing.T) {
 	var p AddressProofs
-	p.setClaims(map[netip.Addr]nodefirewall.Claim{netip.MustParseAddr("172.18.0.1"): {Nodes: []string{"n"}}})
+	p.setClaims(map[netip.Addr]nodefirewall.AddressClaim{netip.MustParseAddr("172.18.0.1"): {Nodes: []string{"n"}}})
 	challenges := 0
 	for now, end := time.Now(), time.Now().Add(time.Hour); now.Before(end); challenges++ {
 		_, now = p.takeDue(now)

@@ -87,17 +87,17 @@ type Controller struct {
 
 // state is the result of the last reconciliation.
 type state struct {
-	known          bool                  // the rules come from the API server's objects
-	all, selected  []nodefirewall.Object // in the cluster, and for this node
-	unused         []string              // the objects that select no node
-	crowded        []string              // the other nodes that may have more secondary addresses than they publish
-	network        nodefirewall.Network
-	nextTransition time.Time
-	bootScript     string
-	hasTable       bool
-	leaseExpiry    time.Time
-	lastDrift      time.Time
-	err            error // of writing the table
+	known               bool                  // the rules come from the API server's objects
+	all, selected       []nodefirewall.Object // in the cluster, and for this node
+	unused              []string              // the objects that select no node
+	nodesAtAddressLimit []string              // the other nodes that may have more secondary addresses than they publish
+	network             nodefirewall.Network
+	nextTransition      time.Time
+	bootScript          string
+	hasTable            bool
+	leaseExpiry         time.Time
+	lastDrift           time.Time
+	err                 error // of writing the table
 }
 
 func (c *Controller) state() (state, renewalState) {
@@ -233,15 +233,15 @@ func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unrespon
 	if c.self == nil {
 		return false
 	}
-	s.all, s.selected, s.crowded = all, nodefirewall.Select(all, c.self.Labels), nil
+	s.all, s.selected, s.nodesAtAddressLimit = all, nodefirewall.Select(all, c.self.Labels), nil
 	for _, n := range nodes {
-		if len(s.selected) > 0 && n.Name != c.Node && len(n.Secondary) >= overlay.MaxSecondaryAddresses {
-			s.crowded = append(s.crowded, n.Name)
+		if len(s.selected) > 0 && n.Name != c.Node && len(n.SecondaryIPs) >= overlay.MaxSecondaryAddresses {
+			s.nodesAtAddressLimit = append(s.nodesAtAddressLimit, n.Name)
 		}
 	}
 	s.unused = slices.DeleteFunc(nodefirewall.Names(all), func(name string) bool { return used[name] })
 	if len(s.selected) > 0 {
-		c.Proofs.setClaims(nodefirewall.Claims(*c.self, nodes))
+		c.Proofs.setClaims(nodefirewall.AddressClaims(*c.self, nodes))
 	} else {
 		c.Proofs.setClaims(nil)
 	}

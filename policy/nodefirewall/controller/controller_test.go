@@ -66,7 +66,7 @@ func (*testNode) Counts() (map[nodefirewall.Denial]uint64, error) { return nil, 
 
 func (n *testNode) Accepts(c nodefirewall.Connection) (bool, error) {
 	defer n.lock()()
-	return nodefirewall.Simulate(sim.Whole(n.table), c, time.Now())
+	return nodefirewall.Simulate(sim.MemoryTable(n.table), c, time.Now())
 }
 
 func (n *testNode) checkAPIServer(ctx context.Context) error {

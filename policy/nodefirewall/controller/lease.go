@@ -89,7 +89,7 @@ func (c *Controller) forgetReturnedNodes() {
 // correction, so a late answer counts.
 func (c *Controller) keepChecking(ctx context.Context, results chan<- error) {
 	period := c.LeaseDuration / renewalsPerLease
-	schedule := overlap.Schedule{MaxInterval: c.unansweredCheckInterval, Backoff: task.Backoff{First: checkRetryDelay, Last: checkRetryDelay}}
+	schedule := overlap.Schedule{MaxInterval: c.unansweredCheckInterval, Backoff: task.Backoff{Initial: checkRetryDelay, Max: checkRetryDelay}}
 	check := func(ctx context.Context) (struct{}, error) {
 		ctx, cancel := context.WithTimeout(ctx, max(minCheckTimeout, period))
 		defer cancel()

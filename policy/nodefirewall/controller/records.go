@@ -18,13 +18,13 @@ import (
 type Recorder struct {
 	Controller *Controller
 	// ReadLog calls take with logged packets and the number of lost messages, until ctx is canceled or reading fails.
-	ReadLog     func(ctx context.Context, take func(all []flow.Sight, lost uint64)) error
+	ReadLog     func(ctx context.Context, handle func(all []flow.KernelEvent, lost uint64)) error
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	Store       func([]flow.Record)
 
 	// node and verdicts are reused across records. flow.Ring merges repeats only if their Why and Audit pointers are
 	// equal.
-	node     *flow.Who
+	node     *flow.Owner
 	verdicts map[string]*flow.Audit
 	version  string // of the objects that verdicts come from
 }
@@ -37,7 +37,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 	if c.AwaitObject(ctx); ctx.Err() != nil || !c.Logging().Enabled {
 		return nil
 	}
-	r.node = &flow.Who{Node: c.Node}
+	r.node = &flow.Owner{Node: c.Node}
 	for backoff := new(task.Backoff); ctx.Err() == nil; {
 		if err := r.ReadLog(ctx, r.record); err != nil {
 			c.Log.Warn("failed to receive the node firewall's packets; retrying", "error", err)
@@ -49,10 +49,10 @@ func (r *Recorder) Run(ctx context.Context) error {
 }
 
 func (r *Recorder) lossRecord(count uint64, cause string) flow.Record {
-	return flow.Record{Time: time.Now(), Node: r.Controller.Node, Firewall: flow.TargetServed, Lost: count, Cause: cause}
+	return flow.Record{Time: time.Now(), Node: r.Controller.Node, Firewall: flow.TargetServed, Lost: count, LossCause: cause}
 }
 
-func (r *Recorder) record(packets []flow.Sight, lost uint64) {
+func (r *Recorder) record(packets []flow.KernelEvent, lost uint64) {
 	s := r.Controller.settledState()
 	if version := nodefirewall.Version(s.selected); version != r.version || r.verdicts == nil {
 		r.version, r.verdicts = version, map[string]*flow.Audit{}
@@ -72,15 +72,15 @@ func (r *Recorder) record(packets []flow.Sight, lost uint64) {
 	r.Store(records)
 }
 
-func (r *Recorder) build(s state, d nodefirewall.Denial, p flow.Sight) flow.Record {
+func (r *Recorder) build(s state, d nodefirewall.Denial, p flow.KernelEvent) flow.Record {
 	c := nodefirewall.Connection{Client: p.Source.Addr(), Protocol: identity.Protocol(p.Protocol), Dialed: cmp.Or(p.Service, p.Destination), Server: p.Destination}
 	record := flow.Record{
-		Time: p.At, Node: r.Controller.Node, End: flow.Ingress, Verdict: flow.Denied, Protocol: p.Name(), Firewall: d.Target,
-		Source: flow.Party{Address: c.Client, Port: p.Source.Port()}, Destination: flow.Party{Address: c.Dialed.Addr(), Port: c.Dialed.Port()},
+		Time: p.At, Node: r.Controller.Node, Direction: flow.Ingress, Verdict: flow.Denied, Protocol: p.ProtocolName(), Firewall: d.Target,
+		Source: flow.Endpoint{Address: c.Client, Port: p.Source.Port()}, Destination: flow.Endpoint{Address: c.Dialed.Addr(), Port: c.Dialed.Port()},
 	}
 	dialedIsKnown := !p.FromHeaders || !s.network.IsPod(c.Server.Addr())
 	if dialedIsKnown {
-		record.Destination.Who = r.node
+		record.Destination.Owner = r.node
 	}
 	if p.Service.IsValid() {
 		record.ServiceName = r.ServiceName(record.Protocol, p.Service)
@@ -90,28 +90,28 @@ func (r *Recorder) build(s state, d nodefirewall.Denial, p flow.Sight) flow.Reco
 		record.Verdict, record.Audit = flow.Allowed, r.denial(audited, c)
 		return record
 	}
-	record.Why = &r.denial(s.filter(p.At), c).Why
+	record.Decision = &r.denial(s.filter(p.At), c).Decision
 	if !hasAudited || !dialedIsKnown {
 		return record
 	}
 	if would := audited.Decide(c); would.Allowed {
-		record.Audit = r.share(flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Tier: nodefirewall.Kind, Policy: would.Object, Reason: would.Reason}})
+		record.Audit = r.intern(flow.Audit{Verdict: flow.Allowed, Decision: flow.Decision{Tier: nodefirewall.Kind, Policy: would.Object, Reason: would.Reason}})
 	}
 	return record
 }
 
 // denial explains a denial by the kernel. The result has no Reason if f allows c, which can happen just after a change.
 func (r *Recorder) denial(f nodefirewall.Filter, c nodefirewall.Connection) *flow.Audit {
-	why := flow.Why{Tier: nodefirewall.Kind, IsolatedBy: nodefirewall.Names(f.Objects)}
+	decision := flow.Decision{Tier: nodefirewall.Kind, IsolatedBy: nodefirewall.Names(f.Objects)}
 	if d := f.Decide(c); !d.Allowed {
-		if why.Reason = d.Reason; d.Unlisted {
-			why.Tier = nodefirewall.ManagementTier
+		if decision.Reason = d.Reason; d.ManagementDenied {
+			decision.Tier = nodefirewall.ManagementTier
 		}
 	}
-	return r.share(flow.Audit{Verdict: flow.Denied, Why: why})
+	return r.intern(flow.Audit{Verdict: flow.Denied, Decision: decision})
 }
 
-func (r *Recorder) share(verdict flow.Audit) *flow.Audit {
+func (r *Recorder) intern(verdict flow.Audit) *flow.Audit {
 	key := fmt.Sprint(verdict)
 	if r.verdicts[key] == nil {
 		r.verdicts[key] = &verdict

@@ -113,7 +113,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 			add(agentapi.CodeManagementUnconfirmed, name, "it lacks the annotation "+nodefirewall.ConfirmedAnnotation+"="+o.Management.Digest+", so "+o.UnconfirmedEffect())
 		}
 	}
-	for _, node := range s.crowded {
+	for _, node := range s.nodesAtAddressLimit {
 		add(agentapi.CodeNodeAddressUnproved, "node "+node, fmt.Sprintf("it has reached the limit of %d secondary addresses, and the node firewall denies any others", overlay.MaxSecondaryAddresses))
 		all[len(all)-1] = problems.WithCause(all[len(all)-1], agentapi.CauseLimitedEffect) // the others are usually load balancer IPs, which send nothing
 	}

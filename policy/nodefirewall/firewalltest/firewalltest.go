@@ -72,7 +72,7 @@ func RandomInput(t testing.TB, r *rand.Rand, now time.Time) nodefirewall.Input {
 	t.Helper()
 	in := nodefirewall.Input{Network: Network(), Now: now}
 	if r.IntN(5) == 0 {
-		in.Network.LostNodes = []nodefirewall.NATNode{{Name: "home", Addresses: kithtest.Addrs("192.0.2.3")}}
+		in.Network.UnresponsiveNATNodes = []nodefirewall.NATNode{{Name: "home", Addresses: kithtest.Addrs("192.0.2.3")}}
 	}
 	for i := range 1 + r.IntN(3) {
 		spec := "ingress: " + randomList(r, randomRule) + Pick(r, "", ", management: {ports: [2222]}",

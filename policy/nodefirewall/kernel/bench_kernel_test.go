@@ -31,7 +31,7 @@ func (l *lab) enforcePolicies() {
 	l.must(err)
 	noMarks := func(uint32) ([]uint32, error) { return nil, nil }
 	e := enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{
-		Unsupported: table.Unsupported(), FastPath: enforce.FastPath{Mask: 0xfe000000, Drain: nft.Drain, Clear: noMarks},
+		Unsupported: table.UnsupportedExprs(), FastPath: enforce.FastPath{Mask: 0xfe000000, Drain: nft.Drain, Clear: noMarks},
 	})
 	done := make(chan error)
 	go func() { done <- e.Run(l.Context()) }()
@@ -44,7 +44,7 @@ func (l *lab) enforcePolicies() {
 			c.PutAttachment(compile.Attachment{Pod: identity.PodKey{Namespace: "default", Name: podVeth(i)}, Interface: podVeth(i), MAC: ruleset.MAC(hostMAC), Addresses: ips})
 		}
 	})
-	e.Complete()
+	e.MarkSynced()
 	kithtest.Eventually(l, "the fast path is on", func() bool {
 		var text strings.Builder
 		return nft.PrintTable(l.Context(), &text, nft.InNamespace(int(l.node))) == nil && strings.Contains(text.String(), "ct mark set")

@@ -40,7 +40,7 @@ func (l *lab) loadScript(program, script string) {
 	cmd := exec.Command(program, "-f", "-")
 	cmd.Stdin, cmd.Stderr = strings.NewReader(script), l.Output()
 	var err error
-	kithtest.Inside(l, l.node, func() { err = cmd.Run() })
+	kithtest.InNamespace(l, l.node, func() { err = cmd.Run() })
 	l.must(err)
 	_, err = l.table.Read(l.Context())
 	l.must(err)
@@ -62,8 +62,8 @@ func testBootRules(t *testing.T, program string, rounds int) {
 	l, r := newLab(t), rand.New(rand.NewPCG(testscale.Seed(t, 1), 0))
 	for range rounds {
 		in := firewalltest.RandomInput(t, r, time.Now())
-		in.Network.LostNodes = nil
-		in.Objects = append(slices.DeleteFunc(in.Objects, func(o nodefirewall.Object) bool { return o.Window != policy.Term{} }), firewalltest.Object(t, "closed", ""))
+		in.Network.UnresponsiveNATNodes = nil
+		in.Objects = append(slices.DeleteFunc(in.Objects, func(o nodefirewall.Object) bool { return o.Window != policy.EnforcementWindow{} }), firewalltest.Object(t, "closed", ""))
 		l.boot(program, in)
 		for range 30 {
 			c := randomConnection(r, identity.TCP, identity.TCP, identity.UDP, protocolGRE)
@@ -118,7 +118,7 @@ func TestSavedFirewallExpiresEvenIfTheAgentRepairsIt(t *testing.T) {
 	_, err = l.table.Sync(t.Context(), inherited)
 	l.must(err)
 	l.expect(denied, false)
-	remaining, err := l.table.table.SetWriter().Remaining(nodefirewall.BootSet)
+	remaining, err := l.table.table.SetWriter().RemainingTimeouts(nodefirewall.BootSet)
 	l.must(err)
 	if longest := slices.Max(slices.Collect(maps.Values(remaining))); longest > 10*time.Minute {
 		t.Errorf("got a time limit of %s, want at most ten minutes", longest)
@@ -127,7 +127,7 @@ func TestSavedFirewallExpiresEvenIfTheAgentRepairsIt(t *testing.T) {
 	l.must(l.table.table.Remove())
 	l.loadScript(currentNft(), strings.ReplaceAll(script, "timeout 600s", "timeout 1s"))
 	kithtest.Eventually(t, "the saved firewall expires", func() bool {
-		remaining, err := l.table.table.SetWriter().Remaining(nodefirewall.BootSet)
+		remaining, err := l.table.table.SetWriter().RemainingTimeouts(nodefirewall.BootSet)
 		return err == nil && len(remaining) == 0
 	})
 	l.expect(denied, true)

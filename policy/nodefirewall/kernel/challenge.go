@@ -29,8 +29,8 @@ import (
 const (
 	challengeMagic = "kith"
 	echoHeaderLen  = 8
-	// maxAnswersPerSecond limits the messages that forged challenges can cause.
-	maxAnswersPerSecond = 200
+	// maxResponsesPerSecond limits the messages that forged challenges can cause.
+	maxResponsesPerSecond = 200
 )
 
 // icmpFamily has what differs between ICMP and ICMPv6.
@@ -66,11 +66,11 @@ func SendChallenge(node string, to netip.Addr, token []byte) error {
 }
 
 // ReceiveChallenges calls answer with the sender and token of each challenge, until ctx is canceled or reading fails.
-func ReceiveChallenges(ctx context.Context, answer func(node string, token []byte)) error {
+func ReceiveChallenges(ctx context.Context, respond func(node string, token []byte)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	readers, ctx := errgroup.WithContext(ctx)
-	limit := rate.NewLimiter(maxAnswersPerSecond, maxAnswersPerSecond)
+	limit := rate.NewLimiter(maxResponsesPerSecond, maxResponsesPerSecond)
 	for _, f := range icmpFamilies() {
 		conn, err := f.listen()
 		if errors.Is(err, unix.EAFNOSUPPORT) {
@@ -86,7 +86,7 @@ func ReceiveChallenges(ctx context.Context, answer func(node string, token []byt
 					return task.IgnoreCanceled(ctx, err)
 				}
 				if node, token, ok := parseChallenge(message[:n]); ok {
-					answer(node, token)
+					respond(node, token)
 				}
 			}
 		})

@@ -44,7 +44,7 @@ func (l *lab) expectDelivery(what string, from, to int, want bool) {
 }
 
 func (l *lab) flushConntrack() {
-	kithtest.Inside(l, l.node, func() { l.must(netlink.ConntrackTableFlush(netlink.ConntrackTable)) })
+	kithtest.InNamespace(l, l.node, func() { l.must(netlink.ConntrackTableFlush(netlink.ConntrackTable)) })
 }
 
 // forEachFamily runs a test in a new lab for each IP family, with a firewall that allows everything. The retransmissions
@@ -136,7 +136,7 @@ func TestNodeFirewallCutsInboundConnectionWithThePortsOfAnOutboundOne(t *testing
 	forEachFamily(t, func(l *lab, outside netip.Addr, family int) {
 		const port = 4001
 		isRecorded := func() bool {
-			elements, err := l.table.table.SetWriter().Remaining([]string{"outbound4", "outbound6"}[family])
+			elements, err := l.table.table.SetWriter().RemainingTimeouts([]string{"outbound4", "outbound6"}[family])
 			l.must(err)
 			return len(elements) > 0
 		}
@@ -231,7 +231,7 @@ func (l *lab) addIPVSService(c nodefirewall.Connection) {
 	handle, err := ipvs.New(fmt.Sprintf("/proc/self/fd/%d", int(l.node)))
 	l.must(err)
 	defer handle.Close()
-	kithtest.Inside(l, l.node, func() { l.must(os.WriteFile("/proc/sys/net/ipv4/vs/conntrack", []byte("1"), 0)) })
+	kithtest.InNamespace(l, l.node, func() { l.must(os.WriteFile("/proc/sys/net/ipv4/vs/conntrack", []byte("1"), 0)) })
 	service := &ipvs.Service{
 		Address: c.Dialed.Addr().AsSlice(), Port: c.Dialed.Port(), Protocol: uint16(c.Protocol),
 		SchedName: ipvs.RoundRobin, AddressFamily: unix.AF_INET, Netmask: 0xffffffff,

@@ -20,13 +20,13 @@ import (
 // connections.
 const maxConnections = 1 << 15
 
-// maxNudges limits the idle clients that one call of Exposure asks for a sign of life.
-const maxNudges = 4096
+// maxACKRequests limits the idle clients that one call of Exposure asks for a sign of life.
+const maxACKRequests = 4096
 
 // Exposure describes the calling thread's network namespace, to which f applies. It also makes the admitted clients of
 // idle sockets send an ACK, so that a later call can tell them from clients that no longer exist.
 func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
-	established, nudges := map[tcpprobe.Connection]time.Duration{}, 0
+	established, ackRequests := map[tcpprobe.Connection]time.Duration{}, 0
 	if e.Listeners, err = readSockets(established); err != nil {
 		return e, err
 	}
@@ -35,7 +35,7 @@ func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
 		return addr.IsLoopback() || addr.IsLinkLocalUnicast() || f.IsPod(addr) || l.Protocol == "UDP" && slices.Contains(f.OpenUDPPorts(), l.Address.Port())
 	})
 	e.ManagementPorts = f.ManagementPorts()
-	err = capture.Tracked(func(c flow.Tracked) {
+	err = capture.DumpConntrack(func(c flow.ConntrackEntry) {
 		client := c.Source.Addr()
 		if c.Protocol != unix.IPPROTO_TCP || !c.Answered || client.IsLoopback() || client == c.Destination.Addr() || f.Contains(client) {
 			return
@@ -54,11 +54,11 @@ func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
 			return
 		}
 		switch d := f.Decide(nodefirewall.Connection{Client: client, Protocol: unix.IPPROTO_TCP, Dialed: dialed, Server: c.Destination}); {
-		case !d.Allowed && len(e.Cut) < maxConnections:
-			e.Cut = append(e.Cut, agentapi.CutConnection{Client: c.Source, Dialed: dialed, Management: d.Unlisted, Idle: idle})
-		case d.Allowed && idle > agentapi.NudgeAfter && nudges < maxNudges:
-			nudges++
-			_ = tcpprobe.Nudge(socket) // a client that cannot be reached stays idle
+		case !d.Allowed && len(e.DeniedConnections) < maxConnections:
+			e.DeniedConnections = append(e.DeniedConnections, agentapi.DeniedConnection{Client: c.Source, Dialed: dialed, Management: d.ManagementDenied, Idle: idle})
+		case d.Allowed && idle > agentapi.IdleProbeAfter && ackRequests < maxACKRequests:
+			ackRequests++
+			_ = tcpprobe.RequestACK(socket) // a client that cannot be reached stays idle
 		}
 	})
 	return e, err

@@ -67,11 +67,11 @@ func newLab(t testing.TB, options ...nft.Option) *lab {
 	l := &lab{TB: t, node: kithtest.NewNamespace(t), owners: map[netip.Addr]netns.NsHandle{}, nextPort: 10000}
 	l.table = NewTable(append(options, nft.InNamespace(int(l.node)))...)
 	l.table.readListeners = func() (all listeners, err error) {
-		kithtest.Inside(t, l.node, func() { all, err = readListeners() })
+		kithtest.InNamespace(t, l.node, func() { all, err = readListeners() })
 		return all, err
 	}
 	t.Cleanup(func() { l.must(l.table.Close()) })
-	kithtest.Inside(t, l.node, func() {
+	kithtest.InNamespace(t, l.node, func() {
 		for key, value := range map[string]string{"ipv4/ip_forward": "1", "ipv6/conf/all/forwarding": "1", "ipv6/conf/default/accept_dad": "0"} {
 			l.must(os.WriteFile("/proc/sys/net/"+key, []byte(value), 0))
 		}
@@ -89,7 +89,7 @@ func newLab(t testing.TB, options ...nft.Option) *lab {
 // keepUDPEntries keeps conntrack from forgetting an idle UDP flow after 30 seconds, which a slow guest can take for one
 // step of a test. The reply of a forgotten flow is not translated, so it neither arrives nor is dropped.
 func (l *lab) keepUDPEntries() {
-	kithtest.Inside(l, l.node, func() {
+	kithtest.InNamespace(l, l.node, func() {
 		for _, key := range []string{"nf_conntrack_udp_timeout", "nf_conntrack_udp_timeout_stream"} {
 			l.must(os.WriteFile("/proc/sys/net/netfilter/"+key, []byte("3600"), 0))
 		}
@@ -99,12 +99,12 @@ func (l *lab) keepUDPEntries() {
 // addHost connects a new namespace to the node. Neighbors are not pinned, so IPv6 depends on neighbor discovery.
 func (l *lab) addHost(nodeLink string, ips []netip.Addr) {
 	host := kithtest.NewNamespace(l)
-	kithtest.Inside(l, host, func() { l.must(os.WriteFile("/proc/sys/net/ipv6/conf/default/accept_dad", []byte("0"), 0)) })
-	kithtest.Inside(l, l.node, func() {
+	kithtest.InNamespace(l, host, func() { l.must(os.WriteFile("/proc/sys/net/ipv6/conf/default/accept_dad", []byte("0"), 0)) })
+	kithtest.InNamespace(l, l.node, func() {
 		l.must(netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: nodeLink}, PeerName: "eth0", PeerHardwareAddr: hostMAC, PeerNamespace: netlink.NsFd(host)}))
 	})
 	configure := func(ns netns.NsHandle, name string, own, peers []netip.Addr) {
-		kithtest.Inside(l, ns, func() {
+		kithtest.InNamespace(l, ns, func() {
 			link, err := netlink.LinkByName(name)
 			l.must(err)
 			l.must(netlink.LinkSetUp(link))
@@ -195,7 +195,7 @@ func (l *lab) bind(protocol identity.Protocol, at netip.AddrPort) (fd int) {
 	l.Helper()
 	kind := cmp.Or(map[identity.Protocol]int{identity.TCP: unix.SOCK_STREAM, identity.UDP: unix.SOCK_DGRAM}[protocol], unix.SOCK_RAW)
 	var err error
-	kithtest.Inside(l, l.owners[at.Addr()], func() {
+	kithtest.InNamespace(l, l.owners[at.Addr()], func() {
 		fd, err = unix.Socket([]int{unix.AF_INET, unix.AF_INET6}[at.Addr().BitLen()/128], kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(protocol))
 	})
 	l.must(err)

@@ -76,7 +76,7 @@ func (t *Table) refreshListeners(ctx context.Context, maxAge time.Duration) {
 
 func (t *Table) writeListeningSet(ctx context.Context, want listeners) error {
 	sets := t.table.SetWriter()
-	remaining, err := sets.Remaining(nodefirewall.ListeningSet)
+	remaining, err := sets.RemainingTimeouts(nodefirewall.ListeningSet)
 	if err != nil {
 		return err
 	}
@@ -87,12 +87,12 @@ func (t *Table) writeListeningSet(ctx context.Context, want listeners) error {
 		}
 		delete(remaining, e)
 	}
-	return errors.Join(sets.Forget(slices.Collect(maps.Keys(remaining))), sets.Learn(ctx, due))
+	return errors.Join(sets.Delete(slices.Collect(maps.Keys(remaining))), sets.AddWithTimeout(ctx, due))
 }
 
 // correctTargets gives each logged packet without DNAT the prefix that matches the current listeners. The kernel's set
 // has no IPs, and lacks the changes since the previous denial.
-func (t *Table) correctTargets(ctx context.Context, all []flow.Sight) {
+func (t *Table) correctTargets(ctx context.Context, all []flow.KernelEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, s := range all {

@@ -26,8 +26,8 @@ func (l *lab) readLog() (has func(line string) bool) {
 	var reader sync.WaitGroup
 	l.Cleanup(reader.Wait)
 	reader.Go(func() {
-		kithtest.Inside(l, l.node, func() {
-			l.must(l.table.ReadLog(l.Context(), func(all []flow.Sight, _ uint64) {
+		kithtest.InNamespace(l, l.node, func() {
+			l.must(l.table.ReadLog(l.Context(), func(all []flow.KernelEvent, _ uint64) {
 				for _, s := range all {
 					logged.Store(fmt.Sprint(s.Prefix, " ", s.Source.Addr(), " ", cmp.Or(s.Service, s.Destination)), true)
 				}

@@ -12,11 +12,11 @@ import (
 // ReadLog calls take with the packets that the table logs, and the number of lost messages, until ctx is canceled. A
 // packet has FromHeaders set if its destination before DNAT is unknown. Its Prefix says whether a socket listens now,
 // even if the table did not know yet.
-func (t *Table) ReadLog(ctx context.Context, take func(all []flow.Sight, lost uint64)) error {
-	return capture.Logged(ctx, nodefirewall.LogGroup, nodefirewall.Denial{Reply: true}.Chain(), func(all []flow.Sight, lost uint64) {
+func (t *Table) ReadLog(ctx context.Context, handle func(all []flow.KernelEvent, lost uint64)) error {
+	return capture.ReadLogged(ctx, nodefirewall.LogGroup, nodefirewall.Denial{Reply: true}.Chain(), func(all []flow.KernelEvent, lost uint64) {
 		t.restoreDialedAddresses(all)
 		t.correctTargets(ctx, all)
-		take(all, lost)
+		handle(all, lost)
 	})
 }
 
@@ -26,7 +26,7 @@ type loggedConnection struct {
 	serverPort uint16
 }
 
-func (t *Table) restoreDialedAddresses(all []flow.Sight) {
+func (t *Table) restoreDialedAddresses(all []flow.KernelEvent) {
 	bySet := map[string]map[loggedConnection][]netip.AddrPort{}
 	for i, s := range all {
 		d, ok := nodefirewall.DenialOf(s.Prefix)
@@ -52,7 +52,7 @@ func (t *Table) readLoggedSet(name string) map[loggedConnection][]netip.AddrPort
 	if t.table == nil {
 		return all
 	}
-	elements, _ := t.table.SetWriter().Remaining(name) // after an error, the dialed addresses stay unknown
+	elements, _ := t.table.SetWriter().RemainingTimeouts(name) // after an error, the dialed addresses stay unknown
 	for e := range elements {
 		client, dialed, serverPort := nodefirewall.ParseLoggedKey(e.Key.Low)
 		c := loggedConnection{client, serverPort}

@@ -15,7 +15,7 @@ import (
 const standInTable = nodefirewall.Table + "_standin"
 
 func (t *Table) newStandIn() *Table {
-	return &Table{options: append(slices.Clone(t.options), nft.Named(standInTable))}
+	return &Table{options: append(slices.Clone(t.options), nft.WithTableName(standInTable))}
 }
 
 // recreate replaces the table and keeps its time limits, while a stand-in enforces the same rules. One transaction would not
@@ -30,7 +30,7 @@ func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) 
 	}
 	var bootLifetimes map[ruleset.ElementChange]time.Duration
 	if want.Sets[nodefirewall.BootSet] != nil { // the agent repairs the saved firewall before it knows the objects
-		if bootLifetimes, err = t.table.SetWriter().Remaining(nodefirewall.BootSet); err != nil {
+		if bootLifetimes, err = t.table.SetWriter().RemainingTimeouts(nodefirewall.BootSet); err != nil {
 			return err
 		}
 	}
@@ -47,7 +47,7 @@ func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) 
 		if _, err := table.extendLease(ctx, expiry); err != nil {
 			return err
 		}
-		if err := table.table.SetWriter().Learn(ctx, bootLifetimes); err != nil {
+		if err := table.table.SetWriter().AddWithTimeout(ctx, bootLifetimes); err != nil {
 			return err
 		}
 		if err := nft.Drain(); err != nil {

@@ -33,10 +33,10 @@ type Table struct {
 	// readListeners must read the network namespace that options select.
 	readListeners func() (listeners, error)
 
-	mu      sync.Mutex
-	table   *nft.Table // nil while the kernel has no table
-	tally   *nft.Tally
-	packets map[nodefirewall.Denial]uint64
+	mu       sync.Mutex
+	table    *nft.Table // nil while the kernel has no table
+	counters *nft.CounterReader
+	packets  map[nodefirewall.Denial]uint64
 	// standInRemoved is true if the kernel is known to have no standInTable.
 	standInRemoved bool
 	// listeners is nil if the last refresh failed.
@@ -46,7 +46,7 @@ type Table struct {
 
 // NewTable returns a Table without accessing the kernel.
 func NewTable(options ...nft.Option) *Table {
-	return &Table{options: append(options, nft.Named(nodefirewall.Table)), readListeners: readListeners, packets: map[nodefirewall.Denial]uint64{}}
+	return &Table{options: append(options, nft.WithTableName(nodefirewall.Table)), readListeners: readListeners, packets: map[nodefirewall.Denial]uint64{}}
 }
 
 func (t *Table) withReader(do func(*nft.Reader) error) error {
@@ -68,7 +68,7 @@ func (t *Table) openAndRead(ctx context.Context) (ruleset.Ruleset, error) {
 		if err != nil {
 			return ruleset.Ruleset{}, err
 		}
-		t.table, t.tally = table, nft.NewTally(t.options...)
+		t.table, t.counters = table, nft.NewCounterReader(t.options...)
 		go func() {
 			for range table.Watch(ctx) {
 				t.Modified.Notify()
@@ -137,12 +137,12 @@ func (t *Table) extendLease(ctx context.Context, until time.Time) (time.Time, er
 		return time.Time{}, nil
 	}
 	sets, lease := t.table.SetWriter(), nodefirewall.LeaseElement()
-	remaining, err := sets.Remaining(lease.Set)
+	remaining, err := sets.RemainingTimeouts(lease.Set)
 	switch wanted := time.Until(until); {
 	case err != nil:
 		return time.Time{}, err
 	case wanted > remaining[lease]+time.Second:
-		return until, sets.Learn(ctx, map[ruleset.ElementChange]time.Duration{lease: wanted})
+		return until, sets.AddWithTimeout(ctx, map[ruleset.ElementChange]time.Duration{lease: wanted})
 	case remaining[lease] == 0:
 		return time.Time{}, nil
 	}
@@ -153,10 +153,10 @@ func (t *Table) extendLease(ctx context.Context, until time.Time) (time.Time, er
 func (t *Table) Counts() (map[nodefirewall.Denial]uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var counted []ruleset.Counted
+	var counted []ruleset.RuleCounter
 	var err error
 	if t.table != nil {
-		counted, err = t.tally.Read()
+		counted, err = t.counters.Read()
 	}
 	for _, c := range counted {
 		if d, ok := nodefirewall.DenialOf(c.Chain); ok {
@@ -172,7 +172,7 @@ func (t *Table) Counts() (map[nodefirewall.Denial]uint64, error) {
 // Accepts reports whether the kernel's current rules accept a new connection.
 func (t *Table) Accepts(c nodefirewall.Connection) (accepts bool, err error) {
 	err = t.withReader(func(r *nft.Reader) error {
-		return r.Look(func(v *nft.View) error { accepts, err = nodefirewall.Simulate(v, c, time.Now()); return err })
+		return r.WithView(func(v *nft.View) error { accepts, err = nodefirewall.Simulate(v, c, time.Now()); return err })
 	})
 	return accepts, err
 }

@@ -259,7 +259,7 @@ func TestNftToolReloadsFirewallTable(t *testing.T) {
 		cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), t.Output()
 		var out []byte
 		var err error
-		kithtest.Inside(t, ns, func() { out, err = cmd.Output() })
+		kithtest.InNamespace(t, ns, func() { out, err = cmd.Output() })
 		l.must(err)
 		return string(out)
 	}
@@ -285,11 +285,11 @@ func TestExposureListsListenersAndOutsideClients(t *testing.T) {
 	for _, port := range []uint16{53, 51820} {
 		defer unix.Close(l.bind(identity.UDP, netip.AddrPortFrom(nodeIPs[0], port)))
 	}
-	kithtest.Inside(t, l.node, func() {
+	kithtest.InNamespace(t, l.node, func() {
 		e, err := Exposure(nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "closed", "")}, firewalltest.Network()))
 		slices.SortFunc(e.Listeners, func(a, b agentapi.Listener) int { return a.Address.Compare(b.Address) })
-		for i := range e.Cut {
-			e.Cut[i].Idle = 0 // it depends on the machine's speed
+		for i := range e.DeniedConnections {
+			e.DeniedConnections[i].Idle = 0 // it depends on the machine's speed
 		}
 		const want = "{[{TCP 192.0.2.1:22} {UDP 192.0.2.1:53} {TCP 192.0.2.1:6443} {TCP [2001:db8::1]:80}] [22 6443 9345] [192.0.2.9:10001] [{192.0.2.9:10001 22}] [{[2001:db8::9]:10003 [2001:db8::1]:80 false 0s}]}"
 		if got := fmt.Sprint(e); got != want || err != nil {

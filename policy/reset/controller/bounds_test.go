@@ -36,7 +36,7 @@ func fromOutsideHosts(count int) (all []conntrack.Connection) {
 	return all
 }
 
-func TestScanJudgesOnlyTheConnectionsOfAffectedPods(t *testing.T) {
+func TestScanEvaluatesOnlyTheConnectionsOfAffectedPods(t *testing.T) {
 	forEachEvent(t, map[string]func(*watchedNode){
 		"relabeled peer": func(n *watchedNode) { n.putPod(webPod("other", remoteIP)) },
 		"orphaned IP":    (*watchedNode).deleteWeb,
@@ -50,9 +50,9 @@ func TestScanJudgesOnlyTheConnectionsOfAffectedPods(t *testing.T) {
 func TestScanCoversAllRevocationsSinceTheLastOne(t *testing.T) {
 	withWatchedNode(t, func(t *testing.T, n *watchedNode) {
 		n.table.set(fromOutsideHosts(2)...)
-		n.Committed(compile.Revocations{Rules: true, Limited: true, Affected: []netip.Addr{outsideHost(0)}})
+		n.Committed(compile.Revocations{RulesChanged: true, OnlyAffected: true, Affected: []netip.Addr{outsideHost(0)}})
 		time.Sleep(scanDelay / 2)
-		n.Committed(compile.Revocations{Rules: true, Limited: true, Affected: []netip.Addr{outsideHost(1)}})
+		n.Committed(compile.Revocations{RulesChanged: true, OnlyAffected: true, Affected: []netip.Addr{outsideHost(1)}})
 		n.expectAfter(t, 2*testDelay, 4)
 		n.expectDumpsAfter(t, 0, 1)
 	})
@@ -102,7 +102,7 @@ func TestFlowsOfOneQueryAreLimited(t *testing.T) {
 	})
 }
 
-func TestFlowIsJudgedOncePerScan(t *testing.T) {
+func TestFlowIsEvaluatedOncePerScan(t *testing.T) {
 	withWatchedNode(t, func(t *testing.T, n *watchedNode) {
 		all := make([]conntrack.Connection, 3*flowsPerQuery)
 		for i := range all {
@@ -122,7 +122,7 @@ func TestCachedFlowsAreLimited(t *testing.T) {
 	withWatchedNode(t, func(t *testing.T, n *watchedNode) {
 		e, _ := n.Rules.newEvaluation()
 		for i := range maxCachedFlows + 2 {
-			if err := e.judge(t.Context(), []*denial{{flow: policy.Flow{Source: outsideHost(i), Destination: outsideIP}}}); err != nil {
+			if err := e.evaluate(t.Context(), []*denial{{flow: policy.Flow{Source: outsideHost(i), Destination: outsideIP}}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -148,12 +148,12 @@ func TestScanReadsEachSetOfADomainOnce(t *testing.T) {
 }
 
 func TestCachedAnswersAreLimited(t *testing.T) {
-	full := learnedSet{}
+	full := domainElements{}
 	for i := range maxCachedAnswers {
 		full[ruleset.ElementChange{Set: "full", Key: ruleset.Key{Low: fmt.Sprint(i)}}] = time.Hour
 	}
-	e := evaluation{Rules: Rules{Learned: func(string) (learnedSet, error) { return full, nil }}, learned: map[string]learnedSet{}}
-	table := sim.Whole{Sets: map[string]*ruleset.Set{
+	e := evaluation{Rules: Rules{DomainElements: func(string) (domainElements, error) { return full, nil }}, learned: map[string]domainElements{}}
+	table := sim.MemoryTable{Sets: map[string]*ruleset.Set{
 		"full": {SetSpec: ruleset.SetSpec{Name: "full"}},
 		"next": {SetSpec: ruleset.SetSpec{Name: "next"}, Elements: map[ruleset.Key]ruleset.Value{{Low: "0"}: {}}},
 	}}
@@ -173,7 +173,7 @@ type slowConntrack struct {
 	duration time.Duration
 }
 
-func (s slowConntrack) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+func (s slowConntrack) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	defer time.Sleep(s.duration)
 	return s.Conntrack.Each(do)
 }

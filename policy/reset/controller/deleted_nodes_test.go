@@ -18,7 +18,7 @@ func (n *watchedNode) setNetwork(network compile.Network) {
 // networkWithout returns the network after the deletion of the Node with the given index.
 func networkWithout(i int) compile.Network {
 	network := networkWithPeer("n2")
-	network.Vacated = network.Nodes[i].PodCIDRs
+	network.ReleasedCIDRs = network.Nodes[i].PodCIDRs
 	network.Nodes = slices.Delete(network.Nodes, i, i+1)
 	return network
 }
@@ -43,7 +43,7 @@ func TestPeerOfDeletedNodeIsResetAfterItsPodIsRemoved(t *testing.T) {
 		"socket of the node": func(n *watchedNode) { n.table.set(established(unlistedIP, remoteIP)); deleteNodeAndPod(n) },
 		"client of a Service": func(n *watchedNode) {
 			c := established(outsideIP, remoteIP)
-			c.Dialed, c.SeenClient = netip.AddrPortFrom(unlistedIP, 30080), netip.MustParseAddrPort("10.244.1.0:1024")
+			c.Dialed, c.TranslatedClient = netip.AddrPortFrom(unlistedIP, 30080), netip.MustParseAddrPort("10.244.1.0:1024")
 			n.table.set(c)
 			deleteNodeAndPod(n)
 		},

@@ -88,7 +88,7 @@ func (l *lostIPs) has(a netip.Addr) bool {
 
 // of returns the lost IP of a conntrack entry whose other end waits, or the zero IP.
 func (l *lostIPs) of(c conntrack.Connection) netip.Addr {
-	for _, a := range []netip.Addr{c.Opener, c.Answerer} {
+	for _, a := range []netip.Addr{c.ClientIP, c.ServerIP} {
 		if l.has(a) && len(withoutIP(reset.WaitingEnds(c), a)) > 0 {
 			return a
 		}
@@ -121,14 +121,14 @@ const (
 
 // occupancyOf looks an IP up in the pods' statuses, the announcements and the Nodes.
 func occupancyOf(c *compile.Compiler, a netip.Addr, withheld map[netip.Addr]bool) occupancy {
-	part := c.Part(a)
-	isNodeIP := func(n policy.Node) bool { return slices.Contains(n.Mesh, a) || slices.Contains(n.All(), a) }
+	part := c.ClusterSubset(a)
+	isNodeIP := func(n policy.Node) bool { return slices.Contains(n.MeshIPs, a) || slices.Contains(n.AllIPs(), a) }
 	switch {
-	case c.Stranded(a):
+	case c.IsOutsidePodCIDRs(a):
 		return unsettled
-	case len(part.Pods) > 0, slices.ContainsFunc(part.Nodes, isNodeIP), c.Claimed(compile.Attachment{Addresses: []netip.Addr{a}}):
+	case len(part.Pods) > 0, slices.ContainsFunc(part.Nodes, isNodeIP), c.HasIPConflict(compile.Attachment{Addresses: []netip.Addr{a}}):
 		return occupied
-	case c.Announced(a), withheld[a]:
+	case c.IsAnnounced(a), withheld[a]:
 		return unsettled
 	}
 	return vacant

@@ -21,9 +21,9 @@ func (n *watchedNode) moveWeb()    { n.putPod(webPod("web", remoteIP.Next())) }
 
 // announce assigns remoteIP to a pod that the compiler lacks.
 func (n *watchedNode) announce() {
-	pod := identity.Pin{Pod: identity.PodKey{Namespace: "shop", Name: "next"}, UID: "next"}
+	pod := identity.PodRef{Pod: identity.PodKey{Namespace: "shop", Name: "next"}, UID: "next"}
 	n.change(func(c *compile.Compiler) {
-		c.Hint(identity.Hint{Pin: pod, Node: "n2", Addresses: []netip.Addr{remoteIP}, Sequence: 2, Until: time.Now().Add(time.Minute)})
+		c.PutAnnouncement(identity.Announcement{PodRef: pod, Node: "n2", Addresses: []netip.Addr{remoteIP}, Sequence: 2, Expires: time.Now().Add(time.Minute)})
 	})
 }
 
@@ -60,7 +60,7 @@ func TestPeerOfLostIPIsReset(t *testing.T) {
 		"socket of the node": func(n *watchedNode) { n.table.set(established(unlistedIP, remoteIP)); n.moveWeb() },
 		"client of a NodePort": func(n *watchedNode) {
 			c := established(outsideIP, remoteIP)
-			c.Dialed, c.SeenClient = netip.AddrPortFrom(unlistedIP, 30080), netip.MustParseAddrPort("10.244.1.0:1024")
+			c.Dialed, c.TranslatedClient = netip.AddrPortFrom(unlistedIP, 30080), netip.MustParseAddrPort("10.244.1.0:1024")
 			n.table.set(c)
 			n.moveWeb()
 		},

@@ -26,7 +26,7 @@ func TestScheduledDenialIsReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startWatchedNode(t)
 		temporary := admitting("web")
-		temporary.Name, temporary.Term.Until = "temporary", time.Now().Add(time.Hour)
+		temporary.Name, temporary.Window.Until = "temporary", time.Now().Add(time.Hour)
 		n.put(temporary)
 		n.deny()
 		n.expectAfter(t, time.Hour+time.Second, 0)
@@ -41,7 +41,7 @@ type lossyProber struct {
 	hasLost *bool
 }
 
-func (p lossyProber) Reset(a reset.Answer, pod *cni.Attachment) error {
+func (p lossyProber) Reset(a reset.ProbeResponse, pod *cni.Attachment) error {
 	if !*p.hasLost {
 		*p.hasLost = true
 		return nil
@@ -56,7 +56,7 @@ func TestLostResetIsRepeated(t *testing.T) {
 			p, err := open()
 			return lossyProber{p, hasLost}, err
 		}
-		end := reset.Client(established(outsideIP, localIP))
+		end := reset.ClientEnd(established(outsideIP, localIP))
 		n.Reset(reset.PodDeleted, []reset.End{end})
 		time.Sleep(5 * time.Second)
 		n.resetMu.Lock()
@@ -90,7 +90,7 @@ func TestBriefDenialOfReusedIPIsNotReset(t *testing.T) {
 func TestHalfClosedConnectionOfTheNodeIsNotReset(t *testing.T) {
 	halfClose := func(n *watchedNode, c conntrack.Connection) {
 		const stateCloseWait = 5
-		c.Class.State, c.ClientClosedFirst, c.ServerClosedFirst = stateCloseWait, c.Opener == localIP, c.Answerer == localIP
+		c.Class.State, c.ClientClosedFirst, c.ServerClosedFirst = stateCloseWait, c.ClientIP == localIP, c.ServerIP == localIP
 		n.IsProxied = func(s reset.Socket) bool { return s.Local.Addr() == outsideIP }
 		n.table.set(c)
 		n.deny()

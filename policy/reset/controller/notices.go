@@ -83,15 +83,15 @@ func (s *Sender) onMessage(m message) {
 func (s *Sender) accept(n reset.Notice) bool {
 	entry, name, err := s.Conntrack.FindTCP(n.Remote, n.Local)
 	s.noteError(err)
-	if name == (conntrack.Name{}) {
+	if name == (conntrack.EntryKey{}) {
 		return s.pods[n.Local.Addr()] != nil && s.enqueue(&job{Notice: n})
 	}
 	if senderIsClient := entry.Client == n.Remote && entry.Dialed == n.Local; senderIsClient {
-		n.End = reset.Server(entry)
+		n.End = reset.ServerEnd(entry)
 	} else {
-		n.End = reset.Client(entry)
+		n.End = reset.ClientEnd(entry)
 	}
-	_, err = s.Conntrack.Delete([]conntrack.Name{name})
+	_, err = s.Conntrack.Delete([]conntrack.EntryKey{name})
 	s.noteError(err)
 	return err == nil && s.enqueue(&job{Notice: n})
 }

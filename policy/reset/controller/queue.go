@@ -20,10 +20,10 @@ const (
 // job is an end that waits for its reset.
 type job struct {
 	reset.Notice
-	peerVeth string       // of the local pod that had the end's remote IP when the job was queued, if any
-	notified string       // the node that was last sent the notice, if any
-	answer   reset.Answer // to the probe, once resets is positive
-	resets   int          // the RSTs that were sent
+	peerVeth string              // of the local pod that had the end's remote IP when the job was queued, if any
+	notified string              // the node that was last sent the notice, if any
+	response reset.ProbeResponse // to the probe, once resets is positive
+	resets   int                 // the RSTs that were sent
 	attempts int
 	due      time.Time
 }
@@ -94,8 +94,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// alarm returns a channel that receives at a time, but not before notBefore. It never receives for the zero time.
-func alarm(at, notBefore time.Time) <-chan time.Time {
+// timerAt returns a channel that receives at a time, but not before notBefore. It never receives for the zero time.
+func timerAt(at, notBefore time.Time) <-chan time.Time {
 	if at.IsZero() {
 		return nil
 	}

@@ -20,33 +20,33 @@ const (
 	flowsPerQuery  = 256
 	maxCachedFlows = 16 * flowsPerQuery
 	// A scan reads no further set of a domain once it holds maxCachedAnswers elements. It then looks each element up.
-	maxCachedAnswers = ruleset.LearnedSize
+	maxCachedAnswers = ruleset.DynamicSetSize
 )
 
 var errNotEnforcing = errors.New("the policies are not in the kernel")
 
 // Enforcer gives access to the policies in the kernel. enforce.Enforcer implements it.
 type Enforcer interface {
-	Ask(context.Context, func(*compile.Compiler)) error
-	Written() (transactions uint64, enforcing bool)
+	Query(context.Context, func(*compile.Compiler)) error
+	TransactionCount() (transactions uint64, enforcing bool)
 }
 
 // Rules evaluates open connections against the policies in the kernel.
 type Rules struct {
 	Enforcer Enforcer
-	// LabelsWait reports whether a label change of a pod or its namespace is not applied yet.
-	LabelsWait func(identity.PodKey) bool
+	// HasPendingLabels reports whether a label change of a pod or its namespace is not applied yet.
+	HasPendingLabels func(identity.PodKey) bool
 	// WithheldIPs returns the IPs that pods' statuses list, and that the enforcer may lack.
 	WithheldIPs func() []netip.Addr
 	// OwnIPs returns the IPs of the node's interfaces.
 	OwnIPs func() ([]netip.Addr, error)
-	// Look calls its argument with the kernel's nftables table, which has the IPs of domain rules.
-	Look func(func(sim.Table) error) error
-	// Learned returns the elements of a domain's set. It may miss some while the set changes.
-	Learned func(set string) (learnedSet, error)
+	// WithTable calls its argument with the kernel's nftables table, which has the IPs of domain rules.
+	WithTable func(func(sim.Table) error) error
+	// DomainElements returns the elements of a domain's set. It may miss some while the set changes.
+	DomainElements func(set string) (domainElements, error)
 }
 
-type learnedSet = map[ruleset.ElementChange]time.Duration
+type domainElements = map[ruleset.ElementChange]time.Duration
 
 // finding is the verdict for a flow, with the pods that it depends on.
 type finding struct {
@@ -54,11 +54,11 @@ type finding struct {
 	pods    []identity.PodKey
 }
 
-func (r Rules) ask(ctx context.Context, question func(*compile.Compiler)) error {
+func (r Rules) withCompiler(ctx context.Context, query func(*compile.Compiler)) error {
 	var enforcing bool
-	err := r.Enforcer.Ask(ctx, func(c *compile.Compiler) {
-		if _, enforcing = r.Enforcer.Written(); enforcing {
-			question(c)
+	err := r.Enforcer.Query(ctx, func(c *compile.Compiler) {
+		if _, enforcing = r.Enforcer.TransactionCount(); enforcing {
+			query(c)
 		}
 	})
 	if err == nil && !enforcing {
@@ -73,7 +73,7 @@ type evaluation struct {
 	ownIPs   map[netip.Addr]bool
 	findings map[policy.Flow]finding
 	// learned has the sets that a scan has read. It is nil in a review, which must not miss an element.
-	learned      map[string]learnedSet
+	learned      map[string]domainElements
 	learnedCount int
 }
 
@@ -86,8 +86,8 @@ func (r Rules) newEvaluation() (*evaluation, error) {
 	return e, err
 }
 
-// judge updates the findings of at most flowsPerQuery connections.
-func (e *evaluation) judge(ctx context.Context, all []*denial) error {
+// evaluate updates the findings of at most flowsPerQuery connections.
+func (e *evaluation) evaluate(ctx context.Context, all []*denial) error {
 	if len(e.findings) > maxCachedFlows {
 		clear(e.findings)
 	}
@@ -106,7 +106,7 @@ func (e *evaluation) judge(ctx context.Context, all []*denial) error {
 		}
 	}
 	for f, v := range views {
-		e.findings[f] = finding{v.Judge(f), podKeys(v.Pods)}
+		e.findings[f] = finding{v.Evaluate(f), podKeys(v.Pods)}
 	}
 	for _, d := range all {
 		d.finding = e.findings[d.flow]
@@ -125,7 +125,7 @@ func (e *evaluation) checkLostIPs(ctx context.Context, all []*denial) error {
 	if !slices.ContainsFunc(all, (*denial).isLost) {
 		return nil
 	}
-	return e.ask(ctx, func(c *compile.Compiler) {
+	return e.withCompiler(ctx, func(c *compile.Compiler) {
 		attached, withheld := c.AttachedIPs(), addAll(nil, e.WithheldIPs())
 		for _, d := range all {
 			if !d.isLost() {
@@ -143,15 +143,15 @@ func (e *evaluation) checkLostIPs(ctx context.Context, all []*denial) error {
 
 // readViews fills in the view of each flow.
 func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset.View) error {
-	var listeners map[netip.Addr]compile.Listener
-	err := e.ask(ctx, func(c *compile.Compiler) {
+	var dnsClients map[netip.Addr]compile.DNSClient
+	err := e.withCompiler(ctx, func(c *compile.Compiler) {
 		attached := c.AttachedIPs()
-		listeners = c.Listeners()
+		dnsClients = c.DNSClients()
 		for f := range views {
-			part := c.Part(f.Source, f.Destination)
+			part := c.ClusterSubset(f.Source, f.Destination)
 			views[f] = &reset.View{
 				Cluster: part, AttachedIPs: attached, OwnIPs: e.ownIPs, Now: time.Now(),
-				IsReleased: c.Released(f.Source) || c.Released(f.Destination), LabelsWait: slices.ContainsFunc(podKeys(part.Pods), e.LabelsWait),
+				IsReleased: c.IsReleased(f.Source) || c.IsReleased(f.Destination), HasPendingLabels: slices.ContainsFunc(podKeys(part.Pods), e.HasPendingLabels),
 			}
 		}
 	})
@@ -160,18 +160,18 @@ func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset
 	}
 	var byDomain []policy.Flow // the flows that only a domain rule may allow
 	for f, v := range views {
-		if _, hasDomains := listeners[f.Source]; hasDomains && v.Judge(f) != reset.Allowed {
+		if _, hasDomains := dnsClients[f.Source]; hasDomains && v.Evaluate(f) != reset.Allowed {
 			byDomain = append(byDomain, f)
 		}
 	}
 	if len(byDomain) == 0 {
 		return nil
 	}
-	return e.Look(func(t sim.Table) error {
+	return e.WithTable(func(t sim.Table) error {
 		// Look repeats the call after any write. Each call continues the work, so that it ends under steady change.
 		for ; len(byDomain) > 0; byDomain = byDomain[1:] {
 			f := byDomain[0]
-			if err := e.addAnswers(views[f], t, listeners[f.Source], f.Destination); err != nil {
+			if err := e.addAnswers(views[f], t, dnsClients[f.Source], f.Destination); err != nil {
 				return err
 			}
 		}
@@ -180,9 +180,9 @@ func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset
 }
 
 // addAnswers gives a view a DNS answer for each of the client's domains whose sets allow its connections to server.
-func (e *evaluation) addAnswers(v *reset.View, t sim.Table, client compile.Listener, server netip.Addr) error {
+func (e *evaluation) addAnswers(v *reset.View, t sim.Table, client compile.DNSClient, server netip.Addr) error {
 	for _, domain := range slices.Concat(client.Domains, client.NamespaceDomains) {
-		for _, answered := range client.Lessons(domain, server) {
+		for _, answered := range client.AnswerElements(domain, server) {
 			found, err := e.has(t, compile.OpenConnectionElement(answered))
 			if err == nil && !found {
 				found, err = e.has(t, answered)
@@ -191,7 +191,7 @@ func (e *evaluation) addAnswers(v *reset.View, t sim.Table, client compile.Liste
 				return err
 			}
 			if found && len(v.Pods) > 0 {
-				v.Answers = append(v.Answers, policy.Answer{Pod: v.Pods[0].Key(), Name: domain, Address: server})
+				v.DNSAnswers = append(v.DNSAnswers, policy.DNSAnswer{Pod: v.Pods[0].Key(), Name: domain, Address: server})
 			}
 		}
 	}
@@ -206,7 +206,7 @@ func (e *evaluation) has(t sim.Table, element ruleset.ElementChange) (found bool
 	}
 	elements, isRead := e.learned[set.Name]
 	if !isRead && e.learned != nil && e.learnedCount < maxCachedAnswers {
-		if elements, err = e.Learned(set.Name); err != nil {
+		if elements, err = e.DomainElements(set.Name); err != nil {
 			return false, err
 		}
 		e.learned[set.Name], isRead = elements, true
@@ -215,7 +215,7 @@ func (e *evaluation) has(t sim.Table, element ruleset.ElementChange) (found bool
 	if isRead {
 		_, found = elements[element]
 	} else {
-		_, found, err = t.Find(set, element.Key.Low)
+		_, found, err = t.Lookup(set, element.Key.Low)
 	}
 	return found, err
 }

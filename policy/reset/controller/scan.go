@@ -35,7 +35,7 @@ func (s *scope) add(other scope) {
 }
 
 func (s scope) has(c conntrack.Connection) bool {
-	return s.isAll || s.ips[c.Opener] || s.ips[c.Answerer]
+	return s.isAll || s.ips[c.ClientIP] || s.ips[c.ServerIP]
 }
 
 // nextScan returns when the next scan is due, or the zero time.
@@ -58,10 +58,10 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 	}
 	var subjects map[netip.Addr]bool
 	abandoned := map[netip.Addr]bool{} // the orphaned IPs that no DEL has followed, as on a dead node
-	err := w.Rules.ask(ctx, func(c *compile.Compiler) {
+	err := w.Rules.withCompiler(ctx, func(c *compile.Compiler) {
 		subjects = c.AttachedIPs()
 		for a, due := range w.orphans {
-			if !due.After(start) && !c.Released(a) && len(c.Part(a).Pods) == 0 {
+			if !due.After(start) && !c.IsReleased(a) && len(c.ClusterSubset(a).Pods) == 0 {
 				abandoned[a] = true
 			}
 		}
@@ -76,7 +76,7 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 		err = w.scan(ctx, subjects, abandoned, lost)
 		w.scanPausedUntil = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
 	}
-	if err != nil && !errors.Is(err, conntrack.ErrAbsent) { // the conntrack limiter reports an absent table
+	if err != nil && !errors.Is(err, conntrack.ErrUnavailable) { // the conntrack limiter reports an absent table
 		return err
 	}
 	if isLossDue {
@@ -89,12 +89,12 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 
 func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]bool, lost lostIPs) error {
 	e, err := w.Rules.newEvaluation()
-	e.learned = map[string]learnedSet{}
+	e.learned = map[string]domainElements{}
 	var batch []*denial
 	var overflows bool
 	flush := func() {
 		if err == nil {
-			err = e.judge(ctx, batch)
+			err = e.evaluate(ctx, batch)
 		}
 		for _, d := range batch {
 			if err == nil && (d.verdict != reset.Allowed || d.isLost()) {
@@ -103,15 +103,15 @@ func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]b
 		}
 		batch = batch[:0]
 	}
-	dumpErr := w.Conntrack.Each(func(c conntrack.Connection, name func() conntrack.Name) {
+	dumpErr := w.Conntrack.Each(func(c conntrack.Connection, name func() conntrack.EntryKey) {
 		f, lostIP := reset.FlowOf(c), lost.of(c)
-		isAbandoned := abandoned[c.Opener] || abandoned[c.Answerer]
-		mayBeDenied := (subjects[c.Opener] || subjects[c.Answerer]) && (w.toScan.has(c) || isAbandoned) && !e.knowsAllowed(f)
+		isAbandoned := abandoned[c.ClientIP] || abandoned[c.ServerIP]
+		mayBeDenied := (subjects[c.ClientIP] || subjects[c.ServerIP]) && (w.toScan.has(c) || isAbandoned) && !e.knowsAllowed(f)
 		if !mayBeDenied && !lostIP.IsValid() {
 			return
 		}
 		if ends := reset.WaitingEnds(c); len(ends) > 0 {
-			sockets := [2]reset.Socket{reset.Client(c).Socket, reset.Server(c).Socket}
+			sockets := [2]reset.Socket{reset.ClientEnd(c).Socket, reset.ServerEnd(c).Socket}
 			batch = append(batch, &denial{name: name(), flow: f, sockets: sockets, ends: ends, isAbandoned: isAbandoned, lostIP: lostIP})
 		}
 		if len(batch) == flowsPerQuery {

@@ -31,16 +31,16 @@ const resetCopies = 3
 type (
 	// Conntrack reads and deletes the node's conntrack entries.
 	Conntrack interface {
-		Each(func(conntrack.Connection, func() conntrack.Name)) error
-		FindTCP(from, to netip.AddrPort) (conntrack.Connection, conntrack.Name, error)
-		Delete([]conntrack.Name) (int, error)
+		Each(func(conntrack.Connection, func() conntrack.EntryKey)) error
+		FindTCP(from, to netip.AddrPort) (conntrack.Connection, conntrack.EntryKey, error)
+		Delete([]conntrack.EntryKey) (int, error)
 	}
 	// Prober sends segments and receives their answers. Package kernel implements it.
 	Prober interface {
 		Listen(all map[reset.Socket]bool, added []reset.Socket) error
-		Probe(reset.End, *cni.Attachment) (reset.Outcome, error)
-		Read() (reset.Answer, error)
-		Reset(reset.Answer, *cni.Attachment) error
+		Probe(reset.End, *cni.Attachment) (reset.ProbeOutcome, error)
+		Read() (reset.ProbeResponse, error)
+		Reset(reset.ProbeResponse, *cni.Attachment) error
 		Close() error
 	}
 )
@@ -80,9 +80,9 @@ type Sender struct {
 // session is an open Prober, with the ends that it has probed.
 type session struct {
 	Prober
-	probed  map[reset.Socket]bool
-	answers chan reset.Answer
-	closed  chan struct{}
+	probed    map[reset.Socket]bool
+	responses chan reset.ProbeResponse
+	closed    chan struct{}
 }
 
 // summary describes the work since the last log message.
@@ -140,9 +140,9 @@ func (s *Sender) Run(ctx context.Context) error {
 	defer s.closeSession()
 	var nextRound time.Time
 	for {
-		var answers <-chan reset.Answer
+		var responses <-chan reset.ProbeResponse
 		if s.session != nil {
-			answers = s.session.answers
+			responses = s.session.responses
 		}
 		select {
 		case <-ctx.Done():
@@ -151,9 +151,9 @@ func (s *Sender) Run(ctx context.Context) error {
 			s.takeIncoming()
 		case m := <-s.messages:
 			s.onMessage(m)
-		case a := <-answers:
-			s.onAnswer(a)
-		case <-alarm(s.queue.next(), nextRound):
+		case a := <-responses:
+			s.onResponse(a)
+		case <-timerAt(s.queue.next(), nextRound):
 			s.drainResponses()
 			s.runRound()
 			nextRound = time.Now().Add(roundInterval)
@@ -226,7 +226,7 @@ func (s *Sender) runRound() {
 		case s.isSuperseded(j):
 			s.finish(j)
 		case j.resets > 0:
-			s.sendReset(j, j.answer)
+			s.sendReset(j, j.response)
 		default:
 			wanted = append(wanted, j)
 		}
@@ -267,14 +267,14 @@ func (s *Sender) probe(jobs []*job) error {
 		if outcome == reset.Aborted {
 			s.count(j)
 		}
-		if outcome != reset.Probed {
+		if outcome != reset.ProbeSent {
 			s.finish(j)
 		}
 	}
 	return nil
 }
 
-func (s *Sender) onAnswer(a reset.Answer) {
+func (s *Sender) onResponse(a reset.ProbeResponse) {
 	switch j := s.queue.jobs[a.Socket]; {
 	case !s.session.probed[a.Socket]:
 	case a.IsNew || a.IsOpen && !s.isSuperseded(j):
@@ -284,7 +284,7 @@ func (s *Sender) onAnswer(a reset.Answer) {
 	}
 }
 
-func (s *Sender) sendReset(j *job, a reset.Answer) {
+func (s *Sender) sendReset(j *job, a reset.ProbeResponse) {
 	pod := s.pods[j.Local.Addr()]
 	if s.session.Reset(a, pod) != nil {
 		return // the next probe reports a lasting error
@@ -292,7 +292,7 @@ func (s *Sender) sendReset(j *job, a reset.Answer) {
 	if a.IsOpen && j.resets == 0 {
 		s.count(j)
 	}
-	j.answer, j.resets = a, j.resets+1
+	j.response, j.resets = a, j.resets+1
 	if pod != nil || a.IsNew || j.resets == resetCopies {
 		s.finish(j)
 	}
@@ -304,8 +304,8 @@ func (s *Sender) drainResponses() {
 		s.onMessage(<-s.messages)
 	}
 	if s.session != nil {
-		for range len(s.session.answers) {
-			s.onAnswer(<-s.session.answers)
+		for range len(s.session.responses) {
+			s.onResponse(<-s.session.responses)
 		}
 	}
 }
@@ -318,15 +318,15 @@ func (s *Sender) openSession() error {
 	if err != nil {
 		return err
 	}
-	s.session = &session{prober, map[reset.Socket]bool{}, make(chan reset.Answer, 4*attemptsPerRound), make(chan struct{})}
-	go s.session.readAnswers()
+	s.session = &session{prober, map[reset.Socket]bool{}, make(chan reset.ProbeResponse, 4*attemptsPerRound), make(chan struct{})}
+	go s.session.readResponses()
 	return nil
 }
 
-func (s *session) readAnswers() {
+func (s *session) readResponses() {
 	for a, err := s.Read(); err == nil; a, err = s.Read() {
 		select {
-		case s.answers <- a:
+		case s.responses <- a:
 		case <-s.closed:
 			return
 		}

@@ -40,7 +40,7 @@ var otherNode = Peer{"n2", kithtest.Prefixes("10.244.2.0/24")}
 
 type fakeProber struct {
 	node    *sendingNode
-	answers chan reset.Answer
+	answers chan reset.ProbeResponse
 	closed  chan struct{}
 }
 
@@ -51,23 +51,23 @@ func (p fakeProber) Listen(_ map[reset.Socket]bool, added []reset.Socket) error 
 
 func (p fakeProber) Close() error { p.node.open.Add(-1); close(p.closed); return nil }
 
-func (p fakeProber) Probe(e reset.End, _ *cni.Attachment) (reset.Outcome, error) {
+func (p fakeProber) Probe(e reset.End, _ *cni.Attachment) (reset.ProbeOutcome, error) {
 	if p.node.probes.Add(1); e.Local.Port() != silentPort {
-		time.AfterFunc(p.node.roundTrip, func() { p.answers <- reset.Answer{Socket: e.Socket, IsOpen: true} })
+		time.AfterFunc(p.node.roundTrip, func() { p.answers <- reset.ProbeResponse{Socket: e.Socket, IsOpen: true} })
 	}
-	return reset.Probed, nil
+	return reset.ProbeSent, nil
 }
 
-func (p fakeProber) Read() (reset.Answer, error) {
+func (p fakeProber) Read() (reset.ProbeResponse, error) {
 	select {
 	case a := <-p.answers:
 		return a, nil
 	case <-p.closed:
-		return reset.Answer{}, net.ErrClosed
+		return reset.ProbeResponse{}, net.ErrClosed
 	}
 }
 
-func (p fakeProber) Reset(a reset.Answer, _ *cni.Attachment) error {
+func (p fakeProber) Reset(a reset.ProbeResponse, _ *cni.Attachment) error {
 	p.node.resetMu.Lock()
 	defer p.node.resetMu.Unlock()
 	p.node.resets = append(p.node.resets, a.Socket)
@@ -82,7 +82,7 @@ func withSender(t *testing.T, roundTrip time.Duration, test func(*testing.T, *se
 			Log: slog.New(slog.DiscardHandler), Conntrack: &n.table,
 			OpenProber: func() (Prober, error) {
 				n.open.Add(1)
-				return fakeProber{n, make(chan reset.Answer, 100), make(chan struct{})}, nil
+				return fakeProber{n, make(chan reset.ProbeResponse, 100), make(chan struct{})}, nil
 			},
 			Attachments: func() []cni.Attachment {
 				return []cni.Attachment{{HostInterface: n.veth.Load().(string), Addresses: []netip.Addr{localIP}}}
@@ -169,7 +169,7 @@ func TestSenderLimitsItsQueues(t *testing.T) {
 
 func TestRepeatedEndIsResetOnce(t *testing.T) {
 	withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
-		end := reset.Client(established(localIP, outsideIP))
+		end := reset.ClientEnd(established(localIP, outsideIP))
 		n.Reset(reset.PodDeleted, []reset.End{end})
 		time.Sleep(time.Microsecond)
 		n.Reset(reset.PolicyDenied, []reset.End{end})
@@ -183,11 +183,11 @@ func TestRepeatedEndIsResetOnce(t *testing.T) {
 // The filter may pass segments of any connection, including one whose end is left to its own node.
 func TestSegmentOfAnEndThatWasNotProbedIsIgnored(t *testing.T) {
 	withSender(t, 0, func(t *testing.T, n *sendingNode) {
-		notified, healthy := reset.Server(established(localIP, remoteIP)), reset.Server(established(localIP, unlistedIP))
+		notified, healthy := reset.ServerEnd(established(localIP, remoteIP)), reset.ServerEnd(established(localIP, unlistedIP))
 		n.Reset(reset.PodDeleted, append(silentEnds(0, 1), notified))
 		synctest.Wait()
 		for _, e := range []reset.End{notified, healthy} {
-			n.session.answers <- reset.Answer{Socket: e.Socket, IsOpen: true}
+			n.session.responses <- reset.ProbeResponse{Socket: e.Socket, IsOpen: true}
 			synctest.Wait()
 			n.expectAfter(t, 0)
 		}
@@ -197,22 +197,22 @@ func TestSegmentOfAnEndThatWasNotProbedIsIgnored(t *testing.T) {
 // unreadableConntrack fails all lookups.
 type unreadableConntrack struct{ Conntrack }
 
-func (unreadableConntrack) FindTCP(_, _ netip.AddrPort) (conntrack.Connection, conntrack.Name, error) {
-	return conntrack.Connection{}, conntrack.Name{}, errors.New("unreadable")
+func (unreadableConntrack) FindTCP(_, _ netip.AddrPort) (conntrack.Connection, conntrack.EntryKey, error) {
+	return conntrack.Connection{}, conntrack.EntryKey{}, errors.New("unreadable")
 }
 
 func TestEndIsNotResetIfConntrackCannotRuleOutReuse(t *testing.T) {
 	withSender(t, 0, func(t *testing.T, n *sendingNode) {
 		n.Conntrack = unreadableConntrack{}
-		n.Reset(reset.PodDeleted, []reset.End{reset.Server(established(localIP, outsideIP))})
+		n.Reset(reset.PodDeleted, []reset.End{reset.ServerEnd(established(localIP, outsideIP))})
 		n.expectAfter(t, time.Minute)
 	})
 }
 
 func TestNoticeWithoutEntryEndsOnlyConnectionsOfLocalPods(t *testing.T) {
 	withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
-		ofPod := reset.Server(established(remoteIP, localIP))
-		n.receive(otherNode, peermessage.ResetNotice, reset.Server(established(remoteIP, outsideIP)))
+		ofPod := reset.ServerEnd(established(remoteIP, localIP))
+		n.receive(otherNode, peermessage.ResetNotice, reset.ServerEnd(established(remoteIP, outsideIP)))
 		n.receive(otherNode, peermessage.ResetNotice, ofPod)
 		n.expectAfter(t, time.Minute, ofPod.Socket)
 	})
@@ -224,7 +224,7 @@ func TestStopWaitsBrieflyForQueuedEnds(t *testing.T) {
 		want time.Duration
 	}{
 		"no ends":             {nil, 0},
-		"an end that answers": {[]reset.End{reset.Client(established(localIP, outsideIP))}, 100 * time.Millisecond},
+		"an end that answers": {[]reset.End{reset.ClientEnd(established(localIP, outsideIP))}, 100 * time.Millisecond},
 		"a silent end":        {silentEnds(0, 1), time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -246,7 +246,7 @@ func TestStopWaitsBrieflyForQueuedEnds(t *testing.T) {
 
 func TestLateAnswerCountsDespiteSilentEnds(t *testing.T) {
 	withSender(t, 8*time.Second, func(t *testing.T, n *sendingNode) {
-		slow := reset.Server(established(localIP, outsideIP))
+		slow := reset.ServerEnd(established(localIP, outsideIP))
 		n.Reset(reset.PodDeleted, append(silentEnds(0, 10*attemptsPerRound), slow))
 		n.expectAfter(t, 9*time.Second, slow.Socket)
 		if got := n.Counts()["pod-deleted"]; got != 1 {
@@ -263,7 +263,7 @@ func TestReusedAddressesAreNotReset(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSender(t, time.Second, func(t *testing.T, n *sendingNode) {
-				n.Reset(reset.PodDeleted, []reset.End{reset.Server(old)})
+				n.Reset(reset.PodDeleted, []reset.End{reset.ServerEnd(old)})
 				time.Sleep(100 * time.Millisecond)
 				reuse(n)
 				n.expectAfter(t, time.Minute)
@@ -274,7 +274,7 @@ func TestReusedAddressesAreNotReset(t *testing.T) {
 		})
 	}
 	withSender(t, 100*time.Millisecond, func(t *testing.T, n *sendingNode) {
-		n.Reset(reset.PodDeleted, []reset.End{reset.Server(old)})
+		n.Reset(reset.PodDeleted, []reset.End{reset.ServerEnd(old)})
 		time.Sleep(50 * time.Millisecond) // between the probe and its answer
 		n.table.set(old)
 		n.expectAfter(t, time.Minute)
@@ -282,7 +282,7 @@ func TestReusedAddressesAreNotReset(t *testing.T) {
 }
 
 func TestEndIsProbedUnlessItsNodeSendsAReceipt(t *testing.T) {
-	end := reset.Server(established(localIP, remoteIP))
+	end := reset.ServerEnd(established(localIP, remoteIP))
 	for from, want := range map[string][]reset.Socket{otherNode.Name: nil, "n3": {end.Socket}} {
 		withSender(t, time.Millisecond, func(t *testing.T, n *sendingNode) {
 			n.Reset(reset.PodDeleted, []reset.End{end})
@@ -299,10 +299,10 @@ func TestNoticeEndsOnlyConnectionsOfItsSender(t *testing.T) {
 		throughService := onTheWire
 		throughService.Dialed = netip.MustParseAddrPort("10.96.0.7:443")
 		n.table.set(throughService)
-		n.receive(Peer{"n3", kithtest.Prefixes("10.244.3.0/24")}, peermessage.ResetNotice, reset.Client(onTheWire))
+		n.receive(Peer{"n3", kithtest.Prefixes("10.244.3.0/24")}, peermessage.ResetNotice, reset.ClientEnd(onTheWire))
 		n.expectAfter(t, time.Second)
-		n.receive(otherNode, peermessage.ResetNotice, reset.Client(onTheWire))
-		n.expectAfter(t, time.Second, reset.Client(throughService).Socket)
+		n.receive(otherNode, peermessage.ResetNotice, reset.ClientEnd(onTheWire))
+		n.expectAfter(t, time.Second, reset.ClientEnd(throughService).Socket)
 		if got := n.out.Load(); got != 1 {
 			t.Errorf("got %d receipts, want 1", got)
 		}

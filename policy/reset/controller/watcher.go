@@ -62,13 +62,13 @@ type Watcher struct {
 	isIdle  bool      // there are no denials, so only a revocation matters
 
 	// Only the goroutine of Run uses the fields below.
-	denials                 map[conntrack.Name]*denial
+	denials                 map[conntrack.EntryKey]*denial
 	orphans                 map[netip.Addr]time.Time // when to look for the connections of each orphaned IP
 	lost                    lostIPs
 	toScan                  scope // of the revocations since the last scan
 	scanAt, scanPausedUntil time.Time
 	hasScanned              bool // the first scan is done, or was not needed
-	needsReview             bool
+	needsReevaluation       bool
 	confirming              chan confirmation // nil unless CatchUp is running
 	confirmPausedUntil      time.Time
 }
@@ -86,7 +86,7 @@ type events struct {
 // denial is an open connection that this node drops, or whose other end is lost.
 type denial struct {
 	finding
-	name        conntrack.Name
+	name        conntrack.EntryKey
 	flow        policy.Flow
 	sockets     [2]reset.Socket // of both ends
 	ends        []reset.End     // the ends that wait
@@ -107,25 +107,25 @@ type confirmation struct {
 
 // NewWatcher returns a Watcher, which does nothing until Run is called.
 func NewWatcher(o WatcherOptions) *Watcher {
-	return &Watcher{WatcherOptions: o, wakeup: make(chan struct{}, 1), denials: map[conntrack.Name]*denial{}, orphans: map[netip.Addr]time.Time{}}
+	return &Watcher{WatcherOptions: o, wakeup: make(chan struct{}, 1), denials: map[conntrack.EntryKey]*denial{}, orphans: map[netip.Addr]time.Time{}}
 }
 
 // Committed must be called for each write of the rules. It never blocks.
 func (w *Watcher) Committed(r compile.Revocations) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	revokes := r.Rules && (!r.Limited || len(r.Affected) > 0)
-	if w.isIdle && !revokes && len(r.Orphaned)+len(r.Replaced)+len(r.Vacated) == 0 {
+	revokes := r.RulesChanged && (!r.OnlyAffected || len(r.Affected) > 0)
+	if w.isIdle && !revokes && len(r.Orphaned)+len(r.Replaced)+len(r.ReleasedCIDRs) == 0 {
 		return
 	}
 	w.events.written = true
 	if revokes {
-		w.events.revoked.add(scope{isAll: !r.Limited, ips: addAll(nil, r.Affected)})
+		w.events.revoked.add(scope{isAll: !r.OnlyAffected, ips: addAll(nil, r.Affected)})
 		w.revoked = time.Now()
 	}
 	w.events.orphaned = append(w.events.orphaned, r.Orphaned...)
 	w.events.replaced = append(w.events.replaced, r.Replaced...)
-	w.events.vacated = append(w.events.vacated, r.Vacated...)
+	w.events.vacated = append(w.events.vacated, r.ReleasedCIDRs...)
 	task.Wake(w.wakeup)
 }
 
@@ -149,8 +149,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-w.wakeup:
-		case <-alarm(w.nextScan(), time.Time{}):
-		case <-alarm(w.nextConfirmation(), w.confirmPausedUntil):
+		case <-timerAt(w.nextScan(), time.Time{}):
+		case <-timerAt(w.nextConfirmation(), w.confirmPausedUntil):
 		case c := <-w.confirming:
 			confirmed = w.finishConfirmation(c)
 		}
@@ -172,14 +172,14 @@ func (w *Watcher) Run(ctx context.Context) error {
 func (w *Watcher) step(ctx context.Context, confirmed time.Time) error {
 	deleted := w.takeEvents()
 	defer w.updateIdle()
-	err := w.end(reset.PodDeleted, func(d *denial) bool {
+	err := w.terminate(reset.PodDeleted, func(d *denial) bool {
 		return slices.Contains(deleted, d.flow.Source) || slices.Contains(deleted, d.flow.Destination)
 	})
 	if err != nil {
 		return err
 	}
-	if w.needsReview || !confirmed.IsZero() {
-		if err := w.review(ctx, confirmed); err != nil {
+	if w.needsReevaluation || !confirmed.IsZero() {
+		if err := w.reevaluate(ctx, confirmed); err != nil {
 			return err
 		}
 	}
@@ -187,7 +187,7 @@ func (w *Watcher) step(ctx context.Context, confirmed time.Time) error {
 		return err
 	}
 	w.startConfirmation(ctx)
-	return w.end(reset.PodDeleted, func(d *denial) bool { return d.verdict == reset.PeerReleased && !d.mayBeGone })
+	return w.terminate(reset.PodDeleted, func(d *denial) bool { return d.verdict == reset.PeerReleased && !d.mayBeGone })
 }
 
 // takeEvents schedules the work for the recent events, and returns the IPs of the pods that are being deleted.
@@ -196,7 +196,7 @@ func (w *Watcher) takeEvents() []netip.Addr {
 	e := w.events
 	w.events, w.isIdle = events{}, false
 	w.mu.Unlock()
-	w.needsReview = w.needsReview || e.written
+	w.needsReevaluation = w.needsReevaluation || e.written
 	if e.revoked.isAll || len(e.revoked.ips) > 0 {
 		w.toScan.add(e.revoked)
 		w.scanAt = earlier(w.scanAt, time.Now().Add(scanDelay))
@@ -212,19 +212,19 @@ func (w *Watcher) updateIdle() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.isIdle = len(w.denials) == 0; w.isIdle {
-		w.denials = map[conntrack.Name]*denial{} // a map never shrinks
+		w.denials = map[conntrack.EntryKey]*denial{} // a map never shrinks
 	}
 }
 
-// review evaluates the recorded connections again, and ends those that are still due at the time confirmed.
-func (w *Watcher) review(ctx context.Context, confirmed time.Time) error {
+// reevaluate evaluates the recorded connections again, and ends those that are still due at the time confirmed.
+func (w *Watcher) reevaluate(ctx context.Context, confirmed time.Time) error {
 	if len(w.denials) > 0 {
 		e, err := w.Rules.newEvaluation()
 		if err != nil {
 			return err
 		}
 		for batch := range slices.Chunk(slices.Collect(maps.Values(w.denials)), flowsPerQuery) {
-			if err := e.judge(ctx, batch); err != nil {
+			if err := e.evaluate(ctx, batch); err != nil {
 				return err
 			}
 			for _, d := range batch {
@@ -232,10 +232,10 @@ func (w *Watcher) review(ctx context.Context, confirmed time.Time) error {
 			}
 		}
 	}
-	w.needsReview = false
+	w.needsReevaluation = false
 	return errors.Join(
-		w.end(reset.PodDeleted, func(d *denial) bool { return d.isDue(confirmed) && d.lacksPeer() }),
-		w.end(reset.PolicyDenied, func(d *denial) bool { return d.isDue(confirmed) }))
+		w.terminate(reset.PodDeleted, func(d *denial) bool { return d.isDue(confirmed) && d.lacksPeer() }),
+		w.terminate(reset.PolicyDenied, func(d *denial) bool { return d.isDue(confirmed) }))
 }
 
 // schedule starts or stops the delay of a connection, according to the verdict that it has had since a time.
@@ -322,9 +322,9 @@ func (w *Watcher) finishConfirmation(c confirmation) time.Time {
 	return c.asOf
 }
 
-// end deletes the conntrack entries of the matching connections, and queues their resets.
-func (w *Watcher) end(cause reset.Cause, matches func(*denial) bool) error {
-	var names []conntrack.Name
+// terminate deletes the conntrack entries of the matching connections, and queues their resets.
+func (w *Watcher) terminate(cause reset.Cause, matches func(*denial) bool) error {
+	var names []conntrack.EntryKey
 	var ends []reset.End
 	for name, d := range w.denials {
 		if !matches(d) {

@@ -35,15 +35,15 @@ var (
 
 type fakeConntrack struct {
 	mu      sync.Mutex
-	entries map[conntrack.Name]conntrack.Connection
+	entries map[conntrack.EntryKey]conntrack.Connection
 	dumps   atomic.Int32
 }
 
 func established(client, server netip.Addr) conntrack.Connection {
 	from, to := netip.AddrPortFrom(client, 40000), netip.AddrPortFrom(server, 80)
 	return conntrack.Connection{
-		Opener: client, Answerer: server, Client: from, Dialed: to, Server: to, SeenClient: from,
-		Answered: true, Class: conntrack.Class{Protocol: 6, State: 3},
+		ClientIP: client, ServerIP: server, Client: from, Dialed: to, Server: to, TranslatedClient: from,
+		SeenReply: true, Class: conntrack.TimeoutClass{Protocol: 6, State: 3},
 	}
 }
 
@@ -51,36 +51,36 @@ func established(client, server netip.Addr) conntrack.Connection {
 func (f *fakeConntrack) set(all ...conntrack.Connection) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.entries = map[conntrack.Name]conntrack.Connection{}
+	f.entries = map[conntrack.EntryKey]conntrack.Connection{}
 	for _, c := range all {
-		f.entries[conntrack.Name{Attributes: fmt.Sprint(c.Client, c.Server)}] = c
+		f.entries[conntrack.EntryKey{Attributes: fmt.Sprint(c.Client, c.Server)}] = c
 	}
 }
 
-func (f *fakeConntrack) snapshot() map[conntrack.Name]conntrack.Connection {
+func (f *fakeConntrack) snapshot() map[conntrack.EntryKey]conntrack.Connection {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return maps.Clone(f.entries)
 }
 
-func (f *fakeConntrack) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+func (f *fakeConntrack) Each(do func(conntrack.Connection, func() conntrack.EntryKey)) error {
 	f.dumps.Add(1)
 	for name, c := range f.snapshot() {
-		do(c, func() conntrack.Name { return name })
+		do(c, func() conntrack.EntryKey { return name })
 	}
 	return nil
 }
 
-func (f *fakeConntrack) FindTCP(from, to netip.AddrPort) (conntrack.Connection, conntrack.Name, error) {
+func (f *fakeConntrack) FindTCP(from, to netip.AddrPort) (conntrack.Connection, conntrack.EntryKey, error) {
 	for name, c := range f.snapshot() {
-		if s := (reset.Socket{Local: from, Remote: to}); s == reset.Client(c).Socket || s == reset.Server(c).Socket {
+		if s := (reset.Socket{Local: from, Remote: to}); s == reset.ClientEnd(c).Socket || s == reset.ServerEnd(c).Socket {
 			return c, name, nil
 		}
 	}
-	return conntrack.Connection{}, conntrack.Name{}, nil
+	return conntrack.Connection{}, conntrack.EntryKey{}, nil
 }
 
-func (f *fakeConntrack) Delete(names []conntrack.Name) (int, error) {
+func (f *fakeConntrack) Delete(names []conntrack.EntryKey) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, name := range names {
@@ -121,7 +121,7 @@ func admitting(app string) policy.Policy {
 func networkWithPeer(name string) compile.Network {
 	return compile.Network{Node: "n1", Nodes: []policy.Node{
 		{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")},
-		{Name: name, PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Mesh: []netip.Addr{remoteMeshIP}},
+		{Name: name, PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), MeshIPs: []netip.Addr{remoteMeshIP}},
 	}}
 }
 
@@ -137,8 +137,8 @@ func newWatchedNode(t *testing.T) *watchedNode {
 	n.Watcher = NewWatcher(WatcherOptions{
 		Log: slog.New(slog.DiscardHandler), Delay: testDelay, Conntrack: &n.table, CatchUp: n.catchUp,
 		Rules: Rules{
-			Enforcer: n, Look: n.look, Learned: n.readSet,
-			LabelsWait: func(pod identity.PodKey) bool {
+			Enforcer: n, WithTable: n.look, DomainElements: n.readSet,
+			HasPendingLabels: func(pod identity.PodKey) bool {
 				if pod.Name == "db" {
 					n.judged.Add(1)
 				}
@@ -169,15 +169,15 @@ func startWithPeer(t *testing.T, peer identity.Pod) *watchedNode {
 	return n
 }
 
-func (n *watchedNode) Ask(_ context.Context, question func(*compile.Compiler)) error {
+func (n *watchedNode) Query(_ context.Context, query func(*compile.Compiler)) error {
 	n.compilerMu.Lock()
 	defer n.compilerMu.Unlock()
 	n.queries.Add(1)
-	question(n.compiler)
+	query(n.compiler)
 	return nil
 }
 
-func (n *watchedNode) Written() (uint64, bool) { return 0, !n.writeFails.Load() }
+func (n *watchedNode) TransactionCount() (uint64, bool) { return 0, !n.writeFails.Load() }
 
 func (n *watchedNode) look(use func(sim.Table) error) error {
 	n.compilerMu.Lock()
@@ -188,7 +188,7 @@ func (n *watchedNode) look(use func(sim.Table) error) error {
 			set.Elements = map[ruleset.Key]ruleset.Value{e.Key: {}}
 		}
 	}
-	return use(countingTable{sim.Whole(rules), &n.lookups})
+	return use(countingTable{sim.MemoryTable(rules), &n.lookups})
 }
 
 type countingTable struct {
@@ -196,15 +196,15 @@ type countingTable struct {
 	lookups *atomic.Int32
 }
 
-func (t countingTable) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+func (t countingTable) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	t.lookups.Add(1)
-	return t.Table.Find(set, key)
+	return t.Table.Lookup(set, key)
 }
 
 // readSet is called during look.
-func (n *watchedNode) readSet(name string) (learnedSet, error) {
+func (n *watchedNode) readSet(name string) (domainElements, error) {
 	n.setReads.Add(1)
-	elements := learnedSet{}
+	elements := domainElements{}
 	for _, e := range n.learned {
 		if e.Set == name && !n.readsMiss.Load() {
 			elements[e] = time.Hour
@@ -245,13 +245,13 @@ func (n *watchedNode) deleteWeb() {
 
 func (n *watchedNode) releaseWeb() {
 	n.change(func(c *compile.Compiler) {
-		c.Hint(identity.Hint{Node: "n2", Addresses: []netip.Addr{remoteIP}, Sequence: 1, Until: time.Now().Add(time.Minute)})
+		c.PutAnnouncement(identity.Announcement{Node: "n2", Addresses: []netip.Addr{remoteIP}, Sequence: 1, Expires: time.Now().Add(time.Minute)})
 	})
 }
 
 func (n *watchedNode) startTrial() {
 	p := admitting("other")
-	p.OnTrial, p.Term.Until = true, time.Now().Add(time.Hour)
+	p.OnTrial, p.Window.Until = true, time.Now().Add(time.Hour)
 	n.put(p)
 }
 
@@ -260,9 +260,9 @@ func (n *watchedNode) allowDomain(name policy.Domain) {
 	n.table.set(established(localIP, outsideIP))
 	p := admitting("web")
 	p.Egress = &policy.Rules{{Peers: []policy.Peer{{Domains: []policy.Domain{name}}}, AllPorts: true}}
-	client := compile.Listener{Namespace: "shop", Addresses: []netip.Addr{localIP}, NamespaceDomains: []policy.Domain{"*.old.example"}}
+	client := compile.DNSClient{Namespace: "shop", Addresses: []netip.Addr{localIP}, NamespaceDomains: []policy.Domain{"*.old.example"}}
 	n.change(func(c *compile.Compiler) {
-		n.learned = []ruleset.ElementChange{compile.OpenConnectionElement(client.Lessons("www.old.example", outsideIP)[0])}
+		n.learned = []ruleset.ElementChange{compile.OpenConnectionElement(client.AnswerElements("www.old.example", outsideIP)[0])}
 		c.PutPolicy(p)
 	})
 }
@@ -346,7 +346,7 @@ func TestConnectionThatMayBeHealthyIsNotReset(t *testing.T) {
 		"labels that wait from the start": func(n *watchedNode) { n.labelsWait.Store(true); n.deny() },
 		"trial that suspends the admitting policy": func(n *watchedNode) {
 			suspended := admitting("web")
-			suspended.Name, suspended.OnTrial, suspended.Term.From = "suspended", true, time.Now().Add(time.Hour)
+			suspended.Name, suspended.OnTrial, suspended.Window.From = "suspended", true, time.Now().Add(time.Hour)
 			n.put(suspended)
 			n.deny()
 		},
@@ -373,7 +373,7 @@ func TestDeniedConnectionIsResetOnceNothingCanSaveIt(t *testing.T) {
 		"remote DEL":      func(n *watchedNode) { denyAndForget(n); n.releaseWeb() },
 		"pending labels are confirmed after conntrack forgot": func(n *watchedNode) {
 			waiting := webPod("web", remoteIP)
-			waiting.Pending = &identity.Labels{}
+			waiting.PendingLabels = &identity.Labels{}
 			n.labelsWait.Store(true)
 			n.putPod(waiting)
 			time.Sleep(time.Minute)

@@ -64,13 +64,13 @@ func updateFilter(f *tcpprobe.Filter, all map[reset.Socket]bool, added []reset.S
 }
 
 // Read waits for the next answer. It may run concurrently with the other methods, on any thread.
-func (p *Prober) Read() (reset.Answer, error) {
+func (p *Prober) Read() (reset.ProbeResponse, error) {
 	a, err := p.segments.Read()
-	return reset.Answer{Socket: reset.Socket(a.Connection), IsOpen: a.IsOpen, IsNew: a.IsNew, Next: a.Next}, err
+	return reset.ProbeResponse{Socket: reset.Socket(a.Connection), IsOpen: a.IsOpen, IsNew: a.IsNew, NextSeq: a.NextSeq}, err
 }
 
 // Probe asks an end for its sequence number. pod is the local pod that has the end, or nil.
-func (p *Prober) Probe(e reset.End, pod *cni.Attachment) (reset.Outcome, error) {
+func (p *Prober) Probe(e reset.End, pod *cni.Attachment) (reset.ProbeOutcome, error) {
 	path, err := p.pathTo(e.Socket, pod)
 	switch {
 	case errors.Is(err, errOwnSocket):
@@ -81,11 +81,11 @@ func (p *Prober) Probe(e reset.End, pod *cni.Attachment) (reset.Outcome, error) 
 	case errors.Is(err, errNoPath):
 		return reset.Unreachable, nil
 	case err != nil:
-		return reset.Probed, err
+		return reset.ProbeSent, err
 	case e.IsClient:
-		return reset.Probed, ignoreLoss(p.segments.ProbeClient(path, tcpprobe.Connection(e.Socket)))
+		return reset.ProbeSent, ignoreLoss(p.segments.ProbeClient(path, tcpprobe.Connection(e.Socket)))
 	}
-	return reset.Probed, ignoreLoss(p.segments.ProbeServer(path, tcpprobe.Connection(e.Socket)))
+	return reset.ProbeSent, ignoreLoss(p.segments.ProbeServer(path, tcpprobe.Connection(e.Socket)))
 }
 
 // ignoreLoss returns nil for the errors of a packet that a firewall, a full queue or a vanishing interface has dropped.
@@ -97,12 +97,12 @@ func ignoreLoss(err error) error {
 }
 
 // Reset resets the end that has sent an answer. pod is as for Probe.
-func (p *Prober) Reset(a reset.Answer, pod *cni.Attachment) error {
+func (p *Prober) Reset(a reset.ProbeResponse, pod *cni.Attachment) error {
 	path, err := p.pathTo(a.Socket, pod)
 	if err != nil {
 		return err
 	}
-	return p.segments.Reset(path, tcpprobe.Connection(a.Socket), a.Next)
+	return p.segments.Reset(path, tcpprobe.Connection(a.Socket), a.NextSeq)
 }
 
 var (
@@ -121,7 +121,7 @@ func (p *Prober) pathTo(s reset.Socket, pod *cni.Attachment) (tcpprobe.Path, err
 	if isFromPod {
 		mark = overlay.EgressMark
 	}
-	link, err := netwalk.OutgoingMarked(unix.IPPROTO_TCP, s.Remote.Port(), s.Local, mark)
+	link, err := netwalk.OutgoingInterfaceForMark(unix.IPPROTO_TCP, s.Remote.Port(), s.Local, mark)
 	switch {
 	case netwalk.IsUnroutable(err):
 		return tcpprobe.Path{}, errNoPath

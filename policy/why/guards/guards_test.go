@@ -8,8 +8,8 @@ import (
 )
 
 func TestEveryDropCauseHasItsOwnReasonAndARemedy(t *testing.T) {
-	causeOf := map[string]compile.Cause{}
-	for _, cause := range compile.Causes() {
+	causeOf := map[string]compile.DropCause{}
+	for _, cause := range compile.DropCauses() {
 		e := explanations[cause]
 		if e.Reason == "" || e.Remedy == "" {
 			t.Errorf("%s: got the reason %q and the remedy %q, want both", cause, e.Reason, e.Remedy)
@@ -22,7 +22,7 @@ func TestEveryDropCauseHasItsOwnReasonAndARemedy(t *testing.T) {
 			t.Errorf("got the cause %q, want %q", got, cause)
 		}
 	}
-	if got, want := len(explanations), len(compile.Causes()); got != want {
+	if got, want := len(explanations), len(compile.DropCauses()); got != want {
 		t.Errorf("got %d explanations, want %d", got, want)
 	}
 	if got := Explain("future"); got != explanations[compile.OtherCause] {
@@ -31,7 +31,7 @@ func TestEveryDropCauseHasItsOwnReasonAndARemedy(t *testing.T) {
 }
 
 func TestChainDecidesWhetherAPolicyDrops(t *testing.T) {
-	for droppedBy, want := range map[string]compile.Cause{
+	for droppedBy, want := range map[string]compile.DropCause{
 		``: "",
 		`n-1 forward in_ef6c2a8d: counter drop comment "shop/api"`: "",
 		`n-1 forward in_ef6c2a8d: counter drop comment "limited"`:  "",

@@ -13,20 +13,20 @@ import (
 
 // Gateways provides the state of egress gateways that the checks need.
 type Gateways struct {
-	// Use returns how traffic from a pod to a destination leaves, or nil if no EgressGateway applies to it.
-	Use func(ctx context.Context, pod, destination netip.Addr) (*agentapi.GatewayUse, error)
-	// Look calls its argument with the kernel's nftables table.
-	Look func(func(sim.Table) error) error
-	Mark uint32 // selects the routes to gateways
+	// UseOf returns how traffic from a pod to a destination leaves, or nil if no EgressGateway applies to it.
+	UseOf func(ctx context.Context, pod, destination netip.Addr) (*agentapi.EgressPath, error)
+	// WithTable calls its argument with the kernel's nftables table.
+	WithTable func(func(sim.Table) error) error
+	Mark      uint32 // selects the routes to gateways
 }
 
 // inspectGateway adds the checks for a flow that an EgressGateway selects, on the pod's node or on the gateway. It
 // reports whether it has done so.
-func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint, p *agentapi.Passage) bool {
-	if n.Gateways.Use == nil || from.location != localPod && from.location != remotePodCIDR {
+func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint, p *agentapi.NodeTrace) bool {
+	if n.Gateways.UseOf == nil || from.location != localPod && from.location != remotePodCIDR {
 		return false
 	}
-	use, err := n.Gateways.Use(ctx, f.Source, f.Destination)
+	use, err := n.Gateways.UseOf(ctx, f.Source, f.Destination)
 	if err != nil {
 		p.Checks = append(p.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "egress gateways were not checked: %v", err))
 	}
@@ -56,7 +56,7 @@ func (n Node) checkGatewayRules(c netwalk.Connection, from endpoint) agentapi.Ch
 	const syn = 2
 	packet := sim.Packet{
 		In: c.Client.Interfaces[0], Out: compile.Devices[0], Source: c.Source, Destination: c.Target.Addr(), Protocol: c.Protocol, TCPFlags: syn,
-		Conn: sim.Conn{State: ruleset.StateNew, Original: c.Source, Reply: c.Target.Addr()}, Address: c.Source,
+		Conn: sim.Conn{State: ruleset.StateNew, ClientIP: c.Source, ServerIP: c.Target.Addr()}, MasqueradeIP: c.Source,
 	}
 	if c.Target.Port() != 0 {
 		packet.Ports = &sim.Ports{Source: nonExemptPort, Destination: c.Target.Port()}
@@ -65,10 +65,10 @@ func (n Node) checkGatewayRules(c netwalk.Connection, from endpoint) agentapi.Ch
 		packet.EtherSource = new(ruleset.MAC(from.pod.PodMAC))
 	}
 	if c.Mark == 0 {
-		packet.Out, _ = netwalk.Outgoing(c.Protocol, nonExemptPort, c.Target) // netwalk.Walk reports a missing route
+		packet.Out, _ = netwalk.OutgoingInterface(c.Protocol, nonExemptPort, c.Target) // netwalk.Walk reports a missing route
 	}
-	var got sim.Forwarded
-	switch err := n.Gateways.Look(func(t sim.Table) (err error) { got, err = sim.Forward(t, packet); return err }); {
+	var got sim.ForwardResult
+	switch err := n.Gateways.WithTable(func(t sim.Table) (err error) { got, err = sim.Forward(t, packet); return err }); {
 	case err != nil:
 		return newCheck(agentapi.CheckGateway, agentapi.CheckUnknown, "cannot read Kith's nftables table: %v", err)
 	case got.DroppedBy != "":

@@ -1,7 +1,7 @@
 // Package hosttrace verifies a flow's path on this node for `kith why`.
 //
 // Input: a flow, the cluster's nodes, and the local pods' attachments. Output: the results of checks in the node's and
-// the pods' network namespaces, added to the flow's trace (agentapi.Passage); and on request an agentapi.Probe, the
+// the pods' network namespaces, added to the flow's trace (agentapi.NodeTrace); and on request an agentapi.Probe, the
 // result of a real connection attempt, or an agentapi.LookupResult, the result of a real DNS lookup.
 //
 // Invariants:
@@ -77,7 +77,7 @@ func (n Node) classifyAddr(network compile.Network, a netip.Addr) endpoint {
 	}
 	for _, node := range network.Nodes {
 		e := endpoint{address: a, node: node}
-		switch isNodeAddr, inCIDR := slices.Contains(append(node.All(), node.Secondary...), a), anyPrefixContains(node.PodCIDRs, a); {
+		switch isNodeAddr, inCIDR := slices.Contains(append(node.AllIPs(), node.SecondaryIPs...), a), anyPrefixContains(node.PodCIDRs, a); {
 		case isNodeAddr && node.Name == network.Node:
 			e.location = localNode
 		case inCIDR && node.Name == network.Node:
@@ -114,7 +114,7 @@ func (e endpoint) podName() string {
 }
 
 // Inspect adds this node's checks of flow f to the trace p.
-func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
+func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	if to.location == externalHost && p.HasDialedIP && !f.Via.IsValid() {

@@ -41,14 +41,14 @@ func runInTestNode(t *testing.T, script string, test func(Node)) {
 		return nil
 	}
 	const configureLinkFormat = "ip link set lo up; ip link set %[1]s up; ip address add 10.1.0.%[2]d/24 dev %[1]s; ip address add fd00::%[2]d/64 dev %[1]s nodad\n"
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		if err := shell("ip link add kith-a type veth peer name eth0 netns " + pod.Netns + "\n" + fmt.Sprintf(configureLinkFormat, "kith-a", 1)); err != nil {
 			t.Fatal(err)
 		}
 		if err := ns.WithNetNSPath(pod.Netns, func(ns.NetNS) error { return shell(fmt.Sprintf(configureLinkFormat, "eth0", 2) + script) }); err != nil {
 			t.Fatal(err)
 		}
-		nodes := []policy.Node{{Name: "n1", PodCIDRs: kithtest.Prefixes("10.1.0.0/24", "fd00::/64"), Mesh: kithtest.Addrs("10.1.0.1", "fd00::1")}}
+		nodes := []policy.Node{{Name: "n1", PodCIDRs: kithtest.Prefixes("10.1.0.0/24", "fd00::/64"), MeshIPs: kithtest.Addrs("10.1.0.1", "fd00::1")}}
 		test(Node{
 			Sockets:       new(ProbeSockets),
 			Network:       func() compile.Network { return compile.Network{Node: "n1", Nodes: nodes} },
@@ -73,7 +73,7 @@ func TestInspectReportsFaultsInDestinationPod(t *testing.T) {
 		{"ip link add br0 type bridge; ip link set eth0 master br0", "10.1.0.2", "virtual machine"},
 	} {
 		runInTestNode(t, tt.script, func(n Node) {
-			p := agentapi.Passage{Listening: new(false)}
+			p := agentapi.NodeTrace{Listening: new(false)}
 			n.Inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
 			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (p.Listening == nil) {
 				t.Errorf("%q: got %s, listening %v; want %q", tt.script, got, p.Listening, tt.want)
@@ -99,7 +99,7 @@ func TestInspectReportsNodeWithoutSourceAddress(t *testing.T) {
 				if out, err := exec.Command("sh", "-ec", step.script).CombinedOutput(); err != nil {
 					t.Fatalf("%s: %v: %s", step.script, err, out)
 				}
-				var p agentapi.Passage
+				var p agentapi.NodeTrace
 				n.Inspect(t.Context(), newFlow(tt.pod, tt.host, unix.IPPROTO_TCP, 443), &p)
 				if got := describeChecks(p.Checks); strings.Contains(got, "route failed n1 has no address") != step.wantReported {
 					t.Errorf("after %q: got %s; want a missing address to be reported: %v", step.script, got, step.wantReported)

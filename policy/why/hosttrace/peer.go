@@ -18,7 +18,7 @@ const peerPingTimeout = 1500 * time.Millisecond
 // if its agent is down. If a node's own routes or firewalls would block the ping, the result is unknown, because a
 // missing reply then says nothing about the tunnel.
 func checkPeers(ctx context.Context, network compile.Network, from, to endpoint) []agentapi.Check {
-	local, peer := addrOfSameFamily(network.LocalNode().Mesh, to.address), addrOfSameFamily(to.node.Mesh, to.address)
+	local, peer := addrOfSameFamily(network.LocalNode().MeshIPs, to.address), addrOfSameFamily(to.node.MeshIPs, to.address)
 	switch {
 	case to.tunnelled() && respondsToPing(ctx, peer):
 		return []agentapi.Check{newCheck(agentapi.CheckTunnel, agentapi.CheckPassed, "%s responds to a ping through the tunnel", to.node.Name)}
@@ -33,7 +33,7 @@ func checkPeers(ctx context.Context, network compile.Network, from, to endpoint)
 	case to.location == remoteNode && !respondsToPing(ctx, to.address) && !respondsToPing(ctx, peer):
 		return []agentapi.Check{newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "%s does not respond to a ping at %s or through the tunnel", to.node.Name, to.address)}
 	case from.tunnelled():
-		sender := addrOfSameFamily(from.node.Mesh, from.address)
+		sender := addrOfSameFamily(from.node.MeshIPs, from.address)
 		if blocked := checkWireGuardBlocked(network, from.node); blocked != nil && !respondsToPing(ctx, sender) {
 			return blocked
 		}

@@ -17,14 +17,14 @@ import (
 func TestEitherEndOfTunnelNamesItsRuleThatDropsWireGuard(t *testing.T) {
 	const script = `ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0
 		nft 'table inet mine { chain c { type filter hook input priority 0; udp dport 51820-51821 drop; }; }'`
-	self := policy.Node{Name: "a", Addresses: kithtest.Addrs("192.0.2.1"), Mesh: kithtest.Addrs("10.244.1.1")}
-	peer := policy.Node{Name: "b", Addresses: kithtest.Addrs("192.0.2.2"), Mesh: kithtest.Addrs("10.244.2.1")}
+	self := policy.Node{Name: "a", Addresses: kithtest.Addrs("192.0.2.1"), MeshIPs: kithtest.Addrs("10.244.1.1")}
+	peer := policy.Node{Name: "b", Addresses: kithtest.Addrs("192.0.2.2"), MeshIPs: kithtest.Addrs("10.244.2.1")}
 	network := compile.Network{Node: "a", Nodes: []policy.Node{self, peer}, Ports: compile.Ports{WireGuard: 51820}}
-	local := endpoint{location: localPod, address: self.Mesh[0].Next()}
-	remote := endpoint{location: remotePodCIDR, address: peer.Mesh[0].Next(), node: peer}
+	local := endpoint{location: localPod, address: self.MeshIPs[0].Next()}
+	remote := endpoint{location: remotePodCIDR, address: peer.MeshIPs[0].Next(), node: peer}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // no ping is answered, so there is no need to wait
-	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -26,8 +26,8 @@ const (
 	// conntrackLifetime is how long the conntrack entry of a query can exist. An entry in TIME_WAIT lasts two minutes,
 	// and the kernel may take another minute to report its end.
 	conntrackLifetime = agentapi.LookupTimeout + 3*time.Minute
-	// noticeLead is how long a socket's notice precedes its first packet, which may take the other lane.
-	noticeLead = 20 * time.Millisecond
+	// noticeLeadTime is how long a socket's notice precedes its first packet, which may take the other lane.
+	noticeLeadTime = 20 * time.Millisecond
 	// maxSockets is the number of remembered sockets from which the notices of other nodes are ignored.
 	maxSockets = 4096
 )
@@ -86,7 +86,7 @@ func (s *ProbeSockets) Receive(sender string, notice []byte) {
 		return
 	}
 	n.IPs = slices.DeleteFunc(n.IPs, func(ip netip.Addr) bool {
-		return !anyPrefixContains(s.nodes[i].PodCIDRs, ip) && !slices.Contains(s.nodes[i].All(), ip)
+		return !anyPrefixContains(s.nodes[i].PodCIDRs, ip) && !slices.Contains(s.nodes[i].AllIPs(), ip)
 	})
 	s.addLocked(n)
 }
@@ -99,7 +99,7 @@ func (s *ProbeSockets) register(n socketNotice) {
 	s.mu.Unlock()
 	if notice, err := json.Marshal(n); err == nil && s.Announce != nil {
 		s.Announce(notice)
-		time.Sleep(noticeLead)
+		time.Sleep(noticeLeadTime)
 	}
 }
 
@@ -153,7 +153,7 @@ type probeDialer struct {
 // dial registers a socket after binding it, so that a port which the pod is using is never registered.
 func (d *probeDialer) dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
 	dialer := net.Dialer{Control: func(network, _ string, raw syscall.RawConn) (err error) {
-		n := socketNotice{Purpose: d.purpose, IPs: slices.Concat(d.from.pod.Addresses, d.from.node.All())}
+		n := socketNotice{Purpose: d.purpose, IPs: slices.Concat(d.from.pod.Addresses, d.from.node.AllIPs())}
 		controlErr := raw.Control(func(fd uintptr) { n.Port, err = bindProbePort(int(fd), network) })
 		if err := errors.Join(controlErr, err); err != nil {
 			return err

@@ -38,9 +38,9 @@ type stubResolver struct {
 	sources []netip.Addr
 	dial    func(ctx context.Context, network string, server netip.Addr) (net.Conn, error)
 
-	responsive []netip.Addr // the servers that have responded
-	silent     []netip.Addr // the servers that did not respond to their first query, and get no further one
-	nameExists bool         // a queried name exists, although it may have no address
+	responsive   []netip.Addr // the servers that have responded
+	unresponsive []netip.Addr // the servers that did not respond to their first query, and get no further one
+	nameExists   bool         // a queried name exists, although it may have no address
 }
 
 // resolve tries each name of the search path until one has addresses.
@@ -49,13 +49,13 @@ func (s *stubResolver) resolve(ctx context.Context, name string) agentapi.Lookup
 	var tried []string
 	for _, candidate := range s.conf.candidates(name) {
 		tried = append(tried, candidate)
-		r := s.askServers(ctx, candidate)
+		r := s.queryServers(ctx, candidate)
 		final := r.Outcome == agentapi.LookupResolved || r.Outcome == agentapi.LookupInconclusive
 		// A failure takes precedence over "not found", because the name that failed may exist.
 		if final || result.Outcome == "" || r.Outcome != agentapi.LookupNotFound && result.Outcome != agentapi.LookupUnanswered {
 			result = r
 		}
-		if final || len(s.silent) == len(s.conf.Servers) {
+		if final || len(s.unresponsive) == len(s.conf.Servers) {
 			break
 		}
 	}
@@ -88,18 +88,18 @@ func (s *stubResolver) recordTypes() (all []dnsmessage.Type) {
 	return all
 }
 
-// askServers returns the result of the first server that does not fail. If all fail, it returns the first failure.
-func (s *stubResolver) askServers(ctx context.Context, name string) (failure agentapi.LookupResult) {
+// queryServers returns the result of the first server that does not fail. If all fail, it returns the first failure.
+func (s *stubResolver) queryServers(ctx context.Context, name string) (failure agentapi.LookupResult) {
 	for _, server := range s.conf.Servers {
-		if slices.Contains(s.silent, server) {
+		if slices.Contains(s.unresponsive, server) {
 			continue
 		}
-		r := s.askServer(ctx, server, name)
+		r := s.queryServer(ctx, server, name)
 		if r.Outcome != agentapi.LookupUnanswered && r.Outcome != agentapi.LookupServerError {
 			return r
 		}
 		if !slices.Contains(s.responsive, server) {
-			s.silent = append(s.silent, server)
+			s.unresponsive = append(s.unresponsive, server)
 		}
 		if failure.Outcome == "" {
 			failure = r
@@ -110,8 +110,8 @@ func (s *stubResolver) askServers(ctx context.Context, name string) (failure age
 	return failure
 }
 
-// askServer queries one server for the addresses of name. Addresses in one IP family are a success.
-func (s *stubResolver) askServer(ctx context.Context, server netip.Addr, name string) agentapi.LookupResult {
+// queryServer queries one server for the addresses of name. Addresses in one IP family are a success.
+func (s *stubResolver) queryServer(ctx context.Context, server netip.Addr, name string) agentapi.LookupResult {
 	r := agentapi.LookupResult{Outcome: agentapi.LookupNotFound, Server: server}
 	for _, recordType := range s.recordTypes() {
 		m, usedTCP, err := s.query(ctx, server, name, recordType)

@@ -14,13 +14,13 @@ import (
 // nonExemptPort is an arbitrary port that is not exempt from node-to-node encryption.
 const nonExemptPort = 50123
 
-// Tunnels reports whether the kernel routes TCP connections to a node's address through the mesh.
-func Tunnels(node netip.Addr) bool {
+// RoutesThroughTunnel reports whether the kernel routes TCP connections to a node's address through the mesh.
+func RoutesThroughTunnel(node netip.Addr) bool {
 	return routesThroughMesh(unix.IPPROTO_TCP, nonExemptPort, netip.AddrPortFrom(node, nonExemptPort))
 }
 
 func routesThroughMesh(protocol uint8, sourcePort uint16, to netip.AddrPort) bool {
-	name, err := netwalk.Outgoing(protocol, sourcePort, to)
+	name, err := netwalk.OutgoingInterface(protocol, sourcePort, to)
 	return err == nil && slices.Contains(compile.Devices[:], name)
 }
 
@@ -30,7 +30,7 @@ func sourceAfterSNAT(guard compile.NodeGuard, f agentapi.Flow, from, dialed endp
 	toPodCIDR := dialed.location == localPod || anyPrefixContains(dialed.node.PodCIDRs, dialed.address)
 	switch {
 	case from.location == remoteNode && toPodCIDR:
-		from.location, from.address = remotePodCIDR, addrOfSameFamily(from.node.Mesh, from.address)
+		from.location, from.address = remotePodCIDR, addrOfSameFamily(from.node.MeshIPs, from.address)
 	case from.location == remotePodCIDR && !toPodCIDR:
 		from.location, from.address = remoteNode, addrOfSameFamily(from.node.Addresses, from.address)
 		// Both nodes exempt the same ports, so the opposite direction tells how the connection arrives.
@@ -55,7 +55,7 @@ func keepsNodeIP(guard compile.NodeGuard, f agentapi.Flow, from endpoint) bool {
 // returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
 // (guard.Covers and guard.CoversPod), only the WireGuard devices are expected, so that netwalk reports any other route as
 // a failure.
-func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to endpoint, p *agentapi.Passage) endpoint {
+func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to endpoint, p *agentapi.NodeTrace) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to
 	}
@@ -64,7 +64,7 @@ func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to 
 	if isFromPod && to.location == remoteNode && guard.CoversPod(f.Protocol, destination) {
 		to.interfaces, to.mark = compile.Devices[:], guard.PodsMark
 	}
-	name, err := netwalk.OutgoingMarked(f.Protocol, nonExemptPort, destination, to.mark)
+	name, err := netwalk.OutgoingInterfaceForMark(f.Protocol, nonExemptPort, destination, to.mark)
 	if err != nil {
 		return to // netwalk.Walk reports the routing error
 	}

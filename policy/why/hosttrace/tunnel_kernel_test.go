@@ -49,13 +49,13 @@ func TestInspectFollowsTheMarkOfPodsConnectionsToNodes(t *testing.T) {
 			network := n.Network()
 			network.Nodes[0].Addresses = kithtest.Addrs(localNode)
 			network.Nodes = append(network.Nodes, policy.Node{
-				Name: "n2", Addresses: kithtest.Addrs(remoteNode), PodCIDRs: kithtest.Prefixes("10.2.0.0/24"), Mesh: kithtest.Addrs("10.2.0.1"),
+				Name: "n2", Addresses: kithtest.Addrs(remoteNode), PodCIDRs: kithtest.Prefixes("10.2.0.0/24"), MeshIPs: kithtest.Addrs("10.2.0.1"),
 			})
 			network.Exceptions.NodeGuard = compile.NodeGuard{
 				PodTargets: kithtest.Addrs(remoteNode), PodsMark: 0x47000000, ExemptPorts: []compile.ProtocolPort{{Protocol: unix.IPPROTO_TCP, Port: 22}},
 			}
 			n.Network = func() compile.Network { return network }
-			var p agentapi.Passage
+			var p agentapi.NodeTrace
 			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_TCP, tt.port), &p)
 			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) {
 				t.Errorf("%s: got %s, want %q", tt.name, got, tt.want)

@@ -12,7 +12,7 @@ import (
 
 // inspectUnderlayHop adds to p what this node knows about a flow that it sends to another node outside the tunnel: its
 // source IP, and whether a secondary address responds.
-func (n Node) inspectUnderlayHop(ctx context.Context, c netwalk.Connection, from, to endpoint, p *agentapi.Passage) {
+func (n Node) inspectUnderlayHop(ctx context.Context, c netwalk.Connection, from, to endpoint, p *agentapi.NodeTrace) {
 	if from.location != localNode && from.location != localPod {
 		return
 	}
@@ -45,7 +45,7 @@ func checkSourceAddress(network compile.Network, c netwalk.Connection, from, to 
 	if to.location != externalHost || !to.address.IsGlobalUnicast() || !c.Masquerade && from.location != localNode {
 		return nil
 	}
-	if out, err := netwalk.Outgoing(c.Protocol, nonExemptPort, c.Target); err != nil || slices.Contains(compile.Devices[:], out) {
+	if out, err := netwalk.OutgoingInterface(c.Protocol, nonExemptPort, c.Target); err != nil || slices.Contains(compile.Devices[:], out) {
 		return nil // checkNode reports a missing route, and replies to the pod CIDR can return through a tunnel
 	}
 	source := netwalk.MasqueradedSourceOf(c.Protocol, nonExemptPort, c.Target)

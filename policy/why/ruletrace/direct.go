@@ -14,20 +14,20 @@ import (
 // isExternal reports whether a belongs to no node, pod CIDR or local pod.
 func (n Node) isExternal(a netip.Addr) bool {
 	return podAt(n.Pods(), a) == nil && !slices.ContainsFunc(n.Network().Nodes, func(node policy.Node) bool {
-		return slices.Contains(append(node.All(), node.Secondary...), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
+		return slices.Contains(append(node.AllIPs(), node.SecondaryIPs...), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
 }
 
-// checkDirectToPod simulates a packet that an external host sends straight to a pod IP. [Node.Pass] does not cover this
+// checkDirectToPod simulates a packet that an external host sends straight to a pod IP. [Node.Simulate] does not cover this
 // case, because it assumes that external traffic arrives through a NodePort or hostPort.
 func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 	packet := sim.Packet{
 		In: "underlay", Source: f.Source, Destination: f.Destination, Protocol: f.Protocol,
-		Conn: sim.Conn{State: ruleset.StateNew, Direction: ruleset.Original, Original: f.Source, Reply: f.Destination},
+		Conn: sim.Conn{State: ruleset.StateNew, Direction: ruleset.Original, ClientIP: f.Source, ServerIP: f.Destination},
 	}
 	var result sim.Result
-	err := n.Look(func(t sim.Table) (err error) {
-		result, err = sim.HookIn(t, "prerouting", packet)
+	err := n.WithTable(func(t sim.Table) (err error) {
+		result, err = sim.EvaluateHook(t, "prerouting", packet)
 		return err
 	})
 	switch {

@@ -10,14 +10,14 @@ import (
 func topInvocations() []invocation {
 	const top = "flows top -n shop --verdict allowed -o json "
 	return []invocation{
-		{args: top + "--port 53", asTeam: true},
-		{args: top + "--port 9999", asTeam: true},
+		{args: top + "--port 53", asNamespaceUser: true},
+		{args: top + "--port 9999", asNamespaceUser: true},
 	}
 }
 
-// serveTeamAPI starts an API server whose user may read only the traffic history of the namespace shop, and writes that
+// serveNamespaceAPI starts an API server whose user may read only the traffic history of the namespace shop, and writes that
 // user's kubeconfig.
-func serveTeamAPI(inputs, kubeconfig string) (stop func(), err error) {
+func serveNamespaceAPI(inputs, kubeconfig string) (stop func(), err error) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/apis/kith.network/v1alpha1/namespaces/shop/traffichistories/kith" {
 			http.Error(w, "forbidden", http.StatusForbidden)

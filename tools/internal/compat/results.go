@@ -13,8 +13,8 @@ import (
 // invocation is a command line that a script may contain. It runs in testdata, without a cluster.
 type invocation struct {
 	args string
-	// asTeam gives the command the API server of serveTeamAPI.
-	asTeam bool
+	// asNamespaceUser gives the command the API server of serveNamespaceAPI.
+	asNamespaceUser bool
 	// isRefused is true if the release exits with exitUsage. Without it, a typing error would fail alike in both
 	// versions and pass.
 	isRefused bool
@@ -33,13 +33,13 @@ type result struct {
 	stdout, stderr string
 }
 
-func (in invocation) run(cli, inputs, teamKubeconfig string) (result, error) {
+func (in invocation) run(cli, inputs, namespaceKubeconfig string) (result, error) {
 	var stdout, stderr strings.Builder
 	cmd := exec.Command(cli, strings.Fields(in.args)...)
 	cmd.Dir = inputs
 	cmd.Env = []string{"HOME=" + inputs, "TZ=UTC"} // hides the user's kubeconfig
-	if in.asTeam {
-		cmd.Args = append(cmd.Args, "--kubeconfig", teamKubeconfig)
+	if in.asNamespaceUser {
+		cmd.Args = append(cmd.Args, "--kubeconfig", namespaceKubeconfig)
 	}
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
@@ -61,7 +61,7 @@ func changedResults(released, checkout string) (map[string][]difference, error) 
 		return nil, err
 	}
 	inputs, kubeconfig := filepath.Join(checkout, "tools/internal/compat/testdata"), filepath.Join(bin, "kubeconfig")
-	stop, err := serveTeamAPI(inputs, kubeconfig)
+	stop, err := serveNamespaceAPI(inputs, kubeconfig)
 	if err != nil {
 		return nil, err
 	}

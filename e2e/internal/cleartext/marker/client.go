@@ -10,8 +10,8 @@ import (
 // Progress is the line that Repeat prints every second.
 type Progress struct {
 	Started time.Time
-	// Sent and Answered count requests by the name of their path. A request counts as sent even if the node refuses it.
-	Sent, Answered map[string]int
+	// Sent and Replies count requests by the name of their path. A request counts as sent even if the node refuses it.
+	Sent, Replies map[string]int
 }
 
 // Exchange sends one request on each path, and prints the Results as JSON in the same order.
@@ -40,7 +40,7 @@ func Exchange(out io.Writer, paths []Path) error {
 // its Progress as JSON, and returns only if that fails.
 func Repeat(out io.Writer, paths []Path) error {
 	const timeout, roundsPerSecond = 3 * time.Second, 5
-	progress := Progress{Started: time.Now(), Sent: map[string]int{}, Answered: map[string]int{}}
+	progress := Progress{Started: time.Now(), Sent: map[string]int{}, Replies: map[string]int{}}
 	var mu sync.Mutex
 	send := func(p Path) {
 		_, err := p.exchange(timeout)
@@ -48,7 +48,7 @@ func Repeat(out io.Writer, paths []Path) error {
 		defer mu.Unlock()
 		progress.Sent[p.Name]++
 		if err == nil {
-			progress.Answered[p.Name]++
+			progress.Replies[p.Name]++
 		}
 	}
 	for {

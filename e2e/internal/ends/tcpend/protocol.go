@@ -10,7 +10,7 @@ import "time"
 // Port is the port on which every end listens.
 const Port = 9300
 
-// BacklogSize is the number of bytes that Ship sends.
+// BacklogSize is the number of bytes that SendBacklog sends.
 const BacklogSize = 100_000
 
 // Pong is the reply to a ping.
@@ -31,14 +31,14 @@ const (
 type Verb string
 
 const (
-	Greet      Verb = "greet"       // reports Ready, with the index of the other end of eth0's veth pair
-	Open       Verb = "open"        // retries until it has a connection; both ends report Opened
-	Try        Verb = "try"         // reports Connects or Blocked after one attempt
-	Ping       Verb = "ping"        // reports Answered once the other end of the connection has replied
-	Ship       Verb = "ship"        // sends BacklogSize bytes, and reports Acknowledged once TCP has acknowledged them all
-	Drain      Verb = "drain"       // reads 50 KB per second to the end, and reports Received and Ended
-	Subscribe  Verb = "subscribe"   // like Open, but subscribes to the Redis channel Name; the message Pong reports Answered
-	WatchLinks Verb = "watch links" // reports LinkRemoved for each removed interface, with its index as the name
+	ReportReady Verb = "greet"       // reports Ready, with the index of the other end of eth0's veth pair
+	Open        Verb = "open"        // retries until it has a connection; both ends report Opened
+	Try         Verb = "try"         // reports Connects or Blocked after one attempt
+	Ping        Verb = "ping"        // reports Replied once the other end of the connection has replied
+	SendBacklog Verb = "ship"        // sends BacklogSize bytes, and reports Acknowledged once TCP has acknowledged them all
+	Drain       Verb = "drain"       // reads 50 KB per second to the end, and reports Received and Ended
+	Subscribe   Verb = "subscribe"   // like Open, but subscribes to the Redis channel Name; the message Pong reports Replied
+	WatchLinks  Verb = "watch links" // reports LinkRemoved for each removed interface, with its index as the name
 )
 
 // Command is an instruction for one end.
@@ -58,7 +58,7 @@ const (
 	Ended        Observation = "ended"  // the detail is Closed, Reset, Aborted, or the text of another error
 	Connects     Observation = "connects"
 	Blocked      Observation = "blocked"
-	Answered     Observation = "answered"
+	Replied      Observation = "answered"
 	Acknowledged Observation = "acknowledged"
 	Received     Observation = "received" // the detail is the number of bytes
 	LinkRemoved  Observation = "link removed"

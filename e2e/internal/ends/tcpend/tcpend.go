@@ -59,7 +59,7 @@ func Run(commands io.Reader, reports io.Writer) error {
 
 func (a *application) execute(c Command) error {
 	switch c.Verb {
-	case Greet:
+	case ReportReady:
 		index, _ := os.ReadFile("/sys/class/net/eth0/iflink") // only a pod needs to have the file
 		a.report(Ready, c.Name, strings.TrimSpace(string(index)))
 	case Open:
@@ -70,8 +70,8 @@ func (a *application) execute(c Command) error {
 		go a.open(c, string(line))
 	case Subscribe:
 		go a.open(c, fmt.Sprintf("SUBSCRIBE %q", c.Name))
-	case Ship:
-		return a.start(c.Name, a.ship)
+	case SendBacklog:
+		return a.start(c.Name, a.sendBacklog)
 	case Drain:
 		return a.start(c.Name, a.drain)
 	case Try:
@@ -155,11 +155,11 @@ func (a *application) hold(name string, conn net.Conn, b Behavior) {
 			err = readSlowly(conn.(*net.TCPConn))
 		case Writes:
 			_ = conn.SetReadDeadline(time.Now().Truncate(writeInterval).Add(writeInterval))
-			if err = a.answerPings(name, conn); errors.Is(err, os.ErrDeadlineExceeded) {
+			if err = a.replyToPings(name, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 				_, err = conn.Write([]byte{filler})
 			}
 		default:
-			err = a.answerPings(name, conn)
+			err = a.replyToPings(name, conn)
 		}
 	}
 	a.reportEnd(name, err)
@@ -188,7 +188,7 @@ func (a *application) start(name string, task func(string, *net.TCPConn)) error 
 	return nil
 }
 
-func (a *application) ship(name string, conn *net.TCPConn) {
+func (a *application) sendBacklog(name string, conn *net.TCPConn) {
 	if _, err := conn.Write(make([]byte, BacklogSize)); err != nil {
 		a.reportEnd(name, err)
 		return
@@ -223,15 +223,15 @@ func (a *application) drain(name string, conn *net.TCPConn) {
 	a.reportEnd(name, err)
 }
 
-// answerPings reads until an error occurs.
-func (a *application) answerPings(name string, conn net.Conn) error {
+// replyToPings reads until an error occurs.
+func (a *application) replyToPings(name string, conn net.Conn) error {
 	for received := make([]byte, 1); ; {
 		if _, err := conn.Read(received); err != nil {
 			return err
 		}
 		switch received[0] {
 		case Pong:
-			a.report(Answered, name, "")
+			a.report(Replied, name, "")
 		case ping:
 			if _, err := conn.Write([]byte{Pong}); err != nil {
 				return err

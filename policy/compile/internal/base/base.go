@@ -11,16 +11,16 @@ import (
 )
 
 // VethPrefix is the name prefix of the host end of every pod's veth pair.
-const VethPrefix = cni.HostPrefix
+const VethPrefix = cni.HostVethPrefix
 
 // Devices are the names of the two WireGuard devices.
 var Devices = [...]string{"kith0", "kith1"}
 
 // Names of fixed chains.
 const (
-	ChainAllowed            = "allowed"      // final accept for packets that the egress policies allow
-	ChainAdmitted           = "admitted"     // final accept for packets that the ingress policies allow
-	ChainNewestAllow        = "newest_allow" // flags a packet that pending labels allow, and returns
+	ChainEgressAccept       = "allowed"      // final accept for packets that the egress policies allow
+	ChainIngressAccept      = "admitted"     // final accept for packets that the ingress policies allow
+	ChainFirstPassAccept    = "newest_allow" // flags a packet that pending labels allow, and returns
 	chainEgressDispatch     = "senders"      // dispatches forwarded packets to the client's egress policies
 	chainIngressDispatch    = "receivers"    // dispatches forwarded packets to the server's ingress policies
 	chainPodHostTraffic     = "own_node"     // traffic between this node and its pods
@@ -65,11 +65,11 @@ const (
 // known. The fast path starts suspended, so policies evaluate every packet until the enforcer enables it.
 func Chains() []ruleset.Chain {
 	return slices.Concat(
-		GuardAndNATChains(nil, nil), PolicyPathChains(), IngressHookChains(nil), NoConnectionChains(KernelFeatures{}),
+		GuardAndNATChains(nil, nil), PolicyPathChains(), IngressHookChains(nil), NoConntrackChains(KernelFeatures{}),
 		dispatchChains(), fastpath.Mask(0).Chains(fastpath.Suspended),
 		[]ruleset.Chain{
 			untrackedChain(), fragmentedProbeChain(), masqueradeChain(), rule.RegularChain(ChainRateLimits, nil),
-			rule.RegularChain(ruleset.MapProved4, nil), rule.RegularChain(ruleset.MapProved6, nil),
+			rule.RegularChain(ruleset.ChainConfirmedMTU4, nil), rule.RegularChain(ruleset.ChainConfirmedMTU6, nil),
 		},
 	)
 }

@@ -7,33 +7,33 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The causes for which fixed chains drop packets. Each is a rule comment and a metric label; see compile.Cause.
+// The causes for which fixed chains drop packets. Each is a rule comment and a metric label; see compile.DropCause.
 const (
-	LeavesInClear = "leaves-in-clear"
-	ComesInClear  = "comes-in-clear"
-	Untranslated  = "untranslated"
-	NodeDeleted   = "node-deleted"
-	NodeUnknown   = "node-unknown"
-	Unassigned    = "unassigned"
-	Spoofed       = "spoofed"
-	LinkLocal     = "link-local"
-	NotOpen       = "not-open"
-	NotHere       = "not-here"
-	MeshPort      = "mesh-port"
-	ICMPError     = "icmp-error"
-	CutProbe      = "cut-probe"
-	NoConnection  = "no-connection"
+	CleartextOut     = "leaves-in-clear"
+	CleartextIn      = "comes-in-clear"
+	Untranslated     = "untranslated"
+	NodeDeleted      = "node-deleted"
+	NodeUnknown      = "node-unknown"
+	Unassigned       = "unassigned"
+	Spoofed          = "spoofed"
+	LinkLocal        = "link-local"
+	InterfaceBlocked = "not-open"
+	NotLocal         = "not-here"
+	MeshPort         = "mesh-port"
+	ICMPError        = "icmp-error"
+	FragmentedProbe  = "cut-probe"
+	NoConntrackEntry = "no-connection"
 )
 
 // causeOfChain maps the name of a fixed chain to the usual cause of its drops. CauseOf handles the chains that drop for
 // more than one cause.
 var causeOfChain = map[string]string{
-	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, ChainToPod: NotOpen,
-	"forward_egress": LinkLocal, "forward_ingress": NotOpen, chainIPVSIngress: NotOpen,
-	chainIngressDispatch: NotOpen, ChainAdmitted: NotOpen, chainPodHostTraffic: NotOpen, chainUntracked: NotOpen, chainIPVSEgress: NotOpen,
-	chainPodICMPErrors: ICMPError, ChainMeshErrors: ICMPError, chainExternalICMPErrors: ICMPError, ChainICMPErrorTypes: ICMPError, chainUntrackedICMPErrors: ICMPError,
-	chainMeshPortsForward: MeshPort, chainMeshPortsInput: MeshPort, ChainMeshOnly: MeshPort, chainFragmentedProbes: CutProbe,
-	chainHostNoConntrack: NoConnection, chainForwardNoConntrack: NoConnection, chainForwardLostTCP: NoConnection, chainHostLostTCP: NoConnection,
+	"prerouting": CleartextIn, chainFromPod: Spoofed, ChainFromMesh: NotLocal, "postrouting": CleartextOut, ChainToPod: InterfaceBlocked,
+	"forward_egress": LinkLocal, "forward_ingress": InterfaceBlocked, chainIPVSIngress: InterfaceBlocked,
+	chainIngressDispatch: InterfaceBlocked, ChainIngressAccept: InterfaceBlocked, chainPodHostTraffic: InterfaceBlocked, chainUntracked: InterfaceBlocked, chainIPVSEgress: InterfaceBlocked,
+	chainPodICMPErrors: ICMPError, ChainMeshICMPErrors: ICMPError, chainExternalICMPErrors: ICMPError, ChainICMPErrorTypes: ICMPError, chainUntrackedICMPErrors: ICMPError,
+	chainMeshPortsForward: MeshPort, chainMeshPortsInput: MeshPort, ChainMeshOnly: MeshPort, chainFragmentedProbes: FragmentedProbe,
+	chainHostNoConntrack: NoConntrackEntry, chainForwardNoConntrack: NoConntrackEntry, chainForwardLostTCP: NoConntrackEntry, chainHostLostTCP: NoConntrackEntry,
 	ChainReservedPrerouting: Unassigned, ChainMeshNAT: NodeUnknown,
 }
 
@@ -41,7 +41,7 @@ var causeOfChain = map[string]string{
 // chain is a fixed one that drops packets.
 func CauseOf(chain string, sets []string) (cause string, ok bool) {
 	switch {
-	case chain == "postrouting" && (slices.Contains(sets, ruleset.SetOwn4) || slices.Contains(sets, ruleset.SetOwn6)):
+	case chain == "postrouting" && (slices.Contains(sets, ruleset.SetLocalPodCIDRs4) || slices.Contains(sets, ruleset.SetLocalPodCIDRs6)):
 		return Untranslated, true
 	case chain == "postrouting" && slices.ContainsFunc(sets, isPrefixList):
 		// In this chain, only the rules for unknown and deleted Nodes look up a list of prefixes.
@@ -49,8 +49,8 @@ func CauseOf(chain string, sets []string) (cause string, ok bool) {
 			return NodeUnknown, true
 		}
 		return NodeDeleted, true
-	case chain == chainFromPod && slices.Contains(sets, ruleset.SetOpened):
-		return NotOpen, true
+	case chain == chainFromPod && slices.Contains(sets, ruleset.SetUnblocked):
+		return InterfaceBlocked, true
 	case chain == chainFromPod && slices.Contains(sets, ruleset.SetLinkLocal):
 		return LinkLocal, true
 	case chain == chainOutputIngress, chain == chainForwardIngress && slices.ContainsFunc(sets, isPrefixList):

@@ -49,7 +49,7 @@ func egressDispatcher() Dispatcher {
 		IsolatedSets:  [2]string{ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6},
 		VerdictMaps:   [2]string{ruleset.MapEgress4, ruleset.MapEgress6},
 		IdentifyChain: chainIdentifyServer,
-		DefaultAccept: rule.Goto(ChainAllowed),
+		DefaultAccept: rule.Goto(ChainEgressAccept),
 	}
 }
 
@@ -61,7 +61,7 @@ func ingressDispatcher() Dispatcher {
 		IsolatedSets:  [2]string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6},
 		VerdictMaps:   [2]string{ruleset.MapIngress4, ruleset.MapIngress6},
 		IdentifyChain: chainIdentifyClient,
-		DefaultAccept: rule.Goto(ChainAdmitted),
+		DefaultAccept: rule.Goto(ChainIngressAccept),
 	}
 }
 
@@ -74,7 +74,7 @@ func untrackedDispatcher() Dispatcher {
 		IsolatedSets:  [2]string{ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6},
 		VerdictMaps:   [2]string{ruleset.MapUntracked4, ruleset.MapUntracked6},
 		IdentifyChain: chainIdentifyDestination,
-		DefaultAccept: rule.New(ruleset.PriorityNone{}, ruleset.Verdict{Kind: ruleset.Accept}),
+		DefaultAccept: rule.New(ruleset.ClearPriority{}, ruleset.Verdict{Kind: ruleset.Accept}),
 		ChainSuffix:   UntrackedSuffix,
 	}
 }
@@ -110,13 +110,13 @@ func (d Dispatcher) lookupChain() ruleset.Chain {
 // that is being replaced (see lookupChain).
 func identifyChain(name string, four, six ruleset.Field) ruleset.Chain {
 	found := ruleset.Verdict{Kind: ruleset.Return}
-	lookup4 := rule.New(ruleset.PriorityMap{Field: four, Map: ruleset.MapIdentity4}, found)
-	lookup6 := rule.New(ruleset.PriorityMap{Field: six, Map: ruleset.MapIdentity6}, found)
+	lookup4 := rule.New(ruleset.SetPriorityFromMap{Field: four, Map: ruleset.MapIdentity4}, found)
+	lookup6 := rule.New(ruleset.SetPriorityFromMap{Field: six, Map: ruleset.MapIdentity6}, found)
 	return rule.RegularChain(name, []ruleset.Rule{
 		lookup4, lookup6, lookup4, lookup6,
-		rule.New(ruleset.PriorityNone{}),
-		rule.New(rule.InSet(ruleset.SetCluster4, four), rule.NotInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}),
-		rule.New(rule.InSet(ruleset.SetCluster6, six), rule.NotInSet(six, ruleset.SetNodes6), ruleset.PriorityUnknown{}),
+		rule.New(ruleset.ClearPriority{}),
+		rule.New(rule.InSet(ruleset.SetCluster4, four), rule.NotInSet(four, ruleset.SetNodes4), ruleset.SetPriorityUnknown{}),
+		rule.New(rule.InSet(ruleset.SetCluster6, six), rule.NotInSet(six, ruleset.SetNodes6), ruleset.SetPriorityUnknown{}),
 	})
 }
 

@@ -29,16 +29,16 @@ func guardChains(outsideMesh []ruleset.Rule) []ruleset.Chain {
 			[]ruleset.Rule{
 				// Traffic from the node to itself. A local process that forges another source IP is dropped like any
 				// other sender.
-				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetMesh4, ruleset.IPSource)),
-				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetMesh6, ruleset.IP6Source)),
-				// Accept the TCP RSTs that NoConnectionChains generate.
+				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetLocalMeshIPs4, ruleset.IPSource)),
+				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetLocalMeshIPs6, ruleset.IP6Source)),
+				// Accept the TCP RSTs that NoConntrackChains generate.
 				rule.Accept(rule.InInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),
-				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),
-				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),
+				rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),
+				rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),
 				rule.Accept(rule.InInterface("lo")),
 				// This runs before DNAT, so NodePort and Service traffic does not have a pod IP as its destination yet.
-				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),
-				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination), rule.NotInSet(ruleset.IP6Source, ruleset.SetNoMasq6)),
+				rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),
+				rule.Drop(CleartextIn, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination), rule.NotInSet(ruleset.IP6Source, ruleset.SetNoMasq6)),
 			},
 		)),
 		rule.RegularChain(chainFromPod, []ruleset.Rule{
@@ -46,34 +46,34 @@ func guardChains(outsideMesh []ruleset.Rule) []ruleset.Chain {
 			rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6RouterAdvertisement}),
 			rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6Redirect}),
 			rule.Accept(rule.InSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),
-			rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}),
-			rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
+			rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}),
+			rule.Accept(rule.InSet(ruleset.SetUnblocked, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
 			// A single drop rule would suffice. The first two rules exist only so that packets that are not spoofed are
 			// counted under the right cause.
-			rule.Drop(NotOpen, rule.NotInSet(ruleset.InInterface, ruleset.SetOpened)),
+			rule.Drop(InterfaceBlocked, rule.NotInSet(ruleset.InInterface, ruleset.SetUnblocked)),
 			rule.Drop(LinkLocal, rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
 			rule.Drop(Spoofed),
 		}),
 		rule.RegularChain(ChainFromMesh, []ruleset.Rule{
-			rule.Accept(rule.InSet(ruleset.SetOwn4, ruleset.IPDestination)),
-			rule.Accept(rule.InSet(ruleset.SetOwn6, ruleset.IP6Destination)),
-			rule.Drop(NotHere),
+			rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPDestination)),
+			rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Destination)),
+			rule.Drop(NotLocal),
 		}),
 		rule.BaseChain("postrouting", ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityLast}, slices.Concat(
 			// Testing the link type first saves the lookup for packets into the tunnel.
-			[]ruleset.Rule{rule.Accept(ruleset.ToEthernet{}, rule.InSet(ruleset.SetOpened, ruleset.OutInterface))},
+			[]ruleset.Rule{rule.Accept(ruleset.ToEthernet{}, rule.InSet(ruleset.SetUnblocked, ruleset.OutInterface))},
 			perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(rule.OutInterface(device)) }),
 			[]ruleset.Rule{rule.Goto(ChainToPod, rule.OutInterface(veths)), rule.Accept(rule.OutInterface("lo"))},
 			outsideMesh,
 			[]ruleset.Rule{
-				rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),
-				rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),
+				rule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),
+				rule.Drop(CleartextOut, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),
 				// Drop pod packets that were not masqueraded, such as those without a conntrack entry.
-				rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),
-				rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6)),
+				rule.Drop(Untranslated, rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),
+				rule.Drop(Untranslated, rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6)),
 			},
 		)),
-		rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(NotOpen)}),
+		rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(InterfaceBlocked)}),
 	}
 }
 
@@ -89,12 +89,12 @@ func enforcementChains() []ruleset.Chain {
 			rule.Jump(ruleset.ChainFastPath),
 			rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),
 			rule.Jump(ChainRateLimits, ruleset.Unconfirmed{}),
-			rule.Jump(chainMeshPortsForward, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Jump(chainMeshPortsForward, ruleset.HasDNAT{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 			rule.Drop(LinkLocal, rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
 			rule.Jump(chainUntrackedICMPErrors, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}, rule.InInterface(veths)),
 			rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
+			rule.Jump(ChainICMPErrors, ruleset.State{States: ruleset.StateRelated}),
 			rule.Goto(chainEgressDispatch),
 		}),
 		// Clamping costs a route lookup. Two local pods do not need it, because each announces an MSS that fits its veth.
@@ -102,7 +102,7 @@ func enforcementChains() []ruleset.Chain {
 			rule.Return(ruleset.ToEthernet{}, rule.InInterface(veths), rule.OutInterface(veths)),
 			rule.New(ruleset.ClampMSS{}),
 		}),
-		rule.RegularChain(chainEgressDispatch, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainStampEgress))),
+		rule.RegularChain(chainEgressDispatch, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainMarkEgress))),
 		rule.RegularChain(chainIngressDispatch, ingressPolicyRules()),
 		inputChain(),
 		rule.BaseChain("output", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityFilter}, []ruleset.Rule{
@@ -116,18 +116,18 @@ func enforcementChains() []ruleset.Chain {
 			rule.Accept(rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 58}),
 			rule.Goto(chainPodHostTraffic, rule.OutInterface(veths)),
 		}),
-		rule.RegularChain(chainDontFragment, []ruleset.Rule{rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{})}),
+		rule.RegularChain(chainDontFragment, []ruleset.Rule{rule.New(rule.InSet(ruleset.SetWireGuardPorts, ruleset.L4Proto, ruleset.SourcePort), ruleset.SetDontFragment{})}),
 		rule.RegularChain(chainPodHostTraffic, slices.Concat([]ruleset.Rule{
 			// The postrouting hook also drops packets for a blocked interface, but that is too late: the pod could be
 			// attached in between, and the packet would have skipped its policies.
-			rule.Drop(NotOpen, rule.OutInterface(veths), rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
+			rule.Drop(InterfaceBlocked, rule.OutInterface(veths), rule.NotInSet(ruleset.OutInterface, ruleset.SetUnblocked)),
 			rule.Jump(chainHostNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			rule.Jump(chainHostLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 			redirectedDNSRule(),
 		}, egressDispatcher().entryRules(), []ruleset.Rule{dropFromBlockedVeth()})),
-		rule.RegularChain(ChainAllowed, []ruleset.Rule{rule.Jump(ruleset.ChainStampEgress, ruleset.PriorityNone{}), rule.Accept()}),
-		rule.RegularChain(ChainAdmitted, []ruleset.Rule{dropFromBlockedVeth(), rule.Jump(ruleset.ChainStampIngress, ruleset.PriorityNone{}), rule.Accept()}),
-		rule.RegularChain(ChainNewestAllow, []ruleset.Rule{rule.New(ruleset.SetArrived{})}),
+		rule.RegularChain(ChainEgressAccept, []ruleset.Rule{rule.Jump(ruleset.ChainMarkEgress, ruleset.ClearPriority{}), rule.Accept()}),
+		rule.RegularChain(ChainIngressAccept, []ruleset.Rule{dropFromBlockedVeth(), rule.Jump(ruleset.ChainMarkIngress, ruleset.ClearPriority{}), rule.Accept()}),
+		rule.RegularChain(ChainFirstPassAccept, []ruleset.Rule{rule.New(ruleset.SetArrived{})}),
 	}
 }
 
@@ -135,7 +135,7 @@ func enforcementChains() []ruleset.Chain {
 // lookups: one transaction blocks a pod's veth and removes its policies, so a packet that passed prerouting just before
 // that transaction finds no policies and would be accepted. The postrouting hook does the same for packets to the pod.
 func dropFromBlockedVeth() ruleset.Rule {
-	return rule.Drop(NotOpen, rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened))
+	return rule.Drop(InterfaceBlocked, rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetUnblocked))
 }
 
 // inputChain returns the base chain that protects the node itself. It also sets ArrivedBit in the mark of received
@@ -145,15 +145,15 @@ func inputChain() ruleset.Chain {
 	return rule.BaseChain("input", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityFilter}, slices.Concat([]ruleset.Rule{
 		rule.New(ruleset.NotFromLoopback{}, ruleset.SetArrived{}),
 		// An ICMP error is never in the established state.
-		rule.Shortcut(rule.Accept(ruleset.State{States: ruleset.StateEstablished}, ruleset.Untranslated{}, notKithInterface(ruleset.InInterface))),
-		rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),
-		rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),
+		rule.Shortcut(rule.Accept(ruleset.State{States: ruleset.StateEstablished}, ruleset.NoDNAT{}, notKithInterface(ruleset.InInterface))),
+		rule.Jump(ruleset.ChainConfirmedMTU4, ruleset.FragmentationNeeded{}),
+		rule.Jump(ruleset.ChainConfirmedMTU6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),
 		rule.Jump(chainMeshPortsInput, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-		rule.Jump(chainMeshPortsInput, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+		rule.Jump(chainMeshPortsInput, ruleset.HasDNAT{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 	}, perMeshDevice(func(device string) ruleset.Rule {
 		return rule.Jump(ChainMeshOnly, rule.InInterface(device), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort))
 	}), []ruleset.Rule{
-		rule.Jump(ChainErrors, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.State{States: ruleset.StateRelated}),
+		rule.Jump(ChainICMPErrors, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.State{States: ruleset.StateRelated}),
 		rule.Jump(chainUntrackedICMPErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 		rule.Jump(ChainRateLimits, ruleset.Unconfirmed{}),
 	}))
@@ -168,15 +168,15 @@ func inputChain() ruleset.Chain {
 func meshNATChain(mesh []netip.Addr) ruleset.Chain {
 	rules := []ruleset.Rule{rule.Accept(rule.OutInterface(VethPrefix + "*")), rule.Accept(rule.OutInterface("lo"))}
 	for _, address := range mesh {
-		source, own := ruleset.IPSource, ruleset.SetOwn4
+		source, own := ruleset.IPSource, ruleset.SetLocalPodCIDRs4
 		if address.Is6() {
-			source, own = ruleset.IP6Source, ruleset.SetOwn6
+			source, own = ruleset.IP6Source, ruleset.SetLocalPodCIDRs6
 		}
 		rules = append(rules, perMeshDevice(func(device string) ruleset.Rule {
 			return rule.New(rule.OutInterface(device), rule.NotInSet(source, own), ruleset.SourceNAT{To: address})
 		})...)
 	}
-	for _, keep := range []ruleset.Rule{rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource}), rule.New(rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), ruleset.KeepSource{Field: ruleset.IP6Source})} {
+	for _, keep := range []ruleset.Rule{rule.New(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource}), rule.New(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Source), ruleset.KeepSource{Field: ruleset.IP6Source})} {
 		rules = append(rules, perMeshDevice(func(device string) ruleset.Rule {
 			return rule.New(append([]ruleset.Expr{rule.OutInterface(device)}, keep.Exprs...)...)
 		})...)
@@ -192,9 +192,9 @@ func masqueradeChain() ruleset.Chain {
 	return rule.BaseChain("egress_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityMasquerade}, append(rules,
 		// Other nodes accept pod source IPs only through the mesh, so traffic to a node IP is masqueraded even if
 		// NoMasquerade covers it.
-		rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),
-		rule.New(rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination), ruleset.Masquerade{}),
-		rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetCluster4), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4), ruleset.Masquerade{}),
-		rule.New(rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetCluster6), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Source), rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetCluster4), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetCluster6), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6), ruleset.Masquerade{}),
 	))
 }

@@ -11,9 +11,9 @@ import (
 // ignores the sender. Without these chains, any pod could send errors about any connection, with an arbitrary payload.
 const (
 	// receives all RELATED packets; valid packets return, and continue to the connection's policies
-	ChainErrors              = "errors"
+	ChainICMPErrors          = "errors"
 	chainPodICMPErrors       = "pod_errors"     // errors from a local pod's veth
-	ChainMeshErrors          = "mesh_errors"    // errors from the WireGuard devices
+	ChainMeshICMPErrors      = "mesh_errors"    // errors from the WireGuard devices
 	chainExternalICMPErrors  = "outer_errors"   // errors from any other interface
 	ChainICMPErrorTypes      = "error_kinds"    // drops all ICMP types except the errors that endpoints need
 	chainUntrackedICMPErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
@@ -47,26 +47,26 @@ func icmpErrorChains() []ruleset.Chain {
 			rule.Drop(ICMPError),
 		})
 	}
-	known, useless := icmpErrorTypes()
+	needed, unneeded := icmpErrorTypes()
 	var kinds, unknown []ruleset.Rule
-	for _, t := range known {
+	for _, t := range needed {
 		kinds = append(kinds, ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}})
 	}
-	for _, t := range slices.Concat(known, useless) {
+	for _, t := range slices.Concat(needed, unneeded) {
 		unknown = append(unknown, rule.Drop(ICMPError, t))
 	}
 	var first []ruleset.Rule
 	for _, protocol := range []uint8{1, 58} {
 		first = append(first, rule.Goto(chainPodICMPErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(VethPrefix+"*")))
 		first = append(first, perMeshDevice(func(device string) ruleset.Rule {
-			return rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(device))
+			return rule.Goto(ChainMeshICMPErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(device))
 		})...)
 		first = append(first, rule.Goto(chainExternalICMPErrors, ruleset.Protocol{Number: protocol}))
 	}
 	return []ruleset.Chain{
-		rule.RegularChain(ChainErrors, first),
-		fromEndpoint(chainPodICMPErrors, ruleset.SetSelf4, ruleset.SetSelf6),
-		fromEndpoint(ChainMeshErrors, ruleset.SetHome4, ruleset.SetHome6),
+		rule.RegularChain(ChainICMPErrors, first),
+		fromEndpoint(chainPodICMPErrors, ruleset.SetSamePod4, ruleset.SetSamePod6),
+		fromEndpoint(ChainMeshICMPErrors, ruleset.SetSameNode4, ruleset.SetSameNode6),
 		rule.RegularChain(chainExternalICMPErrors, []ruleset.Rule{
 			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster4, ruleset.OriginalSource), rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)),
 			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster6, ruleset.OriginalSource6), rule.InSet(ruleset.SetCluster6, ruleset.ReplySource6)),

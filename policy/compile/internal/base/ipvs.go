@@ -29,12 +29,12 @@ func ipvsChains() []ruleset.Chain {
 			rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 			rule.Jump(chainEgressDispatch),
-			dropFromBlockedPodIP(ruleset.IPSource, ruleset.SetOwn4, ruleset.SetMesh4, ruleset.SetSelf4),
-			dropFromBlockedPodIP(ruleset.IP6Source, ruleset.SetOwn6, ruleset.SetMesh6, ruleset.SetSelf6),
+			dropFromBlockedPodIP(ruleset.IPSource, ruleset.SetLocalPodCIDRs4, ruleset.SetLocalMeshIPs4, ruleset.SetSamePod4),
+			dropFromBlockedPodIP(ruleset.IP6Source, ruleset.SetLocalPodCIDRs6, ruleset.SetLocalMeshIPs6, ruleset.SetSamePod6),
 		}),
 		rule.RegularChain(chainIPVSIngress, append([]ruleset.Rule{
 			rule.Accept(ruleset.Direction{Of: ruleset.Reply}),
-			rule.Drop(NotOpen, rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
+			rule.Drop(InterfaceBlocked, rule.NotInSet(ruleset.OutInterface, ruleset.SetUnblocked)),
 		}, ingressPolicyRules()...)),
 		rule.BaseChain("to_node", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityAfterIPVS}, []ruleset.Rule{
 			rule.Goto(chainPodHostTraffic, rule.InInterface(VethPrefix+"*")),
@@ -46,10 +46,10 @@ func ipvsChains() []ruleset.Chain {
 // input interface to check. It checks the source IP instead: for every unblocked local pod, the set named self contains
 // the pair (IP, IP).
 func dropFromBlockedPodIP(source ruleset.Field, own, mesh, self string) ruleset.Rule {
-	return rule.Drop(NotOpen, rule.InSet(own, source), rule.NotInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
+	return rule.Drop(InterfaceBlocked, rule.InSet(own, source), rule.NotInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }
 
 // ingressPolicyRules returns the rules that evaluate the server's ingress policies.
 func ingressPolicyRules() []ruleset.Rule {
-	return append(ingressDispatcher().entryRules(), dropFromBlockedVeth(), rule.Goto(ruleset.ChainStampIngress))
+	return append(ingressDispatcher().entryRules(), dropFromBlockedVeth(), rule.Goto(ruleset.ChainMarkIngress))
 }

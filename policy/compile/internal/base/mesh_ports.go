@@ -25,8 +25,8 @@ func meshPortChains() []ruleset.Chain {
 		rule.RegularChain(chainMeshPortsForward, []ruleset.Rule{reply, rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes4, ruleset.IPDestination)), rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination))}),
 		rule.RegularChain(chainMeshPortsInput, []ruleset.Rule{reply, rule.Drop(MeshPort)}),
 		rule.RegularChain(ChainMeshOnly, []ruleset.Rule{
-			rule.Return(rule.InSet(ruleset.SetMeshes4, ruleset.IPSource)),
-			rule.Return(rule.InSet(ruleset.SetMeshes6, ruleset.IP6Source)),
+			rule.Return(rule.InSet(ruleset.SetAllMeshIPs4, ruleset.IPSource)),
+			rule.Return(rule.InSet(ruleset.SetAllMeshIPs6, ruleset.IP6Source)),
 			reply, rule.Drop(MeshPort),
 		}),
 	}

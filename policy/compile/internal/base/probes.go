@@ -12,6 +12,6 @@ const chainFragmentedProbes = "pieces"
 // for the path, and the sender would then drop genuine "fragmentation needed" errors.
 func fragmentedProbeChain() ruleset.Chain {
 	return rule.BaseChain(chainFragmentedProbes, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityBeforeDefrag}, []ruleset.Rule{
-		rule.Drop(CutProbe, ruleset.NotWhole{}, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
+		rule.Drop(FragmentedProbe, ruleset.FragmentedProbe{}, rule.InSet(ruleset.SetWireGuardPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 	})
 }

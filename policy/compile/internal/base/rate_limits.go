@@ -13,9 +13,9 @@ const ChainRateLimits = "makers"
 // server's limit applies only if the client is not a pod, because a pod's connections count against its own limit.
 func RateLimitRules() []ruleset.Rule {
 	return []ruleset.Rule{
-		rule.VerdictMap(ruleset.IPSource, ruleset.MapOpens4), rule.VerdictMap(ruleset.IP6Source, ruleset.MapOpens6),
-		rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.IPSource), rule.NotInSet(ruleset.IPSource, ruleset.SetMeshes4)),
-		rule.Return(rule.InSet(ruleset.SetCluster6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Source, ruleset.SetMeshes6)),
-		rule.VerdictMap(ruleset.IPDestination, ruleset.MapAnswers4), rule.VerdictMap(ruleset.IP6Destination, ruleset.MapAnswers6),
+		rule.VerdictMap(ruleset.IPSource, ruleset.MapClientLimits4), rule.VerdictMap(ruleset.IP6Source, ruleset.MapClientLimits6),
+		rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.IPSource), rule.NotInSet(ruleset.IPSource, ruleset.SetAllMeshIPs4)),
+		rule.Return(rule.InSet(ruleset.SetCluster6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Source, ruleset.SetAllMeshIPs6)),
+		rule.VerdictMap(ruleset.IPDestination, ruleset.MapServerLimits4), rule.VerdictMap(ruleset.IP6Destination, ruleset.MapServerLimits6),
 	}
 }

@@ -8,7 +8,7 @@ import (
 // chainUntracked handles packets that other software exempts from conntrack, as NodeLocal DNSCache does.
 //   - A packet from a pod to its own node is evaluated like the first packet of a connection, by its own IPs and ports.
 //   - A packet from the node to a local pod always passes.
-//   - A forwarded packet could be a request or a reply, so NoConnectionChains drop it if a policy selects either pod.
+//   - A forwarded packet could be a request or a reply, so NoConntrackChains drop it if a policy selects either pod.
 //
 // The chain also gets redirected DNS, so that the chains for traffic between nodes need no rule for the dialed address.
 const chainUntracked = "untracked"
@@ -21,8 +21,8 @@ func untrackedChain() ruleset.Chain {
 }
 
 // redirectedDNSRule returns the rule that sends DNS which the node has redirected to a loopback address to
-// chainUntracked. See policy.JudgedDestination.
+// chainUntracked. See policy.EffectiveDestination.
 func redirectedDNSRule() ruleset.Rule {
-	return rule.Goto(chainUntracked, ruleset.Translated{}, rule.InSet(ruleset.SetLoopback, ruleset.ReplySource),
+	return rule.Goto(chainUntracked, ruleset.HasDNAT{}, rule.InSet(ruleset.SetLoopback, ruleset.ReplySource),
 		rule.InSet(ruleset.SetDNSPorts, ruleset.ConnProtocol, ruleset.OriginalDestinationPort))
 }

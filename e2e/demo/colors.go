@@ -1,0 +1,25 @@
+package demo
+
+// Colors colors text with ANSI escape codes. The zero value leaves text unchanged.
+type Colors struct{ ansiCodes map[string]string }
+
+// ANSIColors returns a Colors that emits ANSI colors.
+func ANSIColors() Colors {
+	return Colors{ansiCodes: map[string]string{"bold": "\x1b[1m", "open": "\x1b[32m", "closed": "\x1b[90m", "wrong": "\x1b[1;37;41m"}}
+}
+
+func (p Colors) colorize(kind, text string) string {
+	code, ok := p.ansiCodes[kind]
+	if !ok {
+		return text
+	}
+	return code + text + "\x1b[0m"
+}
+
+// Bold styles a title.
+func (p Colors) Bold(text string) string { return p.colorize("bold", text) }
+
+// Allowed, Denied and Unexpected style a matrix cell that is allowed, denied or unexpected, respectively.
+func (p Colors) Allowed(text string) string    { return p.colorize("open", text) }
+func (p Colors) Denied(text string) string     { return p.colorize("closed", text) }
+func (p Colors) Unexpected(text string) string { return p.colorize("wrong", text) }

@@ -1,0 +1,215 @@
+package identity
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+	"unique"
+)
+
+// Announcement is a node's announcement that it has assigned IPs from its pod CIDRs to a pod. It arrives before the API server
+// reports the IPs. The embedded PodRef identifies the pod; if it is zero, the hint announces that the IPs were released.
+// Among one node's hints for an IP, the highest Sequence wins.
+type Announcement struct {
+	PodRef
+	Node      string
+	Addresses []netip.Addr
+	Sequence  uint64
+	Expires   time.Time
+}
+
+// maxAnnouncementsPerNode limits the number of IPs for which hints (pod IP announcements) from one node are stored. IPs that a
+// known pod has are exempt, so that the limit never preserves an outdated identity.
+const maxAnnouncementsPerNode = 1024
+
+// ipAnnouncement is the latest hint (pod IP announcement) for one IP.
+type ipAnnouncement struct {
+	pod      PodRef // zero if the IP was released, or if the hint is settled
+	node     unique.Handle[string]
+	sequence uint64
+	expires  time.Time
+	lastPod  uint64 // hashUID of the last pod that had the IP, as of this hint
+	// settled means that the pods' statuses have caught up with the hint. It then only rejects older hints.
+	settled bool
+}
+
+// overrides reports whether the hint denies that the pod r, which may be nil, has the hint's IP.
+func (stored ipAnnouncement) overrides(r *podRecord) bool {
+	if r == nil || stored.settled || stored.pod == r.ref() {
+		return false
+	}
+	// An assignment also overrides another node's pod, because a deleted Node's pod CIDR passes to a new node.
+	return stored.node == r.node || stored.pod != PodRef{}
+}
+
+// PutAnnouncement applies a node's announcement. The IPs no longer belong to any other pod of that node, whatever the pod's status
+// lists. That lasts until the statuses have caught up, a later hint replaces the hint, or the hint expires. An
+// assignment also takes the IPs from other nodes' pods, so the caller must check them against the node's pod CIDRs.
+//
+// The named pod gets the IPs only if the API server shows it on the announcing node with the same UID. A hint that
+// arrives before its pod is stored for later, up to a limit per node.
+func (t *Table) PutAnnouncement(h Announcement) {
+	if h.Node == "" || (h.Pod == PodKey{}) != (h.UID == "") {
+		return
+	}
+	for _, a := range h.Addresses {
+		stored := ipAnnouncement{pod: h.PodRef, node: unique.Make(h.Node), sequence: h.Sequence, expires: h.Expires}
+		if t.acceptsAnnouncement(a, stored) {
+			t.storeAnnouncement(a, stored)
+		}
+	}
+}
+
+func (t *Table) acceptsAnnouncement(a netip.Addr, stored ipAnnouncement) bool {
+	if old := t.announcementByIP[a]; old.node == stored.node {
+		return stored.sequence > old.sequence
+	}
+	return t.announcementsPerNode[stored.node] < maxAnnouncementsPerNode || t.ownerByAddress[a] != nil
+}
+
+func (t *Table) storeAnnouncement(a netip.Addr, stored ipAnnouncement) {
+	old, owner := t.announcementByIP[a], t.owner(a)
+	t.deleteAnnouncement(a)
+	switch {
+	case stored.pod != PodRef{}:
+		stored.lastPod = hashUID(stored.pod.UID)
+		t.announcedIPsByPod[stored.pod] = append(t.announcedIPsByPod[stored.pod], a)
+	case owner != nil:
+		stored.lastPod = hashUID(owner.uid)
+	default:
+		stored.lastPod = old.lastPod
+	}
+	t.announcementByIP[a] = stored
+	t.announcementsPerNode[stored.node]++
+	t.changes.Addresses[a] = struct{}{}
+	t.applyAnnouncements(old.pod)
+	t.applyAnnouncements(stored.pod)
+	t.settleIfReported(a)
+}
+
+// owner returns the pod that has an IP according to statuses and hints, or nil.
+func (t *Table) owner(a netip.Addr) *podRecord {
+	stored, newest := t.announcementByIP[a], t.ownerByAddress[a]
+	if !stored.overrides(newest) {
+		return newest
+	}
+	for _, r := range t.olderPodsByAddress[a] {
+		if r.node == stored.node && r.ref() == stored.pod {
+			return r
+		}
+	}
+	return nil
+}
+
+// IsReleased reports whether the stored hint for an IP says that it was released, and no pod has it since.
+func (t *Table) IsReleased(a netip.Addr) bool {
+	stored, known := t.announcementByIP[a]
+	return known && !stored.settled && stored.pod == PodRef{} && t.Lookup(a) == nil
+}
+
+// IsAnnounced reports whether the stored hint for an IP assigns it to a pod, which the table may not have yet.
+func (t *Table) IsAnnounced(a netip.Addr) bool { return t.announcementByIP[a].pod != PodRef{} }
+
+// ExpireAnnouncements deletes the hints that have expired by now. podsAsOf is the last time at which the table's pods are known
+// to have been current. A hint that differs from the statuses expires by that time instead, so it outlasts an outage of
+// the API server.
+func (t *Table) ExpireAnnouncements(now, podsAsOf time.Time) {
+	for a, stored := range t.announcementByIP {
+		asOf := now
+		if stored.pod != (PodRef{}) || stored.overrides(t.ownerByAddress[a]) {
+			asOf = podsAsOf
+		}
+		if !stored.expires.After(asOf) {
+			t.deleteAnnouncement(a)
+			t.applyAnnouncements(stored.pod)
+		}
+	}
+}
+
+// StatusIPs returns the IPs that the pod's status lists. The caller must not modify them.
+func (t *Table) StatusIPs(p PodRef) []netip.Addr {
+	r := t.pods[p.Pod]
+	if r == nil || r.uid != p.UID {
+		return nil
+	}
+	return r.statusIPs()
+}
+
+// deleteAnnouncement deletes the stored hint for an IP.
+func (t *Table) deleteAnnouncement(a netip.Addr) {
+	stored, known := t.announcementByIP[a]
+	if !known {
+		return
+	}
+	delete(t.announcementByIP, a)
+	if t.announcementsPerNode[stored.node]--; t.announcementsPerNode[stored.node] == 0 {
+		delete(t.announcementsPerNode, stored.node)
+	}
+	t.disableAnnouncement(a, stored)
+}
+
+// disableAnnouncement removes the hint w for an IP from its pod's hints, and records a change of the IP's owner.
+func (t *Table) disableAnnouncement(a netip.Addr, stored ipAnnouncement) {
+	if stored.overrides(t.ownerByAddress[a]) {
+		t.changes.Addresses[a] = struct{}{}
+	}
+	t.announcedIPsByPod[stored.pod] = slices.DeleteFunc(t.announcedIPsByPod[stored.pod], func(x netip.Addr) bool { return x == a })
+	if len(t.announcedIPsByPod[stored.pod]) == 0 {
+		delete(t.announcedIPsByPod, stored.pod)
+	}
+}
+
+// settleAnnouncements settles the hints that r's status has caught up with. before holds the IPs of the pod's previous status.
+func (t *Table) settleAnnouncements(r *podRecord, before []netip.Addr) {
+	for _, a := range r.statusIPs() {
+		stored := t.announcementByIP[a]
+		released := stored.pod == PodRef{} && stored.overrides(r)
+		if released && stored.lastPod != hashUID(r.uid) && !slices.Contains(before, a) {
+			t.settleAnnouncement(a) // r is the IP's next pod, and its announcement was lost
+		}
+		t.settleIfReported(a)
+	}
+}
+
+// settleIfReported settles the hint for an IP if its pod's status lists the IP, and no other status does.
+func (t *Table) settleIfReported(a netip.Addr) {
+	if slices.Contains(t.StatusIPs(t.announcementByIP[a].pod), a) && len(t.olderPodsByAddress[a]) == 0 {
+		t.settleAnnouncement(a)
+	}
+}
+
+func (t *Table) settleAnnouncement(a netip.Addr) {
+	stored, known := t.announcementByIP[a]
+	if !known {
+		return
+	}
+	t.disableAnnouncement(a, stored)
+	stored.pod, stored.settled = PodRef{}, true
+	t.announcementByIP[a] = stored
+}
+
+// withAnnouncedIPs returns a copy of statusIPs, followed by the other IPs that node has announced for the pod.
+func (t *Table) withAnnouncedIPs(statusIPs []netip.Addr, p PodRef, node unique.Handle[string]) []netip.Addr {
+	out := slices.Clone(statusIPs)
+	for _, a := range t.announcedIPsByPod[p] {
+		if t.announcementByIP[a].node == node && !slices.Contains(statusIPs, a) {
+			out = append(out, a)
+		}
+	}
+	slices.SortFunc(out[len(statusIPs):], netip.Addr.Compare)
+	return out
+}
+
+// applyAnnouncements updates a pod's IPs from the stored hints.
+func (t *Table) applyAnnouncements(p PodRef) {
+	r := t.pods[p.Pod]
+	if r == nil || r.uid != p.UID {
+		return
+	}
+	addresses := t.withAnnouncedIPs(r.statusIPs(), p, r.node)
+	if !slices.Equal(r.addresses, addresses) {
+		t.releaseAddresses(r)
+		r.addresses = addresses
+		t.assignAddresses(r)
+	}
+}

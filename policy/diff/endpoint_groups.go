@@ -1,0 +1,279 @@
+package diff
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// endpointGroup is a set of endpoints that no policy of either version distinguishes.
+type endpointGroup struct {
+	id       int32
+	members  Group
+	classIDs [numVersions][2]int32
+	// nodeIDs records which nodes the members are on. For each IP family, it is a set of pairs: the node index before
+	// the change and the node index after it.
+	nodeIDs [2]map[[numVersions]int32]bool
+}
+
+func (d *differ) groupEndpoints() {
+	known := map[string]*endpointGroup{}
+	for _, e := range d.endpoints {
+		var nodeUnknown [numVersions][2]bool
+		for v := range numVersions {
+			for f := range 2 {
+				nodeUnknown[v][f] = e.nodeIDs[v][f] == noIndex
+			}
+		}
+		key := fmt.Sprint(e.Type, e.isNewPod, e.isBackend, e.classIDs, nodeUnknown)
+		k := known[key]
+		if k == nil {
+			k = &endpointGroup{id: int32(len(d.endpointGroups)), classIDs: e.classIDs, nodeIDs: [2]map[[numVersions]int32]bool{{}, {}}}
+			known[key] = k
+			d.endpointGroups = append(d.endpointGroups, k)
+		}
+		k.members = append(k.members, e)
+		e.groupID = k.id
+		for f := range 2 {
+			k.nodeIDs[f][[numVersions]int32{e.nodeIDs[0][f], e.nodeIDs[1][f]}] = true
+		}
+	}
+}
+
+func (g *endpointGroup) endpointType() EndpointType { return g.members[0].Type }
+
+func (g *endpointGroup) isLinkLocal() bool {
+	return g.endpointType() == Network && linkLocalFlag(g.members[0].prefix.Addr()) == 1
+}
+
+// hasFamily reports whether the group has IPs of family f in both versions.
+func (g *endpointGroup) hasFamily(f int) bool {
+	return g.classIDs[0][f] != noIndex && g.classIDs[1][f] != noIndex
+}
+
+// diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. Traffic
+// within a group is evaluated even if the group has only one pod, so that all pods that the policies treat alike can
+// share one output line.
+func (d *differ) diffGroups(a, b *endpointGroup) {
+	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
+		return
+	}
+	if b.members[0].isNewPod && a.isLinkLocal() {
+		// link-local IPs count as the pod's own node; skip them, or the diff would list that traffic for every new
+		// workload
+		return
+	}
+	if a.endpointType() != Node && b.endpointType() != Node {
+		d.recordChanges(a, b, Unrelated, [2][]*verdictChange{d.changesInFamily(a, b, 0, Unrelated), d.changesInFamily(a, b, 1, Unrelated)})
+		return
+	}
+	for f := range 2 {
+		if !a.hasFamily(f) || !b.hasFamily(f) {
+			continue
+		}
+		for _, relation := range possibleRelations(a, b, f) {
+			var found [2][]*verdictChange
+			found[f] = d.changesInFamily(a, b, f, relation)
+			d.recordChanges(a, b, relation, found)
+		}
+	}
+}
+
+// possibleRelations returns the pod-to-node relations (own node, other node, and so on) that occur between a and b in IP
+// family f. One of the two groups contains pods, and the other contains node IPs.
+func possibleRelations(a, b *endpointGroup, f int) []PeerRelation {
+	pods, nodes := a, b
+	if a.endpointType() == Node {
+		pods, nodes = b, a
+	}
+	var found [SamePod]bool
+	for nodeIDs := range pods.nodeIDs[f] {
+		ownNodes := 0
+		for v, relation := range [numVersions]PeerRelation{OwnNodeBefore, OwnNodeAfter} {
+			if nodeIDs[v] == noIndex || !nodes.nodeIDs[f][[numVersions]int32{nodeIDs[v], nodeIDs[v]}] {
+				continue
+			}
+			if nodeIDs[0] == nodeIDs[1] {
+				ownNodes, relation = 1, OwnNode
+			} else {
+				ownNodes++
+			}
+			found[relation] = true
+		}
+		found[Unrelated] = found[Unrelated] || ownNodes < len(nodes.nodeIDs[f])
+	}
+	var out []PeerRelation
+	for relation, is := range found {
+		if is {
+			out = append(out, PeerRelation(relation))
+		}
+	}
+	return out
+}
+
+// changesInFamily returns the verdict changes from group a to group b in IP family f, or nil if either lacks that
+// family.
+func (d *differ) changesInFamily(a, b *endpointGroup, f int, relation PeerRelation) []*verdictChange {
+	if !a.hasFamily(f) || !b.hasFamily(f) {
+		return nil
+	}
+	var profileIDs [4]int32
+	for v, sn := range d.snapshots {
+		from, to := a.classIDs[v][f], b.classIDs[v][f]
+		profile := func(k *endpointGroup, direction policy.Direction, subject, other int32) int32 {
+			switch {
+			case k.endpointType() != Pod:
+				return allowAllProfile
+			case v == 0 && (a.members[0].isNewPod || b.members[0].isNewPod):
+				return absentProfile
+			}
+			return sn.profileRow(subject, direction, k.nodeRelation(v, f, relation))[other]
+		}
+		profileIDs[2*v+int(policy.Egress)], profileIDs[2*v+int(policy.Ingress)] = profile(a, policy.Egress, from, to), profile(b, policy.Ingress, to, from)
+	}
+	return d.compareProfiles(profileIDs)
+}
+
+func (g *endpointGroup) nodeRelation(v, f int, relation PeerRelation) nodeRelation {
+	switch {
+	case relation == OwnNode || relation == OwnNodeBefore && v == 0 || relation == OwnNodeAfter && v == 1:
+		return onPeerNode
+	case g.members[0].nodeIDs[v][f] == noIndex:
+		return onUnknownNode
+	}
+	return onOtherNode
+}
+
+// diffHairpin records the verdict changes for pods of group k that connect to themselves through a Service.
+func (d *differ) diffHairpin(k *endpointGroup) {
+	if k.endpointType() != Pod || k.members[0].isNewPod {
+		return
+	}
+	var found [2][]*verdictChange
+	for f := range 2 {
+		if !k.hasFamily(f) {
+			continue
+		}
+		var profileIDs [4]int32
+		for v, sn := range d.snapshots {
+			for direction := range 2 {
+				profileIDs[2*v+direction] = sn.hairpinProfile(sn.classes[k.classIDs[v][f]], policy.Direction(direction))
+			}
+		}
+		found[f] = d.compareProfiles(profileIDs)
+	}
+	d.recordChanges(k, k, SamePod, found)
+}
+
+// hairpinProfile returns the ID of the port profile (the decisions for all ports) for a pod of class l that connects to
+// itself through a Service, in direction d.
+func (sn *snapshot) hairpinProfile(l *addrClass, d policy.Direction) int32 {
+	s := sn.policySets[d][l.policySetIDs[d]]
+	pod := *l.pod
+	pod.Addresses = []netip.Addr{l.address}
+	c := policy.Cluster{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{sn.namespaces[pod.Namespace]}, Policies: s.policies}
+	return sn.buildProfile(s, &pod, func(protocol identity.Protocol, port uint16) policy.Decision {
+		v := policy.Decide(c, policy.Flow{Source: l.address, Destination: l.address, Protocol: protocol, Port: port, Hairpin: true})
+		if d == policy.Egress {
+			return v.Egress
+		}
+		return v.Ingress
+	})
+}
+
+// lineKey identifies an output line by everything except its peers.
+type lineKey struct {
+	change         *verdictChange
+	subjectGroupID int32
+	relation       PeerRelation
+	family         int // IP family index, or noIndex for both families
+}
+
+// recordChanges stores the verdict changes for traffic from group a to group b. found is indexed by IP family. If both
+// families have the same changes, they are stored once, without a family.
+func (d *differ) recordChanges(a, b *endpointGroup, relation PeerRelation, found [2][]*verdictChange) {
+	add := func(all []*verdictChange, family int) {
+		for _, i := range all {
+			subject, other := b, a
+			if i.direction == policy.Egress {
+				subject, other = a, b
+			}
+			key := lineKey{i, subject.id, relation, family}
+			d.peerGroupsByLine[key] = append(d.peerGroupsByLine[key], other.id)
+		}
+	}
+	both := a.hasFamily(0) && b.hasFamily(0) && a.hasFamily(1) && b.hasFamily(1)
+	if !both || slices.Equal(found[0], found[1]) {
+		add(found[0], noIndex)
+		if !both {
+			add(found[1], noIndex)
+		}
+		return
+	}
+	add(found[0], 0)
+	add(found[1], 1)
+}
+
+// buildLines returns the sorted entries of the diff. Groups of pods whose verdicts change in the same way, for traffic
+// with the same peers, are merged into one Line.
+func (d *differ) buildLines() []Line {
+	type mergeKey struct {
+		change   *verdictChange
+		relation PeerRelation
+		family   int
+		peerKey  string
+	}
+	subjects := map[mergeKey][]int32{}
+	for key, others := range d.peerGroupsByLine {
+		s := mergeKey{key.change, key.relation, key.family, ""}
+		if key.relation != SamePod {
+			s.peerKey = encodeIDs(others)
+		}
+		subjects[s] = append(subjects[s], key.subjectGroupID)
+	}
+	out := make([]Line, 0, len(subjects))
+	for s, groupIDs := range subjects {
+		slices.Sort(groupIDs)
+		others := d.peerGroupsByLine[lineKey{s.change, groupIDs[0], s.relation, s.family}]
+		if s.relation == SamePod {
+			others = nil
+		} else if len(groupIDs) == 1 && slices.Equal(groupIDs, others) && len(d.endpointGroups[groupIDs[0]].members) == 1 {
+			continue // the group's only pod cannot be its own peer
+		}
+		l := Line{
+			subjectGroupIDs: groupIDs, peerGroupIDs: others, Peers: d.groupsByID(others),
+			Direction: s.change.direction, Subjects: d.groupsByID(groupIDs), PeerRelation: s.relation, Family: familyName(s.family),
+			Ports: s.change.ports, Allowed: s.change.allowed, DecisionChanges: s.change.decisionChanges,
+		}
+		out = append(out, l)
+	}
+	slices.SortFunc(out, Line.compare)
+	return out
+}
+
+func familyName(f int) string {
+	if f == noIndex {
+		return ""
+	}
+	return [2]string{"IPv4", "IPv6"}[f]
+}
+
+func encodeIDs(all []int32) string {
+	var b strings.Builder
+	for _, id := range all {
+		b.Write([]byte{byte(id >> 24), byte(id >> 16), byte(id >> 8), byte(id)})
+	}
+	return b.String()
+}
+
+func (d *differ) groupsByID(groupIDs []int32) []Group {
+	out := make([]Group, len(groupIDs))
+	for i, id := range groupIDs {
+		out[i] = d.endpointGroups[id].members
+	}
+	return out
+}
