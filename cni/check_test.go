@@ -28,15 +28,15 @@ func TestCheckDetectsChangesSinceAdd(t *testing.T) {
 			a.Complete = false
 			w.records[r.Key] = a
 		}, types.ErrUnknownContainer, "a/eth0"},
-		"other sandbox":      {func(_ *fakeNode, r *Request) { r.Netns = "/run/netns/other" }, CodeMismatch, "CNI_NETNS is /run/netns/other"},
-		"veth check fails":   {func(w *fakeNode, _ *Request) { w.errorsByCall["check link"] = errInjected }, CodeMismatch, "injected"},
-		"traffic is blocked": {func(w *fakeNode, _ *Request) { w.errorsByCall["check gate"] = errInjected }, CodeMismatch, "injected"},
+		"other sandbox":      {func(_ *fakeNode, r *Request) { r.Netns = "/run/netns/other" }, codeMismatch, "CNI_NETNS is /run/netns/other"},
+		"veth check fails":   {func(w *fakeNode, _ *Request) { w.errorsByCall["check link"] = errInjected }, codeMismatch, "injected"},
+		"traffic is blocked": {func(w *fakeNode, _ *Request) { w.errorsByCall["check gate"] = errInjected }, codeMismatch, "injected"},
 		"result without interface": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.Interfaces = nil },
-			CodeMismatch, "prevResult has no interface eth0"},
+			codeMismatch, "prevResult has no interface eth0"},
 		"result without address": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.IPs = r.Config.PrevResult.IPs[:1] },
-			CodeMismatch, "prevResult has no address fd00::2"},
+			codeMismatch, "prevResult has no address fd00::2"},
 		"result with other MAC": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.Interfaces[1].Mac = "02:00:00:00:00:09" },
-			CodeMismatch, "02:00:00:00:00:09"},
+			codeMismatch, "02:00:00:00:00:09"},
 		"result with an extra interface": {func(_ *fakeNode, r *Request) {
 			r.Config.PrevResult.Interfaces = append(r.Config.PrevResult.Interfaces, &types100.Interface{Name: "ifb0"})
 		}, 0, ""},

@@ -121,8 +121,8 @@ var ErrUnavailable = errors.New("not available now")
 // ErrExhausted is wrapped by the errors of Addresses when an IP family has no free address. It is transient.
 var ErrExhausted = fmt.Errorf("addresses exhausted: %w", ErrUnavailable)
 
-// CodeMismatch is the CNI error code for a CHECK that finds the attachment changed since ADD.
-const CodeMismatch uint = 100
+// codeMismatch is the CNI error code for a CHECK that finds the attachment changed since ADD.
+const codeMismatch uint = 100
 
 // CodeLeftoverHostPorts is the CNI error code with which the agent asks the plugin to send portmap a DEL for abandoned
 // sandboxes, and then to repeat the ADD. The details are their container IDs, separated by spaces. The agent cannot

@@ -82,7 +82,7 @@ func Check(ctx context.Context, d Deps, r Request) error {
 		return fmt.Errorf("check %s: %w", r.Key, err)
 	}
 	if len(mismatches) > 0 {
-		return types.NewError(CodeMismatch, "attachment has changed since ADD", strings.Join(mismatches, "; "))
+		return types.NewError(codeMismatch, "attachment has changed since ADD", strings.Join(mismatches, "; "))
 	}
 	return nil
 }

@@ -8,7 +8,7 @@
 //
 // Invariants:
 //   - The result does not depend on the order of events, unless a Hint and a status name the same IP.
-//   - An identity has the same number on all nodes that know the same set of identities (see NumberAllocator).
+//   - An identity has the same number on all nodes that know the same set of identities (see numberAllocator).
 //   - An IP belongs to one pod at a time.
 //   - A pod whose namespace is unknown has no identity.
 //
@@ -128,8 +128,8 @@ func (n Namespace) LabelSet() Labels {
 // Key is the SHA-256 hash of an identity's canonical encoding. Equal identities have equal keys on every node.
 type Key [sha256.Size]byte
 
-// Compare compares two keys bytewise, and returns -1, 0 or 1.
-func (k Key) Compare(o Key) int { return bytes.Compare(k[:], o[:]) }
+// compare compares two keys bytewise, and returns -1, 0 or 1.
+func (k Key) compare(o Key) int { return bytes.Compare(k[:], o[:]) }
 
 // String returns the first six bytes of the key in hex.
 func (k Key) String() string { return fmt.Sprintf("%x", k[:6]) }

@@ -21,8 +21,8 @@ func (t *Table) IsUsedByOtherPod(a netip.Addr, except PodKey) bool {
 	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.olderPodsByAddress[a], other)
 }
 
-// Pod returns a pod's identity, or nil while the pod or its namespace is unknown.
-func (t *Table) Pod(k PodKey) *Identity { return t.pods[k].identity() }
+// pod returns a pod's identity, or nil while the pod or its namespace is unknown.
+func (t *Table) pod(k PodKey) *Identity { return t.pods[k].identity() }
 
 // LookupPod returns the pod's identity if it has the given UID, and nil otherwise. An empty UID matches any.
 func (t *Table) LookupPod(k PodKey, uid string) *Identity {
@@ -34,7 +34,7 @@ func (t *Table) LookupPod(k PodKey, uid string) *Identity {
 }
 
 // Number returns the identity's number, or 0 if the table does not have the identity.
-func (t *Table) Number(i *Identity) uint32 { return t.numbers.Of(i.key) }
+func (t *Table) Number(i *Identity) uint32 { return t.numbers.of(i.key) }
 
 // Identities iterates over the identities of all pods in known namespaces.
 func (t *Table) Identities() iter.Seq[*Identity] {
@@ -153,12 +153,12 @@ func (t *Table) removeFromEntry(r *podRecord) {
 // publishIdentity gives an identity its number, and records it as new in t.changes.
 func (t *Table) publishIdentity(e *identityEntry) {
 	t.changes.Added[e.id] = struct{}{}
-	t.markRenumbered(t.numbers.Add(e.id.key))
+	t.markRenumbered(t.numbers.add(e.id.key))
 }
 
 // retractIdentity frees an identity's number, and records it as removed in t.changes.
 func (t *Table) retractIdentity(e *identityEntry) {
-	moved := t.numbers.Remove(e.id.key)
+	moved := t.numbers.remove(e.id.key)
 	delete(t.changes.Renumbered, e.id)
 	if _, ok := t.changes.Added[e.id]; ok {
 		delete(t.changes.Added, e.id)

@@ -9,10 +9,10 @@ import (
 // UnknownNumber is the number that is reserved for pods whose identity is unknown. It is never assigned to a key.
 const UnknownNumber uint32 = 0xffffffff
 
-// NumberAllocator assigns each key a unique 32-bit number, which is a hash of the key and is never 0 or Unknown. On a
+// numberAllocator assigns each key a unique 32-bit number, which is a hash of the key and is never 0 or Unknown. On a
 // collision, the smaller key keeps the number and the other moves to its next hash. The numbers therefore depend only
 // on the set of keys, not on the order of insertion.
-type NumberAllocator struct {
+type numberAllocator struct {
 	ownerByNumber map[uint32]keyAttempt
 	// keys that lost a collision for the number, and may take it once it is free
 	displacedByNumber map[uint32][]keyAttempt
@@ -26,17 +26,17 @@ type keyAttempt struct {
 	attempt int
 }
 
-// NewNumberAllocator returns an empty NumberAllocator.
-func NewNumberAllocator() *NumberAllocator {
-	return &NumberAllocator{ownerByNumber: map[uint32]keyAttempt{}, displacedByNumber: map[uint32][]keyAttempt{}, numberByKey: map[Key]uint32{}}
+// newNumberAllocator returns an empty numberAllocator.
+func newNumberAllocator() *numberAllocator {
+	return &numberAllocator{ownerByNumber: map[uint32]keyAttempt{}, displacedByNumber: map[uint32][]keyAttempt{}, numberByKey: map[Key]uint32{}}
 }
 
-// Of returns the key's number, or 0 if it has none.
-func (n *NumberAllocator) Of(k Key) uint32 { return n.numberByKey[k] }
+// of returns the key's number, or 0 if it has none.
+func (n *numberAllocator) of(k Key) uint32 { return n.numberByKey[k] }
 
-// Add assigns a number to k. It returns k and the keys that it displaced, in no particular order, or nil if k already
+// add assigns a number to k. It returns k and the keys that it displaced, in no particular order, or nil if k already
 // has a number.
-func (n *NumberAllocator) Add(k Key) []Key {
+func (n *numberAllocator) add(k Key) []Key {
 	if _, ok := n.numberByKey[k]; ok {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (n *NumberAllocator) Add(k Key) []Key {
 		case !taken:
 			n.assign(num, c)
 			return append(changed, c.key)
-		case c.key.Compare(currentOwner.key) < 0:
+		case c.key.compare(currentOwner.key) < 0:
 			n.assign(num, c)
 			changed = append(changed, c.key)
 			n.displacedByNumber[num] = append(n.displacedByNumber[num], currentOwner)
@@ -62,8 +62,8 @@ func (n *NumberAllocator) Add(k Key) []Key {
 	}
 }
 
-// Remove frees k's number. It returns the keys that get another number as a result.
-func (n *NumberAllocator) Remove(k Key) []Key {
+// remove frees k's number. It returns the keys that get another number as a result.
+func (n *numberAllocator) remove(k Key) []Key {
 	num, ok := n.numberByKey[k]
 	if !ok {
 		return nil
@@ -89,29 +89,29 @@ func (n *NumberAllocator) Remove(k Key) []Key {
 	}
 }
 
-func (n *NumberAllocator) assign(num uint32, c keyAttempt) {
+func (n *numberAllocator) assign(num uint32, c keyAttempt) {
 	n.ownerByNumber[num] = c
 	n.numberByKey[c.key] = num
 }
 
 // smallestDisplaced returns the smallest key that was displaced from num.
-func (n *NumberAllocator) smallestDisplaced(num uint32) (keyAttempt, bool) {
+func (n *numberAllocator) smallestDisplaced(num uint32) (keyAttempt, bool) {
 	w := n.displacedByNumber[num]
 	if len(w) == 0 {
 		return keyAttempt{}, false
 	}
-	return slices.MinFunc(w, func(a, b keyAttempt) int { return a.key.Compare(b.key) }), true
+	return slices.MinFunc(w, func(a, b keyAttempt) int { return a.key.compare(b.key) }), true
 }
 
 // removeFromDisplacedLists removes a key from displacedByNumber for every candidate number that the key tried before
 // c.attempt.
-func (n *NumberAllocator) removeFromDisplacedLists(c keyAttempt) {
+func (n *numberAllocator) removeFromDisplacedLists(c keyAttempt) {
 	for a := range c.attempt {
 		n.removeDisplaced(candidateNumber(c.key, a), c.key)
 	}
 }
 
-func (n *NumberAllocator) removeDisplaced(num uint32, k Key) {
+func (n *numberAllocator) removeDisplaced(num uint32, k Key) {
 	w := slices.DeleteFunc(n.displacedByNumber[num], func(c keyAttempt) bool { return c.key == k })
 	if len(w) == 0 {
 		delete(n.displacedByNumber, num)

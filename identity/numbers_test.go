@@ -29,34 +29,34 @@ func TestIdentityNumbersAreIndependentOfInsertionOrder(t *testing.T) {
 		for range 12 {
 			keys[collidingKey(r)] = struct{}{}
 		}
-		want := NewNumberAllocator()
+		want := newNumberAllocator()
 		for k := range keys {
-			want.Add(k)
+			want.add(k)
 		}
-		got := NewNumberAllocator()
+		got := newNumberAllocator()
 		for range 60 {
 			k := collidingKey(r)
 			keep, toggled := r.IntN(2) == 0, k
 			if keep {
-				got.Add(toggled)
+				got.add(toggled)
 			} else {
-				got.Remove(toggled)
+				got.remove(toggled)
 			}
 		}
 		for k := range maps.Clone(got.numberByKey) {
 			if _, ok := keys[k]; !ok {
-				got.Remove(k)
+				got.remove(k)
 			}
 		}
 		for k := range keys {
-			got.Add(k)
+			got.add(k)
 		}
 		if d := cmp.Diff(want.numberByKey, got.numberByKey); d != "" {
 			t.Fatalf("seed %d: (-added once +after others)\n%s", seed, d)
 		}
 		expectUniqueNumbers(t, got)
 		for k := range keys {
-			got.Remove(k)
+			got.remove(k)
 		}
 		if len(got.numberByKey)+len(got.ownerByNumber)+len(got.displacedByNumber) > 0 {
 			t.Fatalf("seed %d: state is left after all keys were removed: %+v", seed, got)
@@ -64,7 +64,7 @@ func TestIdentityNumbersAreIndependentOfInsertionOrder(t *testing.T) {
 	}
 }
 
-func expectUniqueNumbers(t *testing.T, n *NumberAllocator) {
+func expectUniqueNumbers(t *testing.T, n *numberAllocator) {
 	t.Helper()
 	seen := map[uint32]Key{}
 	for k, num := range n.numberByKey {
@@ -80,19 +80,19 @@ func expectUniqueNumbers(t *testing.T, n *NumberAllocator) {
 
 func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
 	r := rand.New(rand.NewPCG(testscale.Seed(t, 7), 0))
-	n := NewNumberAllocator()
+	n := newNumberAllocator()
 	reported := map[Key]uint32{}
 	for range 400 {
 		k := collidingKey(r)
 		var moved []Key
 		if r.IntN(2) == 0 {
-			moved = n.Add(k)
+			moved = n.add(k)
 		} else {
-			moved = n.Remove(k)
+			moved = n.remove(k)
 			delete(reported, k)
 		}
 		for _, m := range moved {
-			reported[m] = n.Of(m)
+			reported[m] = n.of(m)
 		}
 		if d := cmp.Diff(n.numberByKey, reported); d != "" {
 			t.Fatalf("(-numbers +as Add and Remove reported them)\n%s", d)
@@ -102,17 +102,17 @@ func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
 
 func TestSmallerKeyWinsNumberCollision(t *testing.T) {
 	low, high := Key{0, 0, 0, 9, 0, 0, 0, 5}, Key{0, 0, 0, 9, 0, 0, 0, 6}
-	n := NewNumberAllocator()
-	n.Add(high)
-	if got := n.Of(high); got != 9 {
+	n := newNumberAllocator()
+	n.add(high)
+	if got := n.of(high); got != 9 {
 		t.Errorf("alone, the larger key has %d, want 9", got)
 	}
-	n.Add(low)
-	if n.Of(low) != 9 || n.Of(high) != 6 {
-		t.Errorf("together: smaller %d, larger %d, want 9 and 6", n.Of(low), n.Of(high))
+	n.add(low)
+	if n.of(low) != 9 || n.of(high) != 6 {
+		t.Errorf("together: smaller %d, larger %d, want 9 and 6", n.of(low), n.of(high))
 	}
-	n.Remove(low)
-	if got := n.Of(high); got != 9 {
+	n.remove(low)
+	if got := n.of(high); got != 9 {
 		t.Errorf("alone again, the larger key has %d, want 9", got)
 	}
 }

@@ -22,7 +22,7 @@ type Table struct {
 	announcedIPsByPod    map[PodRef][]netip.Addr       // IPs whose latest hint (announcement by a node) names the pod
 	announcementsPerNode map[unique.Handle[string]]int // number of entries in announcementByIP per node
 	formerIPs            map[PodKey][]netip.Addr       // the last IPs of each pod whose status lists none, and may list some again
-	numbers              *NumberAllocator
+	numbers              *numberAllocator
 	changes              Changes
 }
 
@@ -106,7 +106,7 @@ func NewTable() *Table {
 		ownerByAddress: map[netip.Addr]*podRecord{}, olderPodsByAddress: map[netip.Addr][]*podRecord{},
 		localAllocations: map[netip.Addr]PodRef{}, localIPsByPod: map[PodKey][]netip.Addr{},
 		announcementByIP: map[netip.Addr]ipAnnouncement{}, announcedIPsByPod: map[PodRef][]netip.Addr{}, announcementsPerNode: map[unique.Handle[string]]int{},
-		formerIPs: map[PodKey][]netip.Addr{}, numbers: NewNumberAllocator(), changes: newChanges(),
+		formerIPs: map[PodKey][]netip.Addr{}, numbers: newNumberAllocator(), changes: newChanges(),
 	}
 }
 

@@ -19,12 +19,12 @@ const EgressTable = 7953
 // EgressMark is a fwmark that makes a route lookup use EgressTable, if all of its bits are set.
 const EgressMark = 0x4d000000
 
-// MaxEgressAddresses limits the IPs that are read from EgressAddressesAnnotation.
-const MaxEgressAddresses = 1024
+// maxEgressAddresses limits the IPs that are read from EgressAddressesAnnotation.
+const maxEgressAddresses = 1024
 
 // ParseEgressAddresses parses the value of EgressAddressesAnnotation, and skips malformed entries.
 func ParseEgressAddresses(value string) []netip.Addr {
-	return parseValidAddresses(value, MaxEgressAddresses)
+	return parseValidAddresses(value, maxEgressAddresses)
 }
 
 // addEgressRoutes routes the destinations for which n is the selected gateway, and returns them as allowed IPs of its

@@ -23,8 +23,8 @@ const (
 	HubAnnotation = "kith.network/hub"
 )
 
-// MaxHubs is the maximum number of hubs in a cluster. Each hub adds one address and one route on every node.
-const MaxHubs = 16
+// maxHubs is the maximum number of hubs in a cluster. Each hub adds one address and one route on every node.
+const maxHubs = 16
 
 // A relay address consists of the prefix of RelayRange, hubBits that identify the hub, and nodeBits that identify the
 // node.
@@ -151,8 +151,8 @@ func (s *Sites) hubEndpoint(n Node, nodes []Node) (netip.AddrPort, bool) {
 	case err != nil || n.NodeTraffic == "":
 	case InPodCIDR(endpoint.Addr(), nodes):
 		s.problems.add(HubEndpointInvalid, n.Name, "endpoint %s is in a pod CIDR", endpoint)
-	case len(s.Hubs) == MaxHubs:
-		s.problems.add(HubEndpointInvalid, n.Name, "its endpoint is ignored because the cluster already has %d hubs", MaxHubs)
+	case len(s.Hubs) == maxHubs:
+		s.problems.add(HubEndpointInvalid, n.Name, "its endpoint is ignored because the cluster already has %d hubs", maxHubs)
 	default:
 		return endpoint, true
 	}

@@ -65,7 +65,7 @@ func (p Policy) WithinDomainLimit(available int) (limited Policy, used int) {
 		}
 		if !fits {
 			written := r
-			r = written.FailClosed()
+			r = written.failClosed()
 			r.OverDomainLimit = &written
 		}
 		(*p.Egress)[i] = r

@@ -85,9 +85,9 @@ func requiresLabelValue(s labels.Selector) bool {
 	})
 }
 
-// FailClosed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes a
+// failClosed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes a
 // rule that matches nothing, and a Deny or Pass rule becomes one that denies everything.
-func (r Rule) FailClosed() Rule {
+func (r Rule) failClosed() Rule {
 	if r.Action == Accept {
 		return Rule{Name: r.Name}
 	}
@@ -101,7 +101,7 @@ type RulePosition struct {
 	Elements  int
 }
 
-// WithinSizeLimit returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.FailClosed]), and the
+// WithinSizeLimit returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.failClosed]), and the
 // positions of those rules. Ingress rules are counted first. A rejected rule uses none of the limit, so later rules may
 // still fit.
 func (p Policy) WithinSizeLimit(limit int) (bounded Policy, closed []RulePosition) {
@@ -117,7 +117,7 @@ func (p Policy) WithinSizeLimit(limit int) (bounded Policy, closed []RulePositio
 		*d.rules = &rules
 		for i, r := range rules {
 			if n, ok := c.add(r, limit); !ok {
-				rules[i] = r.FailClosed()
+				rules[i] = r.failClosed()
 				closed = append(closed, RulePosition{d.direction, i, n})
 			}
 		}

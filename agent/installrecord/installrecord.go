@@ -37,8 +37,8 @@ const (
 	maxFileBytes  = 1 << 20
 )
 
-// ErrUnsupportedVersion is wrapped by the error for a record that a later release has written.
-var ErrUnsupportedVersion = errors.New("unsupported format version")
+// errUnsupportedVersion is wrapped by the error for a record that a later release has written.
+var errUnsupportedVersion = errors.New("unsupported format version")
 
 var headerPattern = regexp.MustCompile(`^kith install-record ([0-9]+) ([0-9a-f]{64})$`)
 
@@ -111,7 +111,7 @@ func decode(data []byte) (r Record, err error) {
 	line, body, _ := bytes.Cut(data, []byte("\n"))
 	header := headerPattern.FindStringSubmatch(string(line))
 	if header != nil && header[1] != formatVersion {
-		return r, fmt.Errorf("%w %s: use the image of the release that wrote it", ErrUnsupportedVersion, header[1])
+		return r, fmt.Errorf("%w %s: use the image of the release that wrote it", errUnsupportedVersion, header[1])
 	}
 	if header == nil || header[2] != Digest(body) || json.Unmarshal(body, &r) != nil {
 		return Record{Damaged: true}, nil

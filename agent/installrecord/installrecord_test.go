@@ -57,7 +57,7 @@ func TestRecordOfLaterVersionIsNotReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := Update(dir, func(r *Record) { r.ActiveStateDir = "/new" })
-	if after, _ := os.ReadFile(filepath.Join(dir, FileName)); !errors.Is(err, ErrUnsupportedVersion) || !bytes.Equal(after, later) {
+	if after, _ := os.ReadFile(filepath.Join(dir, FileName)); !errors.Is(err, errUnsupportedVersion) || !bytes.Equal(after, later) {
 		t.Errorf("got %v and the file\n%s", err, after)
 	}
 }

@@ -2,7 +2,7 @@
 // path that a cluster offers, and reports the paths that fail.
 //
 // Input: a Cluster, which consists of typed clients and a few callbacks. Output: a Result for each check as soon as it
-// completes, and a final Report. [Checks] returns the connections to test as data, and is the place to see what the
+// completes, and a final Report. [checks] returns the connections to test as data, and is the place to see what the
 // command covers.
 //
 // Invariants:
@@ -56,11 +56,11 @@ func Names() []string {
 	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Nodes, Policy, Tunnel, Throughput, Firewalls, Gateways}
 }
 
-// Topology is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open
+// topology is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open
 // pods (the pods that no policy selects).
-type Topology struct {
+type topology struct {
 	Namespace string
-	Nodes     []Node
+	Nodes     []node
 	// ServiceIPs holds the ClusterIPs of the Service whose backends are all open pods. LocalServiceIPs holds the ClusterIPs of a
 	// second Service, which forwards only to the open pod on the client's node.
 	ServiceIPs, LocalServiceIPs []netip.Addr
@@ -72,32 +72,32 @@ type Topology struct {
 	Timeout time.Duration
 }
 
-// Node is a node with its two test pods. The Open pod is never selected by a policy, and the Closed pod is isolated by
+// node is a node with its two test pods. The Open pod is never selected by a policy, and the Closed pod is isolated by
 // the policy checks.
-type Node struct {
+type node struct {
 	Name         string
 	Addresses    []netip.Addr
-	Open, Closed Pod
+	Open, Closed pod
 
 	podCIDRs []string // from the Node's spec
 }
 
-// Pod is the name and IP addresses of a test pod.
-type Pod struct {
+// pod is the name and IP addresses of a test pod.
+type pod struct {
 	Name      string
 	Addresses []netip.Addr
 }
 
-// Check is a group of connections that is reported as one line of the results.
-type Check struct {
+// check is a group of connections that is reported as one line of the results.
+type check struct {
 	Name, Title string
-	Connections []Connection
+	Connections []connection
 	// SkipReason is the reason why the check cannot run, if Connections is empty.
 	SkipReason string
 }
 
-// Connection is one test connection: a client pod's request and the expected response.
-type Connection struct {
+// connection is one test connection: a client pod's request and the expected response.
+type connection struct {
 	// From and To are the names of the client's node and of the destination, as shown in the output. Target is the
 	// destination in the syntax of `kith why`.
 	From, To, Target string
@@ -110,8 +110,8 @@ type Connection struct {
 	Source  []netip.Addr
 }
 
-// Mismatch describes how a reply differs from the expected one. It returns "" if the reply is correct.
-func (c Connection) Mismatch(r echo.Reply) string {
+// mismatch describes how a reply differs from the expected one. It returns "" if the reply is correct.
+func (c connection) mismatch(r echo.Reply) string {
 	source, err := netip.ParseAddrPort(r.ClientAddress)
 	switch {
 	case r.Error != "":
@@ -136,8 +136,8 @@ const (
 	serviceName = "open"
 )
 
-// Checks returns the checks that run before the NetworkPolicy is created.
-func Checks(t Topology) []Check {
+// checks returns the checks that run before the NetworkPolicy is created.
+func checks(t topology) []check {
 	return append(t.unavailableChecks(),
 		t.podToPodCheck(Pods, "pod → pod over TCP", echo.Request{Network: "tcp"}),
 		t.podToPodCheck(Pods, "pod → pod over UDP", echo.Request{Network: "udp"}),
@@ -153,31 +153,31 @@ func Checks(t Topology) []Check {
 
 // unavailableChecks returns the checks that this cluster cannot run, so that they are reported as not run instead of
 // being silently omitted.
-func (t Topology) unavailableChecks() []Check {
-	var all []Check
+func (t topology) unavailableChecks() []check {
+	var all []check
 	if len(t.Nodes) == 1 {
-		all = append(all, Check{Name: Pods, Title: "pod → pod on another node", SkipReason: "only one node"})
+		all = append(all, check{Name: Pods, Title: "pod → pod on another node", SkipReason: "only one node"})
 	}
 	return slices.Concat(all, t.unavailableInFamily(netip.IPv4Unspecified()), t.unavailableInFamily(netip.IPv6Unspecified()))
 }
 
 // newRequest returns q with its address and timeout set. Its kind defaults to echo.ExpectResponse.
-func (t Topology) newRequest(req echo.Request, host string, port int) echo.Request {
+func (t topology) newRequest(req echo.Request, host string, port int) echo.Request {
 	req.Kind = cmp.Or(req.Kind, echo.ExpectResponse)
 	req.Address, req.Timeout = net.JoinHostPort(host, strconv.Itoa(port)), t.Timeout
 	return req
 }
 
 // whyTarget returns a test pod's port as a destination for `kith why`.
-func (t Topology) whyTarget(pod string, port int, network string) string {
+func (t topology) whyTarget(pod string, port int, network string) string {
 	return fmt.Sprintf("%s/%s:%d/%s", t.Namespace, pod, port, strings.ToUpper(network))
 }
 
 // podConnections returns the connections from the client pod to the server pod, one for each shared IP family.
-func (t Topology) podConnections(from, to Node, client, server Pod, req echo.Request) []Connection {
-	var connections []Connection
+func (t topology) podConnections(from, to node, client, server pod, req echo.Request) []connection {
+	var connections []connection
 	for _, a := range destinationsFor(client, server.Addresses) {
-		connections = append(connections, Connection{
+		connections = append(connections, connection{
 			From: from.Name, To: to.Name, Target: t.whyTarget(server.Name, echo.Port, req.Network), Pod: client.Name,
 			Request: t.newRequest(req, a.String(), echo.Port), Servers: []string{server.Name}, Source: client.Addresses,
 		})
@@ -187,8 +187,8 @@ func (t Topology) podConnections(from, to Node, client, server Pod, req echo.Req
 
 // podToPodCheck returns a check of connections from each node to every other node, and to another pod on the same node.
 // The server must see the client's own IP, without NAT.
-func (t Topology) podToPodCheck(name, title string, req echo.Request) Check {
-	c := Check{Name: name, Title: title}
+func (t topology) podToPodCheck(name, title string, req echo.Request) check {
+	c := check{Name: name, Title: title}
 	for _, from := range t.Nodes {
 		for _, to := range t.Nodes {
 			server := to.Open
@@ -201,7 +201,7 @@ func (t Topology) podToPodCheck(name, title string, req echo.Request) Check {
 	return c
 }
 
-func (t Topology) openPodNames() []string {
+func (t topology) openPodNames() []string {
 	var all []string
 	for _, n := range t.Nodes {
 		all = append(all, n.Open.Name)
@@ -211,12 +211,12 @@ func (t Topology) openPodNames() []string {
 
 // clusterIPCheck returns the check of connections to the Service's ClusterIP. The clients are the closed pods, which
 // are not backends of the Service. hairpinCheck covers clients that are backends.
-func (t Topology) clusterIPCheck() Check {
-	c := Check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
+func (t topology) clusterIPCheck() check {
+	c := check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
 	for _, n := range t.Nodes {
 		for _, a := range destinationsFor(n.Closed, t.ServiceIPs) {
 			for _, network := range []string{"tcp", "udp"} {
-				c.Connections = append(c.Connections, Connection{
+				c.Connections = append(c.Connections, connection{
 					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: t.openPodNames(),
 					Target:  fmt.Sprintf("svc/%s:%d/%s", serviceName, servicePort, strings.ToUpper(network)),
 					Request: t.newRequest(echo.Request{Network: network}, a.String(), servicePort),
@@ -228,11 +228,11 @@ func (t Topology) clusterIPCheck() Check {
 }
 
 // hairpinCheck returns the check in which each pod reaches itself through a Service that has only node-local backends.
-func (t Topology) hairpinCheck() Check {
-	c := Check{Name: Hairpin, Title: "pod → ClusterIP → itself"}
+func (t topology) hairpinCheck() check {
+	c := check{Name: Hairpin, Title: "pod → ClusterIP → itself"}
 	for _, n := range t.Nodes {
 		for _, a := range destinationsFor(n.Open, t.LocalServiceIPs) {
-			c.Connections = append(c.Connections, Connection{
+			c.Connections = append(c.Connections, connection{
 				From: n.Name, To: "Service " + localServiceName, Pod: n.Open.Name, Servers: []string{n.Open.Name},
 				Target:  fmt.Sprintf("svc/%s:%d", localServiceName, servicePort),
 				Request: t.newRequest(echo.Request{Network: "tcp"}, a.String(), servicePort),
@@ -244,8 +244,8 @@ func (t Topology) hairpinCheck() Check {
 
 // nodePortCheck returns the check of a port on every node's IPs. A NodePort may lead to any open pod, and a hostPort
 // must lead to the open pod on that node.
-func (t Topology) nodePortCheck(name, title string, port int) Check {
-	c := Check{Name: name, Title: title}
+func (t topology) nodePortCheck(name, title string, port int) check {
+	c := check{Name: name, Title: title}
 	for _, from := range t.Nodes {
 		for _, to := range t.Nodes {
 			// The client's node masquerades the connection, so it needs an IP of the family too.
@@ -255,7 +255,7 @@ func (t Topology) nodePortCheck(name, title string, port int) Check {
 				addresses, servers = inSharedFamilies(addresses, t.ServiceIPs), t.openPodNames()
 			}
 			for _, a := range addresses {
-				c.Connections = append(c.Connections, Connection{
+				c.Connections = append(c.Connections, connection{
 					From: from.Name, To: to.Name, Target: fmt.Sprintf("node/%s:%d", to.Name, port), Pod: from.Closed.Name,
 					Request: t.newRequest(echo.Request{Network: "tcp"}, a.String(), port), Servers: servers,
 				})
@@ -265,10 +265,10 @@ func (t Topology) nodePortCheck(name, title string, port int) Check {
 	return c
 }
 
-func (t Topology) dnsCheck() Check {
-	c := Check{Name: DNS, Title: "pod → Service by DNS name"}
+func (t topology) dnsCheck() check {
+	c := check{Name: DNS, Title: "pod → Service by DNS name"}
 	for _, n := range t.Nodes {
-		c.Connections = append(c.Connections, Connection{
+		c.Connections = append(c.Connections, connection{
 			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.Closed.Name,
 			Request: t.newRequest(echo.Request{Network: "tcp"}, serviceName+"."+t.Namespace, servicePort), Servers: t.openPodNames(),
 		})
@@ -276,14 +276,14 @@ func (t Topology) dnsCheck() Check {
 	return c
 }
 
-func (t Topology) externalCheck() Check {
-	c := Check{Name: Outside, Title: "pod → external, " + strings.Join(t.ExternalHosts, ", ")}
+func (t topology) externalCheck() check {
+	c := check{Name: Outside, Title: "pod → external, " + strings.Join(t.ExternalHosts, ", ")}
 	if len(t.ExternalHosts) == 0 {
-		return Check{Name: Outside, Title: "pod → external", SkipReason: "no external host is known: specify one with --outside HOST:PORT"}
+		return check{Name: Outside, Title: "pod → external", SkipReason: "no external host is known: specify one with --outside HOST:PORT"}
 	}
 	for _, n := range t.Nodes {
 		for _, host := range t.ExternalHosts {
-			c.Connections = append(c.Connections, Connection{
+			c.Connections = append(c.Connections, connection{
 				From: n.Name, To: host, Target: host, Pod: n.Closed.Name,
 				Request: echo.Request{Kind: echo.Connect, Network: "tcp", Address: host, Timeout: t.Timeout},
 			})
@@ -293,9 +293,9 @@ func (t Topology) externalCheck() Check {
 }
 
 // throughputCheck returns the check that measures one connection for one second.
-func throughputCheck(t Topology) Check {
+func throughputCheck(t topology) check {
 	from, to := t.Nodes[0], t.Nodes[len(t.Nodes)-1]
-	c := Check{Name: Throughput, Title: "throughput of one connection"}
+	c := check{Name: Throughput, Title: "throughput of one connection"}
 	if connections := t.podConnections(from, to, from.Open, to.Closed, echo.Request{Kind: echo.MeasureThroughput, Network: "tcp"}); len(connections) > 0 {
 		c.Connections = connections[:1]
 	}

@@ -15,8 +15,8 @@ import (
 
 // testTopology returns a topology with the given number of nodes. families has one textual address prefix per IP
 // family, such as "10.0.0." or "fd00::", to which a host number is appended.
-func testTopology(nodes int, families ...string) Topology {
-	p := Topology{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Timeout: 10 * time.Second}
+func testTopology(nodes int, families ...string) topology {
+	p := topology{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Timeout: 10 * time.Second}
 	address := func(number int) (all []netip.Addr) {
 		for _, family := range families {
 			all = append(all, netip.MustParseAddr(fmt.Sprint(family, number)))
@@ -25,8 +25,8 @@ func testTopology(nodes int, families ...string) Topology {
 	}
 	p.ServiceIPs, p.LocalServiceIPs = address(101), address(102)
 	for i := 1; i <= nodes; i++ {
-		p.Nodes = append(p.Nodes, Node{Name: fmt.Sprint("n", i), Addresses: address(i),
-			Open: Pod{fmt.Sprint("open-", i), address(10 * i)}, Closed: Pod{fmt.Sprint("closed-", i), address(10*i + 1)}})
+		p.Nodes = append(p.Nodes, node{Name: fmt.Sprint("n", i), Addresses: address(i),
+			Open: pod{fmt.Sprint("open-", i), address(10 * i)}, Closed: pod{fmt.Sprint("closed-", i), address(10*i + 1)}})
 	}
 	return p
 }
@@ -36,13 +36,13 @@ func testTopology(nodes int, families ...string) Topology {
 func TestPlannedConnectionsMatchGolden(t *testing.T) {
 	outside := testTopology(1, "10.0.0.")
 	outside.ExternalHosts = []string{"192.0.2.1:443"}
-	for name, p := range map[string]Topology{
+	for name, p := range map[string]topology{
 		"one node": outside, "two nodes": testTopology(2, "10.0.0."), "two families": testTopology(2, "10.0.0.", "fd00::"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
-			cut, left := EstablishedChecks(p)
-			for _, c := range slices.Concat(Checks(p), []Check{throughputCheck(p)}, PolicyChecks(p), []Check{cut, left}) {
+			cut, left := establishedChecks(p)
+			for _, c := range slices.Concat(checks(p), []check{throughputCheck(p)}, policyChecks(p), []check{cut, left}) {
 				fmt.Fprintf(&out, "%s: %s\n", c.Name, c.Title)
 				if len(c.Connections) == 0 {
 					fmt.Fprintf(&out, "  not run: %s\n", c.SkipReason)
@@ -64,10 +64,10 @@ func TestPlannedConnectionsMatchGolden(t *testing.T) {
 }
 
 func TestUnexpectedReplyIsDescribedAsMismatch(t *testing.T) {
-	w := Connection{Servers: []string{"a", "b"}, Source: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
-	denied := Connection{Request: echo.Request{Kind: echo.ExpectBlocked, Timeout: time.Second}}
+	w := connection{Servers: []string{"a", "b"}, Source: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
+	denied := connection{Request: echo.Request{Kind: echo.ExpectBlocked, Timeout: time.Second}}
 	for _, tt := range []struct {
-		way   Connection
+		way   connection
 		reply echo.Reply
 		want  string
 	}{
@@ -78,7 +78,7 @@ func TestUnexpectedReplyIsDescribedAsMismatch(t *testing.T) {
 		{denied, echo.Reply{Server: "a"}, "a is still reachable after 1s"},
 		{denied, echo.Reply{Unresponsive: true}, ""},
 	} {
-		if got := tt.way.Mismatch(tt.reply); got != tt.want {
+		if got := tt.way.mismatch(tt.reply); got != tt.want {
 			t.Errorf("%+v: got %q, want %q", tt.reply, got, tt.want)
 		}
 	}

@@ -14,7 +14,7 @@ const maxNodesNamed = 5
 // unavailableInFamily returns a check for each reason why connections are omitted in the IP family of like. During a
 // conversion to dual stack, pods, nodes and Services get the second family at different times. The checks that report
 // such a difference are named Start, so that they appear with every selection of checks.
-func (t Topology) unavailableInFamily(like netip.Addr) (all []Check) {
+func (t topology) unavailableInFamily(like netip.Addr) (all []check) {
 	family := phrase.Family(like)
 	var withoutPodIP, withoutNodeIP []string
 	for _, n := range t.Nodes {
@@ -25,25 +25,25 @@ func (t Topology) unavailableInFamily(like netip.Addr) (all []Check) {
 		}
 	}
 	if len(withoutPodIP) == len(t.Nodes) {
-		return []Check{{Name: Pods, Title: "pod → pod over " + family, SkipReason: "pods have no " + family + " addresses"}}
+		return []check{{Name: Pods, Title: "pod → pod over " + family, SkipReason: "pods have no " + family + " addresses"}}
 	}
 	if len(withoutPodIP) > 0 {
 		reason := fmt.Sprintf("no usable %s pod CIDR on %s; see kith status", family, phrase.List(withoutPodIP, maxNodesNamed))
-		all = append(all, Check{Name: Start, Title: family + " on some nodes", SkipReason: reason})
+		all = append(all, check{Name: Start, Title: family + " on some nodes", SkipReason: reason})
 	}
 	if len(withoutNodeIP) > 0 {
 		reason := fmt.Sprintf("no %s InternalIP on %s; see the kubelet's --node-ip", family, phrase.List(withoutNodeIP, maxNodesNamed))
-		all = append(all, Check{Name: Start, Title: "pod → node over " + family + " on some nodes", SkipReason: reason})
+		all = append(all, check{Name: Start, Title: "pod → node over " + family + " on some nodes", SkipReason: reason})
 	}
 	if !hasAddressOfSameFamily(t.ServiceIPs, like) {
-		all = append(all, Check{Name: Start, Title: "pod → Service over " + family, SkipReason: "the cluster has no " + family + " Service range"})
+		all = append(all, check{Name: Start, Title: "pod → Service over " + family, SkipReason: "the cluster has no " + family + " Service range"})
 	}
 	return all
 }
 
 // unusedPodCIDRs returns a failure for each pod CIDR in whose IP family the node's test pods have no IP, although other
 // pods or the Service have one. That is a fault, such as a CIDR that the agent rejects, and not a stage of a conversion.
-func (t Topology) unusedPodCIDRs() (all []Failure) {
+func (t topology) unusedPodCIDRs() (all []Failure) {
 	inUse := slices.Clone(t.ServiceIPs)
 	for _, n := range t.Nodes {
 		inUse = slices.Concat(inUse, n.Open.Addresses, n.Closed.Addresses)
@@ -71,7 +71,7 @@ func inSharedFamilies(destinations []netip.Addr, others ...[]netip.Addr) []netip
 
 // destinationsFor returns the IPs of a server that a client should reach. Without a shared IP family, it returns all of
 // them, so that the check fails instead of testing nothing.
-func destinationsFor(client Pod, server []netip.Addr) []netip.Addr {
+func destinationsFor(client pod, server []netip.Addr) []netip.Addr {
 	if shared := inSharedFamilies(server, client.Addresses); len(shared) > 0 {
 		return shared
 	}
@@ -83,7 +83,7 @@ func hasAddressOfSameFamily(all []netip.Addr, like netip.Addr) bool {
 }
 
 // haveSameFamilies reports whether two nodes have the same IP families, both for their pods and for their own IPs.
-func (t Topology) haveSameFamilies(a, b string) bool {
+func (t topology) haveSameFamilies(a, b string) bool {
 	type families struct{ pods4, pods6, node4, node6 bool }
 	byNode := map[string]families{}
 	for _, n := range t.Nodes {

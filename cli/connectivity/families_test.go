@@ -11,10 +11,10 @@ import (
 )
 
 // plannedPairs returns the distinct clients and destinations of each check's connections to IPs that start with prefix.
-func plannedPairs(p Topology, prefix string) map[string]string {
-	cut, kept := EstablishedChecks(p)
+func plannedPairs(p topology, prefix string) map[string]string {
+	cut, kept := establishedChecks(p)
 	pairs := map[string][]string{}
-	for _, c := range slices.Concat(Checks(p), PolicyChecks(p), []Check{cut, kept}) {
+	for _, c := range slices.Concat(checks(p), policyChecks(p), []check{cut, kept}) {
 		for _, w := range c.Connections {
 			if to, err := netip.ParseAddrPort(w.Request.Address); err == nil && strings.HasPrefix(to.Addr().String(), prefix) {
 				pairs[c.Name] = append(pairs[c.Name], w.From+">"+strings.TrimPrefix(w.To, "Service "))
@@ -31,28 +31,28 @@ func plannedPairs(p Topology, prefix string) map[string]string {
 
 func TestEachStageOfDualStackConversionTestsOnlySharedFamilies(t *testing.T) {
 	const allPairs, ring = "n1>n1 n1>n2 n2>n1 n2>n2", "n1>n2 n2>n1"
-	dropPodFamily := func(n *Node) { n.Open.Addresses, n.Closed.Addresses = n.Open.Addresses[:1], n.Closed.Addresses[:1] }
+	dropPodFamily := func(n *node) { n.Open.Addresses, n.Closed.Addresses = n.Open.Addresses[:1], n.Closed.Addresses[:1] }
 	for _, tt := range []struct {
 		name   string
-		change func(*Topology)
+		change func(*topology)
 		pairs  map[string]string // in the new family
 		notRun string            // NEW is the new family
 	}{
 		{
-			"no node is converted", func(p *Topology) { dropPodFamily(&p.Nodes[0]); dropPodFamily(&p.Nodes[1]) },
+			"no node is converted", func(p *topology) { dropPodFamily(&p.Nodes[0]); dropPodFamily(&p.Nodes[1]) },
 			map[string]string{}, "pods have no NEW addresses",
 		},
 		{
-			"one node is converted", func(p *Topology) { dropPodFamily(&p.Nodes[0]) },
+			"one node is converted", func(p *topology) { dropPodFamily(&p.Nodes[0]) },
 			map[string]string{Pods: "n2>n2", MTU: "n2>n2", ClusterIP: "n2>open", Hairpin: "n2>near", NodePort: "n2>n2", HostPort: "n2>n2"},
 			"no usable NEW pod CIDR on n1; see kith status",
 		},
 		{
-			"Services are single-stack", func(p *Topology) { p.ServiceIPs, p.LocalServiceIPs = p.ServiceIPs[:1], p.LocalServiceIPs[:1] },
+			"Services are single-stack", func(p *topology) { p.ServiceIPs, p.LocalServiceIPs = p.ServiceIPs[:1], p.LocalServiceIPs[:1] },
 			map[string]string{Pods: allPairs, MTU: allPairs, HostPort: allPairs, Policy: ring}, "the cluster has no NEW Service range",
 		},
 		{
-			"one node has a single IP", func(p *Topology) { p.Nodes[0].Addresses = p.Nodes[0].Addresses[:1] },
+			"one node has a single IP", func(p *topology) { p.Nodes[0].Addresses = p.Nodes[0].Addresses[:1] },
 			map[string]string{Pods: allPairs, MTU: allPairs, ClusterIP: "n1>open n2>open", Hairpin: "n1>near n2>near", NodePort: "n2>n2", HostPort: "n2>n2", Policy: ring},
 			"no NEW InternalIP on n1; see the kubelet's --node-ip",
 		},
@@ -90,7 +90,7 @@ func TestPodsWithoutASharedFamilyAreStillTested(t *testing.T) {
 func TestPodWithoutAnIPFromItsNodesPodCIDRIsAFailure(t *testing.T) {
 	const v4, v6 = "10.0.0.0/24", "fd00::/64"
 	for name, tt := range map[string]struct {
-		others   Topology
+		others   topology
 		podCIDRs []string
 		failures int
 	}{

@@ -35,13 +35,13 @@ func isolationPolicy() *networkingv1.NetworkPolicy {
 
 // ringConnections returns connections from each node to the next one in a ring, so that every node is tested as both
 // client and server. pickPods chooses the client and the server pod for a pair of nodes.
-func (t Topology) ringConnections(port int, kind echo.Kind, pickPods func(from, to Node) (client, server Pod)) []Connection {
-	var connections []Connection
+func (t topology) ringConnections(port int, kind echo.Kind, pickPods func(from, to node) (client, server pod)) []connection {
+	var connections []connection
 	for i, from := range t.Nodes {
 		to := t.Nodes[(i+1)%len(t.Nodes)]
 		client, server := pickPods(from, to)
 		for _, a := range destinationsFor(client, server.Addresses) {
-			connections = append(connections, Connection{
+			connections = append(connections, connection{
 				From: from.Name, To: to.Name, Target: t.whyTarget(server.Name, port, "tcp"), Pod: client.Name,
 				Request: t.newRequest(echo.Request{Kind: kind, Network: "tcp"}, a.String(), port),
 			})
@@ -52,32 +52,32 @@ func (t Topology) ringConnections(port int, kind echo.Kind, pickPods func(from, 
 
 // ingressClientAndServer picks the pods of a connection whose server is isolated, so that the policy's ingress rules
 // apply. egressClientAndServer picks an isolated client, so that the egress rules apply.
-func ingressClientAndServer(from, to Node) (client, server Pod) { return from.Open, to.Closed }
-func egressClientAndServer(from, to Node) (client, server Pod)  { return from.Closed, to.Open }
+func ingressClientAndServer(from, to node) (client, server pod) { return from.Open, to.Closed }
+func egressClientAndServer(from, to node) (client, server pod)  { return from.Closed, to.Open }
 
-// PolicyChecks returns the checks of new connections that run while the test policy is in force.
-func PolicyChecks(t Topology) []Check {
-	return []Check{
+// policyChecks returns the checks of new connections that run while the test policy is in force.
+func policyChecks(t topology) []check {
+	return []check{
 		{Name: Policy, Title: "policy denies ingress", Connections: t.ringConnections(echo.Port, echo.ExpectBlocked, ingressClientAndServer)},
 		{Name: Policy, Title: "policy denies egress", Connections: t.ringConnections(echo.Port, echo.ExpectBlocked, egressClientAndServer)},
 		{Name: Policy, Title: "policy allows matching traffic", Connections: slices.Concat(t.ringConnections(echo.OtherPort, echo.ExpectResponse, ingressClientAndServer), t.ringConnections(echo.OtherPort, echo.ExpectResponse, egressClientAndServer))},
 	}
 }
 
-// EstablishedChecks returns two checks of connections that are established before the test policy is created. The policy must break
+// establishedChecks returns two checks of connections that are established before the test policy is created. The policy must break
 // the connections of mustBreak, and must not affect those of mustSurvive.
-func EstablishedChecks(t Topology) (mustBreak, mustSurvive Check) {
-	both := func(port int) []Connection {
+func establishedChecks(t topology) (mustBreak, mustSurvive check) {
+	both := func(port int) []connection {
 		return slices.Concat(t.ringConnections(port, echo.HoldOpen, ingressClientAndServer), t.ringConnections(port, echo.HoldOpen, egressClientAndServer))
 	}
-	return Check{Name: Policy, Title: "policy cuts open connections", Connections: both(echo.Port)},
-		Check{Name: Policy, Title: "policy keeps allowed connections open", Connections: both(echo.OtherPort)}
+	return check{Name: Policy, Title: "policy cuts open connections", Connections: both(echo.Port)},
+		check{Name: Policy, Title: "policy keeps allowed connections open", Connections: both(echo.OtherPort)}
 }
 
 // runPolicyChecks opens connections, creates the policy, and checks its effect on both the open connections and new
 // ones.
 func (t *Test) runPolicyChecks(ctx context.Context) error {
-	mustBreak, mustSurvive := EstablishedChecks(t.topology)
+	mustBreak, mustSurvive := establishedChecks(t.topology)
 	established := establishedConnections{latestReplies: make([]echo.Reply, len(mustBreak.Connections)+len(mustSurvive.Connections)), changed: make(chan struct{}, 1)}
 	for i := range established.latestReplies {
 		established.latestReplies[i].Unresponsive = true
@@ -93,21 +93,21 @@ func (t *Test) runPolicyChecks(ctx context.Context) error {
 	if _, err := t.cluster.Networking.NetworkPolicies(t.topology.Namespace).Create(ctx, isolationPolicy(), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a NetworkPolicy: %w", err)
 	}
-	t.runChecks(ctx, PolicyChecks(t.topology))
+	t.runChecks(ctx, policyChecks(t.topology))
 	n := len(mustBreak.Connections)
 	// Wait for the denied connections to break first, because that shows that every node has applied the policy. Only
 	// then is it meaningful to check that the allowed connections still work.
 	established.waitUntil(ctx, t.topology.Timeout, func(index int, r echo.Reply) bool { return index >= n || r.Unresponsive })
 	latest := established.waitUntil(ctx, t.topology.Timeout, func(index int, r echo.Reply) bool { return index < n || !r.Unresponsive || opened[index].Unresponsive })
 	latest = t.topology.evaluateEstablishedConnections(opened, latest, n)
-	t.reportChecks(ctx, []Check{mustBreak, mustSurvive}, [][]echo.Reply{latest[:n], latest[n:]})
+	t.reportChecks(ctx, []check{mustBreak, mustSurvive}, [][]echo.Reply{latest[:n], latest[n:]})
 	return nil
 }
 
 // evaluateEstablishedConnections compares the state of the established connections before and after the policy was
 // created. The first deniedCount connections must have broken, and the others must still work. Each result has an Error
 // if its connection behaved otherwise.
-func (t Topology) evaluateEstablishedConnections(before, after []echo.Reply, deniedCount int) []echo.Reply {
+func (t topology) evaluateEstablishedConnections(before, after []echo.Reply, deniedCount int) []echo.Reply {
 	all := make([]echo.Reply, len(after))
 	for i := range after {
 		switch {

@@ -32,7 +32,7 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 		return nil, err
 	}
 	if c.Reports != nil {
-		if agents, err = c.Reports(ctx, Topology{Nodes: nodes}.nodeNames()); err != nil {
+		if agents, err = c.Reports(ctx, topology{Nodes: nodes}.nodeNames()); err != nil {
 			return nil, err
 		}
 	}
@@ -41,7 +41,7 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 		return nil, err
 	}
 	t.agentsBefore, t.uid = agents, own.UID
-	t.topology = Topology{Namespace: own.Name, Nodes: nodes, ExternalHosts: o.ExternalHosts, Timeout: o.Timeout, HostPort: 20000 + rand.IntN(10000)}
+	t.topology = topology{Namespace: own.Name, Nodes: nodes, ExternalHosts: o.ExternalHosts, Timeout: o.Timeout, HostPort: 20000 + rand.IntN(10000)}
 	heartbeatCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	t.stopHeartbeat = stop
 	go c.keepAlive(heartbeatCtx, own.Name)
@@ -61,7 +61,7 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 }
 
 // selectNodes returns the nodes to test, and the nodes that are skipped, each with the reason.
-func (c Cluster) selectNodes(ctx context.Context, chosen []string, agents []Agent) (nodes []Node, skipped []Failure, err error) {
+func (c Cluster) selectNodes(ctx context.Context, chosen []string, agents []Agent) (nodes []node, skipped []Failure, err error) {
 	list, err := c.Core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, nil, fmt.Errorf("list nodes: %w", err)
@@ -84,7 +84,7 @@ func (c Cluster) selectNodes(ctx context.Context, chosen []string, agents []Agen
 			skipped = append(skipped, Failure{From: n.Name, Observed: reason})
 			continue
 		}
-		nodes = append(nodes, Node{Name: n.Name, Addresses: internalIPs(n), podCIDRs: n.Spec.PodCIDRs})
+		nodes = append(nodes, node{Name: n.Name, Addresses: internalIPs(n), podCIDRs: n.Spec.PodCIDRs})
 	}
 	if len(nodes) == 0 {
 		return nil, nil, fmt.Errorf("no node is schedulable: %v", skipped)
@@ -184,7 +184,7 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 		return fmt.Errorf("watch the pods: %w", err)
 	}
 	r := Result{Check: Start, Title: "pods start on each node", Outcome: Passed}
-	t.topology.Nodes = slices.DeleteFunc(t.topology.Nodes, func(n Node) bool {
+	t.topology.Nodes = slices.DeleteFunc(t.topology.Nodes, func(n node) bool {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
 			if reason := notReadyReason(podsByName[name]); reason != "" {
 				r.Failures = append(r.Failures, Failure{From: n.Name, Observed: reason + t.lastWarningEvent(ctx, name)})

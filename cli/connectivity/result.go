@@ -80,14 +80,14 @@ func diagnosticCommand(check string) string {
 
 // evaluateCheck compares the replies with those that the check expects. It returns the result and the first failed
 // connection.
-func evaluateCheck(c Check, replies []echo.Reply) (r Result, first Connection) {
+func evaluateCheck(c check, replies []echo.Reply) (r Result, first connection) {
 	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Summary: phrase.Count(len(c.Connections), "connection"), connections: len(c.Connections)}
 	if len(c.Connections) == 0 {
 		r.Outcome, r.Summary = NotRun, c.SkipReason
 		return r, first
 	}
 	for i, conn := range c.Connections {
-		mismatch := conn.Mismatch(replies[i])
+		mismatch := conn.mismatch(replies[i])
 		if mismatch == "" {
 			continue
 		}

@@ -94,8 +94,8 @@ func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 	if err := json.NewDecoder(in).Decode(&requests); err != nil {
 		return err
 	}
-	cut, left := EstablishedChecks(f.test.topology)
-	wanted := slices.Concat(Checks(f.test.topology), []Check{throughputCheck(f.test.topology)}, PolicyChecks(f.test.topology), []Check{cut, left})
+	cut, left := establishedChecks(f.test.topology)
+	wanted := slices.Concat(checks(f.test.topology), []check{throughputCheck(f.test.topology)}, policyChecks(f.test.topology), []check{cut, left})
 	lines := json.NewEncoder(out)
 	for i, req := range requests {
 		r := echo.Reply{Index: i, Unresponsive: req.Kind == echo.ExpectBlocked, Duration: time.Second, Bytes: 1e6}

@@ -79,7 +79,7 @@ func (o Options) selectsAny(checks ...string) bool {
 type Test struct {
 	cluster      Cluster
 	options      Options
-	topology     Topology
+	topology     topology
 	agentsBefore []Agent
 	results      []Result
 
@@ -99,8 +99,8 @@ func (t *Test) Run(ctx context.Context) (Report, error) {
 }
 
 func (t *Test) runAll(ctx context.Context) error {
-	var first, others []Check
-	for _, c := range Checks(t.topology) {
+	var first, others []check
+	for _, c := range checks(t.topology) {
 		switch {
 		case c.Name == Start:
 			first = append(first, c)
@@ -169,7 +169,7 @@ func (t *Test) noPodConnectivity() bool {
 	return fails > 0
 }
 
-func (p Topology) nodeNames() []string {
+func (p topology) nodeNames() []string {
 	var all []string
 	for _, n := range p.Nodes {
 		all = append(all, n.Name)
@@ -183,8 +183,8 @@ func (t *Test) addResult(r Result) {
 }
 
 // runChecks tests all connections of the given checks concurrently, and reports the results.
-func (t *Test) runChecks(ctx context.Context, checks []Check) {
-	var connections []Connection
+func (t *Test) runChecks(ctx context.Context, checks []check) {
+	var connections []connection
 	for _, c := range checks {
 		connections = append(connections, c.Connections...)
 	}
@@ -201,7 +201,7 @@ func (t *Test) runChecks(ctx context.Context, checks []Check) {
 
 // reportChecks evaluates and reports the checks. It stops if ctx is done, because an interruption causes missing
 // replies that are not failures.
-func (t *Test) reportChecks(ctx context.Context, checks []Check, replies [][]echo.Reply) {
+func (t *Test) reportChecks(ctx context.Context, checks []check, replies [][]echo.Reply) {
 	for i, c := range checks {
 		if ctx.Err() != nil {
 			return
@@ -218,7 +218,7 @@ func (t *Test) reportChecks(ctx context.Context, checks []Check, replies [][]ech
 
 // sendRequests runs the client in every pod concurrently, and calls onReply for each reply, one call at a time. It
 // returns when all clients have exited.
-func (t *Test) sendRequests(ctx context.Context, connections []Connection, onReply func(index int, r echo.Reply)) {
+func (t *Test) sendRequests(ctx context.Context, connections []connection, onReply func(index int, r echo.Reply)) {
 	byPod := map[string][]int{}
 	for i, conn := range connections {
 		byPod[conn.Pod] = append(byPod[conn.Pod], i)

@@ -10,7 +10,7 @@ import (
 )
 
 // checkAgentsReady returns the result of the Agents check, with a failure for each node whose agent is not ready.
-func checkAgentsReady(agents []Agent, nodes []Node) Result {
+func checkAgentsReady(agents []Agent, nodes []node) Result {
 	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Summary: phrase.Count(len(nodes), "node")}
 	for _, n := range nodes {
 		a := Agent{Error: "the node no longer runs Kith"}

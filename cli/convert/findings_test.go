@@ -179,7 +179,7 @@ func TestWiderConversionsNeedTheirFlag(t *testing.T) {
 	} {
 		conversionCase{tt.policies, Wider, "wider: ", tt.widened, tt.denied}.check(t, peerOptions(tt.kind))
 		var others []Widening
-		for _, kind := range Widenings() {
+		for _, kind := range widenings() {
 			if kind != tt.kind {
 				others = append(others, kind)
 			}

@@ -67,14 +67,14 @@ const (
 	IPBlocks Widening = "ip-blocks"
 )
 
-// Widenings returns all kinds of Widening.
-func Widenings() []Widening {
+// widenings returns all kinds of Widening.
+func widenings() []Widening {
 	return []Widening{Wildcards, DNSNames, Layer7, ExternalIngress, ForwardedClients, AllNodes, APIServerPort, IPBlocks}
 }
 
 // WideningNames returns the values that ParseWidening accepts.
 func WideningNames() (out []string) {
-	for _, w := range Widenings() {
+	for _, w := range widenings() {
 		out = append(out, string(w))
 	}
 	return append(out, "all")
@@ -84,8 +84,8 @@ func WideningNames() (out []string) {
 func ParseWidening(name string) ([]Widening, error) {
 	switch {
 	case name == "all":
-		return Widenings(), nil
-	case slices.Contains(Widenings(), Widening(name)):
+		return widenings(), nil
+	case slices.Contains(widenings(), Widening(name)):
 		return []Widening{Widening(name)}, nil
 	}
 	return nil, fmt.Errorf("%q is not one of %s", name, strings.Join(WideningNames(), ", "))

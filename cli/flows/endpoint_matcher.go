@@ -75,7 +75,7 @@ func (n endpointMatcher) matchesEndpoint(p flow.Endpoint) bool {
 	return isPod && n.Matches(pod)
 }
 
-// agentSelectors returns selectors that the agents of all releases accept (see flow.ParseSelector), and that match at
+// agentSelectors returns selectors that the agents of all releases accept (see flow.parseSelector), and that match at
 // least the ends that n matches. It returns nil if there are none.
 func (n endpointMatcher) agentSelectors() (all []string) {
 	namespace := cmp.Or(n.Namespace, "*")

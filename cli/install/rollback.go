@@ -26,8 +26,8 @@ const (
 	restoreManager = "kith-rollout"
 )
 
-// ErrNothingToRollBack is returned by Rollback if the last change was completed.
-var ErrNothingToRollBack = errors.New("there is no unfinished change to roll back: to undo a completed one, install the earlier image or configuration")
+// errNothingToRollBack is returned by Rollback if the last change was completed.
+var errNothingToRollBack = errors.New("there is no unfinished change to roll back: to undo a completed one, install the earlier image or configuration")
 
 // checkpoint is an installation as it was before a change. It is stored from before the first write until every
 // reachable node has the change, so that a command that is killed can be resumed or rolled back.
@@ -191,7 +191,7 @@ func (i Installer) Rollback(ctx context.Context, current Installation) error {
 		return err
 	}
 	if saved == nil {
-		return ErrNothingToRollBack
+		return errNothingToRollBack
 	}
 	if err := i.checkRollbackImage(ctx, current, saved); err != nil {
 		return err

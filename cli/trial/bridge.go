@@ -38,7 +38,7 @@ func bridgedNames(u *unstructured.Unstructured) []string {
 }
 
 // baseName returns the name of the policy that a trial's object belongs to.
-func baseName(name string) string { return strings.TrimSuffix(name, CopySuffix) }
+func baseName(name string) string { return strings.TrimSuffix(name, copySuffix) }
 
 // scope is a part of the enforcement that is independent of all others.
 type scope struct {
@@ -317,7 +317,7 @@ func Leftovers(ctx context.Context, k *cluster.Client) (warnings []string) {
 	for _, r := range resources {
 		_ = k.Each(ctx, r, func(u *unstructured.Unstructured) error {
 			originals := bridgedNames(u)
-			if u.GetAnnotations()[trialAnnotation] == "lapses" && strings.HasSuffix(u.GetName(), CopySuffix) {
+			if u.GetAnnotations()[trialAnnotation] == "lapses" && strings.HasSuffix(u.GetName(), copySuffix) {
 				originals = []string{baseName(u.GetName())}
 			}
 			if len(originals) > 0 && windowOf(u).Until.IsZero() {

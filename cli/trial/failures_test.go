@@ -79,7 +79,7 @@ func TestSetThatCannotBeKeptIsNotApplied(t *testing.T) {
 			if err := c.newTrial(map[string]string{"a": dns, "b": web}).start(t.Context()); !errorMatches(err, want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
-			c.checkNoObjectNamed(CopySuffix)
+			c.checkNoObjectNamed(copySuffix)
 		})
 	}
 }

@@ -81,7 +81,7 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 func (a *accessCheck) checkNothingExpires(objects []nodefirewall.Object) error {
 	restricts := nodefirewall.AsWritten(slices.Concat(objects, a.before), nodefirewall.Network{}).Restricted
 	for _, other := range a.before {
-		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.Object) bool { return other.Name == o.Name || other.Name == o.Name+CopySuffix })
+		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.Object) bool { return other.Name == o.Name || other.Name == o.Name+copySuffix })
 		if !isReplaced && other.EnforcedAt(time.Now()) && !other.Window.Until.IsZero() && (other.InTrial || restricts) {
 			return fmt.Errorf("NodeFirewall %s is %s, and could hide a lock-out until then: wait, or delete it", other.Name, other.Window.Describe(time.Now()))
 		}

@@ -252,7 +252,7 @@ func TestNoWriteChangesAVerdictThatOldAndNewPoliciesShare(t *testing.T) {
 					} else {
 						c.checkStep("keep", tr, tr.makePermanent)
 					}
-					c.checkNoObjectNamed(CopySuffix)
+					c.checkNoObjectNamed(copySuffix)
 				}
 			})
 		}
@@ -284,7 +284,7 @@ func TestRepeatedCommandCleansUpAfterAnInterruptedOne(t *testing.T) {
 		c.writesLeft = -1
 		c.must(applyAndKeep(c.newTrial(specs)))
 		c.checkNoObjectNamed("kith-bridge")
-		c.checkNoObjectNamed(CopySuffix)
+		c.checkNoObjectNamed(copySuffix)
 	}
 }
 

@@ -34,9 +34,9 @@ const lastAppliedAnnotation = nodefirewall.LastAppliedAnnotation
 const maxLastAppliedBytes = 250 << 10
 
 const (
-	// CopySuffix is appended to the name of an existing policy to name the temporary object that holds its new version
+	// copySuffix is appended to the name of an existing policy to name the temporary object that holds its new version
 	// during a trial.
-	CopySuffix = nodefirewall.TrialSuffix
+	copySuffix = nodefirewall.TrialSuffix
 	// trialAnnotation marks the policies that a trial has created or suspended. If a policy has an enforce-from or
 	// enforce-until annotation but not this one, the user or another tool set it, and a trial must not overwrite it.
 	trialAnnotation = nodefirewall.TrialAnnotation
@@ -278,7 +278,7 @@ func (t *trial) planStart(ctx context.Context, o *trialPolicy) ([]write, error) 
 	case a[policy.EnforceUntilKey] != "":
 		return []write{t.withMessage(t.trialWrite(o, old), "%s replaced (the previous version was not confirmed), enforced until %s", o.key, until)}, nil
 	}
-	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + CopySuffix}
+	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + copySuffix}
 	other, err := t.get(ctx, o.resource, as.Name)
 	if err != nil {
 		return nil, err

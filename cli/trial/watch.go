@@ -224,7 +224,7 @@ func deniedByTrial(r flow.Record, names []string) bool {
 	tried := func(name string) bool {
 		return slices.Contains(names, name) || strings.Contains(name, "/"+bridgePrefix)
 	}
-	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+CopySuffix) {
+	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+copySuffix) {
 		return true
 	}
 	return r.Decision != nil && (tried(r.Policy) || slices.ContainsFunc(r.IsolatedBy, tried))

@@ -75,7 +75,7 @@ func addEndpoints(s *why.Service, slice discoveryv1.EndpointSlice) {
 	if s.Headless && len(s.Ports) == 0 {
 		slice.Ports = []discoveryv1.EndpointPort{{}} // DNS returns the endpoints of a Service without ports too
 	}
-	s.Backends = append(s.Backends, Backends(slice)...)
+	s.Backends = append(s.Backends, backends(slice)...)
 	if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return e.Hints != nil }) {
 		s.HasTopologyHints = true
 	}
@@ -83,11 +83,11 @@ func addEndpoints(s *why.Service, slice discoveryv1.EndpointSlice) {
 		isServing := e.Conditions.Serving == nil || *e.Conditions.Serving
 		return !isServing || !deref(e.Conditions.Terminating)
 	})
-	s.Terminating = append(s.Terminating, Backends(slice)...)
+	s.Terminating = append(s.Terminating, backends(slice)...)
 }
 
-// Backends returns one backend for each endpoint and port of an EndpointSlice.
-func Backends(slice discoveryv1.EndpointSlice) []why.Backend {
+// backends returns one backend for each endpoint and port of an EndpointSlice.
+func backends(slice discoveryv1.EndpointSlice) []why.Backend {
 	var all []why.Backend
 	for _, e := range slice.Endpoints {
 		for _, port := range slice.Ports {

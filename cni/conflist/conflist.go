@@ -150,9 +150,9 @@ func isExecutable(path string) bool {
 	return err == nil && info.Mode().Perm() == 0o755
 }
 
-// InstallMissing is like Install, but keeps an existing file unless it is damaged. It is for plugins that other
+// installMissing is like Install, but keeps an existing file unless it is damaged. It is for plugins that other
 // software may also use.
-func InstallMissing(binary, dir, name string) error {
+func installMissing(binary, dir, name string) error {
 	old, err := os.ReadFile(filepath.Join(dir, name))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("install plugin %s: %w", name, err)
@@ -185,7 +185,7 @@ func InstallAll(dir string) error {
 			return err
 		}
 	}
-	return InstallMissing(filepath.Join(from, "loopback"), dir, "loopback")
+	return installMissing(filepath.Join(from, "loopback"), dir, "loopback")
 }
 
 // replaceFile writes a file atomically. If that fails with a permission error, the error also suggests a fix.

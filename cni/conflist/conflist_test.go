@@ -120,7 +120,7 @@ func TestInstallReplacesOnlyOutdatedKithBinaries(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := InstallMissing(filepath.Join(src, "portmap"), dir, "portmap"); err != nil {
+	if err := installMissing(filepath.Join(src, "portmap"), dir, "portmap"); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"kith-cni", "portmap"} {
@@ -137,7 +137,7 @@ func TestInstallReplacesOnlyOutdatedKithBinaries(t *testing.T) {
 	if err := Install(filepath.Join(src, "portmap"), dir, cni.Portmap); err != nil {
 		t.Fatal(err)
 	}
-	if err := InstallMissing(filepath.Join(src, "portmap"), dir, "portmap"); err != nil {
+	if err := installMissing(filepath.Join(src, "portmap"), dir, "portmap"); err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{"kith-cni": "ours", "portmap": "there", cni.Portmap: "ours"} {

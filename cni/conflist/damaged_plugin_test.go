@@ -25,7 +25,7 @@ func TestSharedPluginIsReplacedOnlyIfDamaged(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, name), tt.content, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := InstallMissing(filepath.Join(dir, "source"), dir, name); err != nil {
+		if err := installMissing(filepath.Join(dir, "source"), dir, name); err != nil {
 			t.Fatal(err)
 		}
 		if after, err := os.ReadFile(filepath.Join(dir, name)); err != nil || (string(after) == "new") != tt.want {

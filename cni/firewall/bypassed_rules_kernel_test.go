@@ -68,12 +68,12 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 			defer k.notifications.Close()
 			k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 			k.Options.HonorForwardRules = false
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			if got := bypassedRules(k); len(got) != tt.count || !strings.Contains(strings.Join(got, "\n"), tt.want) {
 				t.Errorf("got %q, want %d rules and the text %q", got, tt.count, tt.want)
 			}
 			k.Options.HonorForwardRules = true
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			if got := bypassedRules(k); len(got) > 0 {
 				t.Errorf("with HonorForwardRules: got %q, want no bypassed rule", got)
 			}
@@ -98,10 +98,10 @@ func TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault(t *testing.T) {
 			defer k.notifications.Close()
 			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
 			l.run("iptables -A " + rule + "; " + neighbor)
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectReachable(false, "with the rule")
 			l.run("iptables -D " + rule)
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectReachable(true, "without the rule")
 			if got := k.Problems(); len(got) > 0 {
 				t.Errorf("got the problems %q, want none", got)
@@ -133,7 +133,7 @@ func TestHonorForwardRulesAppliesDropRulesToPods(t *testing.T) {
 			} {
 				l.run(step.command)
 				k.Options.HonorForwardRules = step.honor
-				must(t, k.Reconcile())
+				must(t, k.reconcile())
 				l.expectReachable(step.reachable, "after "+step.command)
 				l.expectNoChange(k)
 			}
@@ -146,7 +146,7 @@ func (n *testNode) expectNoChange(k *Reconciler) {
 	n.Helper()
 	const list = "nft -a list ruleset | grep -o 'handle.*'"
 	before := n.run("iptables-save | iptables-restore; " + list)
-	must(n, k.Reconcile())
+	must(n, k.reconcile())
 	if after := n.run(list); after != before {
 		n.Errorf("got the handles\n%s\nwant\n%s", after, before)
 	}
@@ -159,7 +159,7 @@ func TestTunnelPortsAreAcceptedAfterAdminRules(t *testing.T) {
 		k := l.newKeeper()
 		for _, ports := range [][]uint16{{1, 2}, {7948}} {
 			k.Options.TunnelPorts = ports
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectNoChange(k)
 		}
 		const accept = ` kith+ -p udp -m udp --dport 7948 -m comment --comment "kith: UDP port 7948 inside the tunnel" -j ACCEPT` + "\n"

@@ -16,7 +16,7 @@ func (n *testNode) keepOnce() *Reconciler {
 	k := n.newKeeper()
 	n.Cleanup(func() { _ = k.notifications.Close() })
 	k.SetPodCIDRs(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/56"))
-	must(n, k.Reconcile())
+	must(n, k.reconcile())
 	return k
 }
 
@@ -51,10 +51,10 @@ func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
 			defer k.notifications.Close()
 			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
 			l.run(restore("iptables", "-A "+rule+"; "+rules))
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectReachable(false, "with the administrator's rule")
 			l.run("iptables -D " + rule)
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectReachable(true, "with only a default verdict")
 			l.expectNoChange(k)
 		})
@@ -81,7 +81,7 @@ func TestLastRuleThatSparesSomeConnectionsAppliesToPods(t *testing.T) {
 		l := newTestNode(t)
 		k := l.newKeeper()
 		l.run(restore("iptables", rules))
-		must(t, k.Reconcile())
+		must(t, k.reconcile())
 		l.expectReachable(false, "with "+rules)
 		must(t, k.notifications.Close())
 	}
@@ -101,11 +101,11 @@ func TestDropRuleInChainThatEndsInDropAppliesToPods(t *testing.T) {
 			k := l.newKeeper()
 			defer k.notifications.Close()
 			l.run(restore("iptables", "-N mine; -A FORWARD -j mine; "+rules+"; -A mine -j DROP"))
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectReachable(false, "with the administrator's rule")
 			l.expectNoChange(k)
 			l.run("iptables -F mine; iptables -A mine -j DROP")
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			l.expectReachable(true, "with only a default verdict")
 		})
 	}
@@ -148,10 +148,10 @@ func TestPlacementDoesNotDependOnEarlierAcceptRules(t *testing.T) {
 	l.run("iptables -P FORWARD DROP")
 	k := l.keepOnce()
 	l.run("iptables -I " + rule)
-	must(t, k.Reconcile())
+	must(t, k.reconcile())
 	before := l.run("iptables -S FORWARD")
 	l.run("iptables -F FORWARD; iptables -A " + rule)
-	must(t, k.Reconcile())
+	must(t, k.reconcile())
 	if after := l.run("iptables -S FORWARD"); after != before {
 		t.Errorf("got these rules after a reload:\n%swant those from before it:\n%s", after, before)
 	}
@@ -164,7 +164,7 @@ func TestCheckForLocalDestinationIsNoDefaultVerdictOfInput(t *testing.T) {
 	k := l.newKeeper()
 	defer k.notifications.Close()
 	k.Options.TunnelPorts = []uint16{7947}
-	must(t, k.Reconcile())
+	must(t, k.reconcile())
 	if got := l.run("iptables -S INPUT | tail -n 1"); !strings.Contains(got, "kith+") {
 		t.Errorf("got the last rule %q, want Kith's", got)
 	}
@@ -180,7 +180,7 @@ func TestScanOfLongBlockListIsCheap(t *testing.T) {
 	l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 	l.run(restore("iptables", strings.Join(rules, "; ")))
 	k := l.keepOnce()
-	if got := testing.AllocsPerRun(1, func() { must(t, k.Reconcile()) }) / length; got > maxAllocationsPerRule {
+	if got := testing.AllocsPerRun(1, func() { must(t, k.reconcile()) }) / length; got > maxAllocationsPerRule {
 		t.Errorf("got %.0f allocations per rule, want at most %d", got, maxAllocationsPerRule)
 	}
 }
@@ -198,7 +198,7 @@ func TestTunnelPortsPrecedeDefaultVerdictThatSilencesBroadcasts(t *testing.T) {
 			k := l.newKeeper()
 			defer k.notifications.Close()
 			k.Options.TunnelPorts = []uint16{7947}
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			if got := l.run("iptables -S INPUT 1"); !strings.Contains(got, "kith+") {
 				t.Errorf("got the first rule %q, want Kith's", got)
 			}
@@ -229,7 +229,7 @@ func TestTunnelPortsPrecedeDefaultVerdictThatTestsForLocalDestination(t *testing
 			k := l.newKeeper()
 			defer k.notifications.Close()
 			k.Options.TunnelPorts = []uint16{7947}
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			if got := l.run("iptables -S INPUT 1"); !strings.Contains(got, "kith+") {
 				t.Errorf("got the first rule %q, want Kith's", got)
 			}
@@ -244,7 +244,7 @@ func TestCheckForLocalSourceIsNoDefaultVerdictOfOutput(t *testing.T) {
 	k := l.newKeeper()
 	defer k.notifications.Close()
 	k.Options.TunnelPorts = []uint16{7947}
-	must(t, k.Reconcile())
+	must(t, k.reconcile())
 	if got := l.run("iptables -S OUTPUT | tail -n 1"); !strings.Contains(got, "kith+") {
 		t.Errorf("got the last rule %q, want Kith's", got)
 	}
@@ -258,7 +258,7 @@ func TestDropRuleForRareProtocolSurvivesInsertedUDPRule(t *testing.T) {
 			l.run(restore("iptables", "-A FORWARD -p "+protocol+" -j DROP"))
 			k := l.keepOnce()
 			l.run("iptables -I FORWARD -p udp -j DROP")
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			got := l.run("iptables -S FORWARD")
 			if before, _, _ := strings.Cut(got, "kith+"); !strings.Contains(before, "-p "+protocol) {
 				t.Errorf("got these rules and the problems %q:\n%swant the rule for %s before Kith's", k.Problems(), got, protocol)
@@ -282,7 +282,7 @@ func TestDropOfIGMPDoesNotSplitDefaultVerdict(t *testing.T) {
 				k := l.newKeeper()
 				defer k.notifications.Close()
 				k.Options.TunnelPorts = []uint16{7947}
-				must(t, k.Reconcile())
+				must(t, k.reconcile())
 				if got := l.run(program + " -S " + tt.chain + " 1"); !strings.Contains(got, "kith+") {
 					t.Errorf("got the first rule %q and the problems %q, want Kith's rule", got, k.Problems())
 				}

@@ -62,7 +62,7 @@ X`, ""},
 			k := l.newKeeper()
 			defer k.notifications.Close()
 			k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:244::/56")})
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			got := strings.Join(k.Problems(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 				t.Errorf("problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
@@ -85,7 +85,7 @@ func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 			k := l.newKeeper()
 			defer k.notifications.Close()
 			k.SetPodCIDRs(kithtest.Prefixes("10.244.0.0/16"))
-			must(t, k.Reconcile())
+			must(t, k.reconcile())
 			got := strings.Join(k.Problems(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 				t.Errorf("got problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
@@ -101,13 +101,13 @@ func TestRulesAreReportedWithoutSetNetworks(t *testing.T) {
 		l.run(program + " -t raw -A PREROUTING -s " + network + " -j DROP; " + program + " -t mangle -A FORWARD -i kith+ -p tcp -j DROP")
 		k := l.newKeeper()
 		defer k.notifications.Close()
-		must(t, k.Reconcile())
+		must(t, k.reconcile())
 		got := k.Problems()
 		if len(got) != 2 || !strings.Contains(got[0], "mangle FORWARD") || !strings.Contains(got[1], "filter FORWARD") {
 			t.Errorf("%s: got %q, want the rules of the filter and mangle tables", program, got)
 		}
 		k.SetPodCIDRs(nil)
-		must(t, k.Reconcile())
+		must(t, k.reconcile())
 		if got := k.Problems(); len(got) > 0 {
 			t.Errorf("%s: got %q without pod CIDRs, want no problem", program, got)
 		}

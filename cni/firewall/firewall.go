@@ -115,7 +115,7 @@ func (k *Reconciler) Diagnostics() []agentapi.Problem {
 // signaled only while Run is running.
 func (k *Reconciler) Changed() <-chan struct{} { return k.changed.Subscribe() }
 
-// Run calls Reconcile after each firewall change until ctx is canceled. It calls report whenever the problems or the error
+// Run calls reconcile after each firewall change until ctx is canceled. It calls report whenever the problems or the error
 // differ from those of the previous scan.
 func (k *Reconciler) Run(ctx context.Context, report func(changed []string, err error)) error {
 	stop := context.AfterFunc(ctx, func() { _ = k.notifications.SetReadDeadline(time.Unix(0, 1)) })
@@ -123,7 +123,7 @@ func (k *Reconciler) Run(ctx context.Context, report func(changed []string, err 
 	defer k.notifications.Close()
 	previous := ""
 	for {
-		err := k.Reconcile()
+		err := k.reconcile()
 		k.changed.Notify()
 		current := strings.Join(k.Problems(), "\n") + fmt.Sprint(err)
 		if current != previous {
@@ -184,9 +184,9 @@ func isFirewallChange(msgType uint16, data []byte) bool {
 	return table != "" && !slices.Contains(ignored, table)
 }
 
-// Reconcile scans all base chains, adds accept rules where it can, and records the problems.
+// reconcile scans all base chains, adds accept rules where it can, and records the problems.
 // An error in one IP family does not stop the scan of the other.
-func (k *Reconciler) Reconcile() error {
+func (k *Reconciler) reconcile() error {
 	k.mu.Lock()
 	podCIDRs := k.podCIDRs
 	k.podCIDRsChanged = false

@@ -208,7 +208,7 @@ func TestAdminAcceptRulesAreNotMistakenForKithRules(t *testing.T) {
 	k := l.newKeeper()
 	for _, change := range []string{"true", "iptables -I FORWARD -j REJECT"} {
 		l.run(change)
-		must(t, k.Reconcile())
+		must(t, k.reconcile())
 		saved := l.run("iptables-save -t filter")
 		if got := strings.Count(saved, "kith+"); got != 4 || !strings.Contains(saved, rules[0]) || !strings.Contains(saved, rules[1]) {
 			t.Errorf("after %q: got\n%s\nwant Kith's two rules and the administrator's two", change, saved)
@@ -225,9 +225,9 @@ func TestChainIsNotModifiedIfPodTrafficIsAlreadyAllowed(t *testing.T) {
 	k := l.newKeeper()
 	for _, commands := range []string{"true", dockerRules} {
 		l.run(commands)
-		must(t, k.Reconcile())
+		must(t, k.reconcile())
 		before := dumpRules()
-		must(t, k.Reconcile())
+		must(t, k.reconcile())
 		if after := dumpRules(); after != before {
 			t.Errorf("the second Keep changed the rules from\n%s\nto\n%s", before, after)
 		}

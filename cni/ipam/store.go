@@ -30,8 +30,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// ErrNoCIDRs is returned by Allocate and Available while the node has no pod CIDR. It is transient.
-var ErrNoCIDRs = fmt.Errorf("the node has no pod CIDR yet: %w", cni.ErrUnavailable)
+// errNoCIDRs is returned by Allocate and Available while the node has no pod CIDR. It is transient.
+var errNoCIDRs = fmt.Errorf("the node has no pod CIDR yet: %w", cni.ErrUnavailable)
 
 // Store holds the attachments of a node and the addresses they use. It is safe for concurrent use.
 type Store struct {
@@ -167,7 +167,7 @@ func (s *Store) chooseIPs(pod cni.Pod) ([]netip.Addr, error) {
 		addrs = append(addrs, addr)
 	}
 	if len(addrs) == 0 {
-		return nil, ErrNoCIDRs
+		return nil, errNoCIDRs
 	}
 	return addrs, nil
 }

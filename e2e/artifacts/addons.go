@@ -73,6 +73,6 @@ func (b *Builder) MetalLBCRDs(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, err := ModuleDir(ctx, metalLBModule+"@"+strings.TrimSpace(version))
+	dir, err := moduleDir(ctx, metalLBModule+"@"+strings.TrimSpace(version))
 	return filepath.Join(dir, "config", "crd"), err
 }

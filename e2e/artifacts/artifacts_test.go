@@ -52,12 +52,12 @@ func TestKubernetesIsNotBuiltWhenDownloadable(t *testing.T) {
 	var progress strings.Builder
 	b := &Builder{Cache: t.TempDir(), Module: "..", Progress: &progress, start: time.Now()}
 	var files []released.File
-	for _, name := range KubernetesCommands() {
+	for _, name := range kubernetesCommands() {
 		sum := sha256.Sum256([]byte("/" + name))
 		files = append(files, released.File{URL: server.URL + "/" + name, Sums: map[string]string{runtime.GOARCH: hex.EncodeToString(sum[:])}, Programs: []string{name}})
 	}
 	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Logf)
-	for _, name := range KubernetesCommands() {
+	for _, name := range kubernetesCommands() {
 		path, err := b.Program(t.Context(), name)
 		if err != nil {
 			t.Fatal(err)

@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/e2e/released"
 )
 
-// DownloadsEnv is the environment variable that, when set to "off", keeps DemoSet from downloading upstream's release
+// downloadsEnv is the environment variable that, when set to "off", keeps DemoSet from downloading upstream's release
 // binaries. It then uses only package managers: apt, go and micromamba.
-const DownloadsEnv = "KITH_DOWNLOADS"
+const downloadsEnv = "KITH_DOWNLOADS"
 
 // DemoSet returns a Set with the contents of Demo, and Kith's image archive. It compiles a program only if neither
 // upstream, conda-forge nor Debian provides it. The versions therefore depend on the machine, so all tests except the
@@ -50,7 +50,7 @@ func (b *Builder) fetchDemoPrograms(ctx context.Context) error {
 	}
 	defer unlock()
 	var files []released.File
-	if os.Getenv(DownloadsEnv) != "off" {
+	if os.Getenv(downloadsEnv) != "off" {
 		files = upstreamReleases()
 	}
 	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Logf)

@@ -92,7 +92,7 @@ func (b *Builder) kubernetesImage(ctx context.Context) (image.Image, error) {
 	files = append(files, iptables...)
 	files = append(files, image.File{Path: "/usr/local/bin/kubernetes", Source: binary}, image.File{Path: "/run", Dir: true})
 	var names []string
-	for _, c := range KubernetesCommands()[:4] {
+	for _, c := range kubernetesCommands()[:4] {
 		files = append(files, image.File{Path: "/usr/local/bin/" + c, Link: "kubernetes"})
 		names = append(names, "registry.k8s.io/"+c+":"+KubernetesVersion)
 	}

@@ -23,9 +23,9 @@ type programSpec struct {
 	inputDirs []string // additional directories under e2e that are part of the cache key
 }
 
-// KubernetesCommands returns the names of the Kubernetes programs. A local build is one multi-call binary, whereas a
+// kubernetesCommands returns the names of the Kubernetes programs. A local build is one multi-call binary, whereas a
 // release has a binary for each.
-func KubernetesCommands() []string {
+func kubernetesCommands() []string {
 	return append(kubernetesServers(), "kubeadm", "kubectl")
 }
 
@@ -134,7 +134,7 @@ func (b *Builder) buildProgram(ctx context.Context, name string, p programSpec) 
 func artifactOf(program string) string {
 	// Build kubectl separately from the multi-call binary: tests run it thousands of times, and it starts much faster
 	// without the servers' packages.
-	if slices.Contains(KubernetesCommands(), program) && program != "kubectl" {
+	if slices.Contains(kubernetesCommands(), program) && program != "kubectl" {
 		return "kubernetes"
 	}
 	return program
@@ -196,7 +196,7 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	dir := filepath.Join(b.Module, p.localDir)
 	if p.module != "" {
 		var err error
-		if dir, err = ModuleDir(ctx, p.module); err != nil {
+		if dir, err = moduleDir(ctx, p.module); err != nil {
 			return err
 		}
 	}
@@ -209,9 +209,9 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	return err
 }
 
-// ModuleDir downloads module@version and returns its directory in the module cache, where the go command builds it. It
+// moduleDir downloads module@version and returns its directory in the module cache, where the go command builds it. It
 // is not a source of files to copy.
-func ModuleDir(ctx context.Context, module string) (string, error) {
+func moduleDir(ctx context.Context, module string) (string, error) {
 	out, err := runCommand(ctx, os.TempDir(), nil, "go", "mod", "download", "-json", module)
 	if err != nil {
 		return "", fmt.Errorf("download %s: %w", module, err)

@@ -13,7 +13,7 @@ func upstreamReleases() []released.File {
 				"amd64": "b0fc15554233d9dcf7284bca259bc238aa89003dc2d821f7074f385f3825dead854ae175482ccb5632a0930ffc1d3c0eff1cda2ada972fba9a5d46033a8b1e52",
 				"arm64": "65c78d6893d683fc5e7f232f8638243886c8b1b7dbe055746ae7d38fdf8016456b1710ce4fc1133127880a65aed9492f737995694462baad13495a7f3d9ef0c5",
 			},
-			Programs: KubernetesCommands(),
+			Programs: kubernetesCommands(),
 		},
 		{
 			URL: github + "etcd-io/etcd/releases/download/" + etcdVersion + "/etcd-" + etcdVersion + "-linux-{arch}.tar.gz",

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrUnknownPackage is returned when none of the requested packages is in apt's lists, even after an update.
-var ErrUnknownPackage = errors.New("no such Debian package")
+// errUnknownPackage is returned when none of the requested packages is in apt's lists, even after an update.
+var errUnknownPackage = errors.New("no such Debian package")
 
 // Codename returns this machine's Debian release. A root file system for locally built programs must match it, because
 // they link against its C library.
@@ -48,7 +48,7 @@ func NewestPackage(ctx context.Context, metas ...string) (string, error) {
 	if name := resolveMetapackage(ctx, metas); name != "" {
 		return name, nil
 	}
-	return "", fmt.Errorf("%w: %s", ErrUnknownPackage, strings.Join(metas, ", "))
+	return "", fmt.Errorf("%w: %s", errUnknownPackage, strings.Join(metas, ", "))
 }
 
 func resolveMetapackage(ctx context.Context, metas []string) string {

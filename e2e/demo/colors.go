@@ -16,10 +16,10 @@ func (p Colors) colorize(kind, text string) string {
 	return code + text + "\x1b[0m"
 }
 
-// Bold styles a title.
-func (p Colors) Bold(text string) string { return p.colorize("bold", text) }
+// bold styles a title.
+func (p Colors) bold(text string) string { return p.colorize("bold", text) }
 
-// Allowed, Denied and Unexpected style a matrix cell that is allowed, denied or unexpected, respectively.
-func (p Colors) Allowed(text string) string    { return p.colorize("open", text) }
-func (p Colors) Denied(text string) string     { return p.colorize("closed", text) }
-func (p Colors) Unexpected(text string) string { return p.colorize("wrong", text) }
+// allowed, denied and unexpected style a matrix cell that is allowed, denied or unexpected, respectively.
+func (p Colors) allowed(text string) string    { return p.colorize("open", text) }
+func (p Colors) denied(text string) string     { return p.colorize("closed", text) }
+func (p Colors) unexpected(text string) string { return p.colorize("wrong", text) }

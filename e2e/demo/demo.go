@@ -82,7 +82,7 @@ func (d *Demo) deletePolicy(ctx context.Context, p policyRef) error {
 // runStep applies a step's policy changes, waits until the matrix is as expected or settleTimeout expires, and prints
 // the matrix. It returns the number of mismatches.
 func (d *Demo) runStep(ctx context.Context, number string, s step) (mismatches int, err error) {
-	d.printLine("\n%s", d.Colors.Bold(fmt.Sprintf("Step %s: %s", number, s.title)))
+	d.printLine("\n%s", d.Colors.bold(fmt.Sprintf("Step %s: %s", number, s.title)))
 	for _, p := range s.remove {
 		d.printLine("  kubectl -n %s delete networkpolicy %s", p.namespace, p.name)
 		if err := d.deletePolicy(ctx, p); err != nil {
@@ -140,11 +140,11 @@ func (d *Demo) formatCell(s step, got connectivityMatrix, from, to target) (text
 	switch {
 	case reached != want:
 		text := mark[reached] + " want " + mark[want]
-		return d.Colors.Unexpected(text), len([]rune(text))
+		return d.Colors.unexpected(text), len([]rune(text))
 	case reached:
-		return d.Colors.Allowed("✓"), 1
+		return d.Colors.allowed("✓"), 1
 	}
-	return d.Colors.Denied("✗"), 1
+	return d.Colors.denied("✗"), 1
 }
 
 func (d *Demo) countMismatches(s step, got connectivityMatrix) int {

@@ -34,8 +34,8 @@ import (
 	"github.com/kithnet/kith/e2e/guest/job"
 )
 
-// ErrNoResult reports that the guest stopped without an exit code, because its kernel panicked or it timed out.
-var ErrNoResult = errors.New("guest ended without a result")
+// errNoResult reports that the guest stopped without an exit code, because its kernel panicked or it timed out.
+var errNoResult = errors.New("guest ended without a result")
 
 // Job describes one run of a program in a guest.
 type Job struct {
@@ -101,11 +101,11 @@ func Run(ctx context.Context, kernel Kernel, j Job, out io.Writer) (int, error) 
 	case resultErr == nil:
 		return code, nil
 	case ctx.Err() != nil:
-		return 0, fmt.Errorf("%w: %w after %v", ErrNoResult, context.Cause(ctx), j.Timeout)
+		return 0, fmt.Errorf("%w: %w after %v", errNoResult, context.Cause(ctx), j.Timeout)
 	case err != nil:
-		return 0, fmt.Errorf("%w: %w", ErrNoResult, err)
+		return 0, fmt.Errorf("%w: %w", errNoResult, err)
 	}
-	return 0, fmt.Errorf("%w: %w", ErrNoResult, resultErr)
+	return 0, fmt.Errorf("%w: %w", errNoResult, resultErr)
 }
 
 // vmRun holds the temporary directory and the console writer of one QEMU run.

@@ -15,8 +15,8 @@ import (
 	"syscall"
 )
 
-// ErrStopped reports that a Machine stopped while a command was running.
-var ErrStopped = errors.New("the guest stopped")
+// errStopped reports that a Machine stopped while a command was running.
+var errStopped = errors.New("the guest stopped")
 
 // exitMarker precedes the exit code that the guest prints after each command, and once when it has booted.
 const exitMarker = "kith-guest-exit "
@@ -92,7 +92,7 @@ func (m *Machine) Run(command string, out io.Writer) error {
 		return fmt.Errorf("command %q has more than one line", command)
 	}
 	if _, err := fmt.Fprintln(m.input, command); err != nil {
-		return fmt.Errorf("%s: %w: %w", command, ErrStopped, err)
+		return fmt.Errorf("%s: %w: %w", command, errStopped, err)
 	}
 	code, err := m.awaitExitCode(out)
 	if err != nil {
@@ -112,7 +112,7 @@ func (m *Machine) awaitExitCode(out io.Writer) (int, error) {
 			return 0, err
 		}
 		if readErr != nil {
-			return 0, ErrStopped
+			return 0, errStopped
 		}
 		if found {
 			return strconv.Atoi(strings.TrimSpace(code))
@@ -123,7 +123,7 @@ func (m *Machine) awaitExitCode(out io.Writer) (int, error) {
 // CopyOut copies a directory from the guest into the host directory to. If the guest has stopped, its last writes are
 // missing.
 func (m *Machine) CopyOut(ctx context.Context, from, to string) error {
-	if err := m.Run("sync", io.Discard); err != nil && !errors.Is(err, ErrStopped) {
+	if err := m.Run("sync", io.Discard); err != nil && !errors.Is(err, errStopped) {
 		return err
 	}
 	if err := os.MkdirAll(to, 0o755); err != nil {

@@ -141,8 +141,8 @@ func listClusters(ctx context.Context, e dockerEngine, program string) ([]string
 	return strings.Fields(out), err
 }
 
-// Nodes returns the sorted names of the cluster's nodes.
-func (c *Cluster) Nodes(ctx context.Context) ([]string, error) {
+// nodes returns the sorted names of the cluster's nodes.
+func (c *Cluster) nodes(ctx context.Context) ([]string, error) {
 	out, err := c.engine.runKind(ctx, c.kindPath, "get", "nodes", "-q", "--name", c.Name)
 	names := strings.Fields(out)
 	slices.Sort(names)
@@ -154,8 +154,8 @@ func (c *Cluster) Exec(ctx context.Context, node string, args ...string) (string
 	return c.engine.runDocker(ctx, append([]string{"exec", node}, args...)...)
 }
 
-// LoadImageArchive imports an image archive on every node.
-func (c *Cluster) LoadImageArchive(ctx context.Context, archive string) error {
+// loadImageArchive imports an image archive on every node.
+func (c *Cluster) loadImageArchive(ctx context.Context, archive string) error {
 	_, err := c.engine.runKind(ctx, c.kindPath, "load", "image-archive", archive, "--name", c.Name)
 	return err
 }
@@ -208,7 +208,7 @@ func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error)
 // Install loads the image of Kith and applies its manifest, then waits until the agents, the nodes and CoreDNS are
 // ready.
 func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
-	if err := c.LoadImageArchive(ctx, archive); err != nil {
+	if err := c.loadImageArchive(ctx, archive); err != nil {
 		return fmt.Errorf("install Kith: %w", err)
 	}
 	objects, err := os.ReadFile(manifest)

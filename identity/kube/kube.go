@@ -56,8 +56,8 @@ func (w *Watch) IsNamespaceActive(namespace string) bool { return w.activeNamesp
 // HasSynced reports whether the sink has received the initial lists of pods and namespaces.
 func (w *Watch) HasSynced() bool { return w.pods.hasSynced() && w.namespaces.hasSynced() }
 
-// Synced returns a channel that is closed when HasSynced becomes true.
-func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
+// synced returns a channel that is closed when HasSynced becomes true.
+func (w *Watch) synced(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		for _, synced := range []<-chan struct{}{w.pods.synced, w.namespaces.synced} {

@@ -82,7 +82,7 @@ func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()
 	select {
-	case <-w.Synced(ctx):
+	case <-w.synced(ctx):
 	case <-time.After(20 * time.Second):
 		t.Fatal("never synced")
 	}

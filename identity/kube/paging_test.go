@@ -31,7 +31,7 @@ func TestPodsAreListedInPages(t *testing.T) {
 	pods := 0
 	w := New(client, Sink{Pods: func(c identity.PodChange) { pods += len(c.Put) }, Namespaces: func(identity.NamespaceChange) {}})
 	go func() { _ = w.Run(t.Context()) }()
-	<-w.Synced(t.Context())
+	<-w.synced(t.Context())
 	if want := []metav1.ListOptions{
 		{FieldSelector: apiwatch.UnfinishedPods, Limit: paging.PageSize}, {FieldSelector: apiwatch.UnfinishedPods, Limit: paging.PageSize, Continue: "2"},
 	}; !slices.Equal(requests, want) || pods != 2 {

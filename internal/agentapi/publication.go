@@ -19,8 +19,8 @@ const (
 	StatusLeaseLabel = "kith.network/agent-status"
 )
 
-// MaxPublicationBytes limits the size of StatusAnnotation.
-const MaxPublicationBytes = 32 << 10
+// maxPublicationBytes limits the size of StatusAnnotation.
+const maxPublicationBytes = 32 << 10
 
 const (
 	// publicationVersion changes only if a reader of the previous version would misread the data. New fields do not
@@ -34,7 +34,7 @@ type publication struct {
 	Report  Report `json:"report"`
 }
 
-// Publication returns the summarized report in its stored format, in at most MaxPublicationBytes. To fit, it shortens
+// Publication returns the summarized report in its stored format, in at most maxPublicationBytes. To fit, it shortens
 // long texts and omits problems, warnings first, and then sets Summary.Truncated. It always omits GuardDrops and
 // SelfCheck.Recent.
 func (r Report) Publication() (string, error) {
@@ -51,7 +51,7 @@ func (r Report) Publication() (string, error) {
 	slices.SortStableFunc(r.Diagnostics, func(a, b Problem) int { return cmp.Compare(a.Severity, b.Severity) })
 	for {
 		text, err := json.Marshal(publication{publicationVersion, r})
-		if err != nil || len(text) <= MaxPublicationBytes {
+		if err != nil || len(text) <= maxPublicationBytes {
 			return string(text), err
 		}
 		r.Summary.Truncated = true
@@ -72,7 +72,7 @@ func (r Report) Publication() (string, error) {
 			r.Gossip.Dropped = nil
 			r.Audit.Windows = nil
 		default:
-			return "", fmt.Errorf("the status has %d bytes, but the limit is %d", len(text), MaxPublicationBytes)
+			return "", fmt.Errorf("the status has %d bytes, but the limit is %d", len(text), maxPublicationBytes)
 		}
 	}
 }
@@ -96,8 +96,8 @@ func (r Report) withTexts(edit func(string) string) Report {
 // ParsePublication parses the result of Report.Publication. The texts in the report come from a node, and may contain
 // any character.
 func ParsePublication(text string) (Report, error) {
-	if len(text) > MaxPublicationBytes {
-		return Report{}, fmt.Errorf("it has %d bytes, but the limit is %d", len(text), MaxPublicationBytes)
+	if len(text) > maxPublicationBytes {
+		return Report{}, fmt.Errorf("it has %d bytes, but the limit is %d", len(text), maxPublicationBytes)
 	}
 	var header struct{ Version int }
 	if err := json.Unmarshal([]byte(text), &header); err != nil {

@@ -35,7 +35,7 @@ func TestParsePublicationRejectsWhatItCannotInterpret(t *testing.T) {
 		`{}`:                                    "format version 0",
 		`{"version":1,"report":{"ready":true}}`: "no summary",
 		``:                                      "unexpected end",
-		strings.Repeat(" ", MaxPublicationBytes+1): "the limit",
+		strings.Repeat(" ", maxPublicationBytes+1): "the limit",
 	} {
 		if _, err := ParsePublication(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: got %v, want an error with %q", text, err, want)

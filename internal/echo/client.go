@@ -160,7 +160,7 @@ func (req Request) exchange(conn net.Conn) (r Reply, err error) {
 	bytes := req.Bytes
 	want := requestHeader{uint32(bytes), uint32(bytes)}
 	if req.Kind == MeasureThroughput {
-		want = requestHeader{0, MaxBytes}
+		want = requestHeader{0, maxBytes}
 	}
 	if err := binary.Write(conn, binary.BigEndian, want); err != nil {
 		return r, err
@@ -200,7 +200,7 @@ func (req Request) readIdentityLine(conn net.Conn) (string, error) {
 // retryUntilBlocked retries until the server stops responding, or the request's timeout expires.
 func (req Request) retryUntilBlocked(ctx context.Context) Reply {
 	for start := time.Now(); ; {
-		conn, r, err := req.attempt(ctx, BlockedAfter)
+		conn, r, err := req.attempt(ctx, blockedAfter)
 		if conn != nil {
 			_ = conn.Close()
 		}
@@ -239,7 +239,7 @@ func (req Request) holdOpen(ctx context.Context, send func(Reply)) {
 			}
 		}
 	}()
-	keepalive, stall := time.NewTicker(keepaliveInterval), time.NewTimer(BlockedAfter)
+	keepalive, stall := time.NewTicker(keepaliveInterval), time.NewTimer(blockedAfter)
 	defer keepalive.Stop()
 	for stalled := false; ; {
 		select {
@@ -256,7 +256,7 @@ func (req Request) holdOpen(ctx context.Context, send func(Reply)) {
 				stalled = false
 				send(r)
 			}
-			stall.Reset(BlockedAfter)
+			stall.Reset(blockedAfter)
 		case <-stall.C:
 			stalled = true
 			send(Reply{Unresponsive: true})
@@ -273,7 +273,7 @@ func (req Request) measureThroughput(ctx context.Context) Reply {
 	defer func() { _ = conn.Close() }()
 	start := time.Now()
 	_ = conn.SetDeadline(start.Add(time.Second))
-	r.Bytes, _ = io.CopyN(io.Discard, conn, MaxBytes) // the deadline ends the copy
+	r.Bytes, _ = io.CopyN(io.Discard, conn, maxBytes) // the deadline ends the copy
 	r.Duration = time.Since(start)
 	return r
 }

@@ -5,7 +5,7 @@
 // soon as it is known.
 //
 // Invariants:
-//   - A connection carries at most MaxBytes of payload in each direction.
+//   - A connection carries at most maxBytes of payload in each direction.
 //   - An abandoned client exits after a few minutes.
 //   - The package imports only the standard library, to keep the binary small.
 //
@@ -23,11 +23,11 @@ const (
 	OtherPort = 8081
 )
 
-// MaxBytes is the maximum payload of one connection in each direction.
-const MaxBytes = 256 << 20
+// maxBytes is the maximum payload of one connection in each direction.
+const maxBytes = 256 << 20
 
-// BlockedAfter is how long a server must fail to respond before a connection counts as blocked.
-const BlockedAfter = 2 * time.Second
+// blockedAfter is how long a server must fail to respond before a connection counts as blocked.
+const blockedAfter = 2 * time.Second
 
 // Kind is the type of a request.
 type Kind string

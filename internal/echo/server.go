@@ -61,7 +61,7 @@ func (s server) serveTCP(l net.Listener) error {
 // further input.
 func (s server) handleConn(conn net.Conn) {
 	var want requestHeader
-	if err := binary.Read(conn, binary.BigEndian, &want); err != nil || want.Up > MaxBytes || want.Down > MaxBytes {
+	if err := binary.Read(conn, binary.BigEndian, &want); err != nil || want.Up > maxBytes || want.Down > maxBytes {
 		return
 	}
 	if _, err := io.CopyN(io.Discard, conn, int64(want.Up)); err != nil {

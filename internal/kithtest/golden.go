@@ -31,5 +31,5 @@ func Golden(t testing.TB, file, got string) {
 	}
 }
 
-// Updating reports whether the test runs with -update.
-func Updating() bool { return *updateGolden }
+// updating reports whether the test runs with -update.
+func updating() bool { return *updateGolden }

@@ -34,7 +34,7 @@ func (n Name) Matches(o Object) bool {
 	case n.Kind == Labels:
 		return o.Kind == Pod && n.Selector.Matches(labels.Set(o.Labels))
 	case n.Kind.IsWorkload() && o.Kind == Pod:
-		return slices.ContainsFunc(o.Workloads(), n.Matches) || n.matchesTruncatedPodName(o)
+		return slices.ContainsFunc(o.workloads(), n.Matches) || n.matchesTruncatedPodName(o)
 	case n.Kind == Workload:
 		return o.Kind.IsWorkload() && (Glob(n.Name)(o.Name) || strings.Contains(n.Name, "/") && Glob(n.Name)(string(o.Kind)+"/"+o.Name))
 	case n.Kind == Host:
@@ -45,9 +45,9 @@ func (n Name) Matches(o Object) bool {
 
 const labelPodTemplateHash = "pod-template-hash"
 
-// Workloads returns the controllers of a pod, outermost first. It infers the Deployment of a ReplicaSet, and the
+// workloads returns the controllers of a pod, outermost first. It infers the Deployment of a ReplicaSet, and the
 // CronJob of a Job, from the suffixes that these controllers append to names.
-func (o Object) Workloads() []Object {
+func (o Object) workloads() []Object {
 	kind, name, found := strings.Cut(o.Controller, "/")
 	if !found {
 		return nil

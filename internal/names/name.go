@@ -70,8 +70,8 @@ func ParseKind(word string) Kind {
 	return ""
 }
 
-// Short returns the spelling of k in names, such as deploy.
-func (k Kind) Short() string {
+// short returns the spelling of k in names, such as deploy.
+func (k Kind) short() string {
 	for _, s := range kindSpellings() {
 		if s.kind == k && k != Pod && k != Node && k != CronJob {
 			return s.short
@@ -153,5 +153,5 @@ func (n Name) String() string {
 			return qualifier + n.Name
 		}
 	}
-	return qualifier + n.Kind.Short() + "/" + n.Name
+	return qualifier + n.Kind.short() + "/" + n.Name
 }

@@ -19,7 +19,7 @@ func (e *NotFoundError) Error() string {
 	n, text := e.Missing, ""
 	switch n.Kind {
 	case Namespace, Node, Pod:
-		text = fmt.Sprintf("there is no %s %s", n.Kind.Short(), n.Name)
+		text = fmt.Sprintf("there is no %s %s", n.Kind.short(), n.Name)
 	case Labels:
 		text = fmt.Sprintf("there is no pod with the labels %s", n.Selector)
 	case Host:
@@ -51,7 +51,7 @@ func NotFound(n Name, known []Object) *NotFoundError {
 	}
 	distances := map[string]int{}
 	for _, o := range known {
-		candidates := append(o.Workloads(), o)
+		candidates := append(o.workloads(), o)
 		if o.Namespace != "" {
 			candidates = append(candidates, Object{Kind: Namespace, Name: o.Namespace})
 		}

@@ -14,9 +14,9 @@ import (
 	"strings"
 )
 
-// MaxMessageBytes is the size of a termination message that the kubelet preserves in a pod with up to three
+// maxMessageBytes is the size of a termination message that the kubelet preserves in a pod with up to three
 // containers. It silently truncates a longer one.
-const MaxMessageBytes = 4096
+const maxMessageBytes = 4096
 
 // compressedPrefix starts a message whose JSON is compressed with gzip and encoded in base64.
 const compressedPrefix = "gzip:"
@@ -25,7 +25,7 @@ const compressedPrefix = "gzip:"
 // and otherwise compressed JSON. It fails instead of returning a message that the kubelet would truncate.
 func EncodeMessage(result any) ([]byte, error) {
 	plain, err := json.Marshal(result)
-	if err != nil || len(plain) <= MaxMessageBytes {
+	if err != nil || len(plain) <= maxMessageBytes {
 		return plain, err
 	}
 	var compressed bytes.Buffer
@@ -33,8 +33,8 @@ func EncodeMessage(result any) ([]byte, error) {
 	_, _ = w.Write(plain) // a Buffer accepts every write
 	_ = w.Close()
 	message := base64.StdEncoding.AppendEncode([]byte(compressedPrefix), compressed.Bytes())
-	if len(message) > MaxMessageBytes {
-		return nil, fmt.Errorf("the result needs %d bytes, but a termination message is limited to %d", len(message), MaxMessageBytes)
+	if len(message) > maxMessageBytes {
+		return nil, fmt.Errorf("the result needs %d bytes, but a termination message is limited to %d", len(message), maxMessageBytes)
 	}
 	return message, nil
 }
@@ -43,7 +43,7 @@ func EncodeMessage(result any) ([]byte, error) {
 func DecodeMessage(message string, result any) error {
 	data := []byte(message)
 	if encoded, ok := strings.CutPrefix(message, compressedPrefix); ok {
-		r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, io.LimitReader(strings.NewReader(encoded), MaxMessageBytes)))
+		r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, io.LimitReader(strings.NewReader(encoded), maxMessageBytes)))
 		if err == nil {
 			data, err = io.ReadAll(r)
 		}

@@ -31,7 +31,7 @@ func TestPagesCarryEveryRouteWithinMessageLimit(t *testing.T) {
 			}
 			message, err := EncodeMessage(page)
 			var decoded Facts
-			if err != nil || len(message) > MaxMessageBytes || DecodeMessage(string(message), &decoded) != nil || decoded.MTU != 1500 {
+			if err != nil || len(message) > maxMessageBytes || DecodeMessage(string(message), &decoded) != nil || decoded.MTU != 1500 {
 				t.Fatalf("%d routes: got a message of %d bytes with MTU %d (%v)", count, len(message), decoded.MTU, err)
 			}
 			if got, more = append(got, decoded.Routes...), decoded.MoreRoutes; more {

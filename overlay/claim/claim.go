@@ -68,14 +68,14 @@ type Signer func(message []byte) Signature
 
 // Errors for a claim that cannot be parsed or verified.
 var (
-	ErrVersion    = errors.New("unknown version")
-	ErrMalformed  = errors.New("malformed")
-	ErrSignature  = errors.New("not signed by the Node's signing key")
-	ErrPossession = errors.New("contains a WireGuard key without proof of possession")
+	errVersion    = errors.New("unknown version")
+	errMalformed  = errors.New("malformed")
+	errSignature  = errors.New("not signed by the Node's signing key")
+	errPossession = errors.New("contains a WireGuard key without proof of possession")
 )
 
-// ParseSigningKey parses a key in standard base64.
-func ParseSigningKey(s string) (SigningKey, error) {
+// parseSigningKey parses a key in standard base64.
+func parseSigningKey(s string) (SigningKey, error) {
 	raw, err := base64.StdEncoding.Strict().DecodeString(s)
 	if err != nil || len(raw) != len(SigningKey{}) {
 		return SigningKey{}, fmt.Errorf("parse signing key: want %d bytes in base64", len(SigningKey{}))
@@ -145,11 +145,11 @@ func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	c := s.claim
 	c.Node, c.UID = node, uid
 	if !key.Verify(c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig) {
-		return Claim{}, ErrSignature
+		return Claim{}, errSignature
 	}
 	for lane, laneKey := range c.Keys {
 		if !laneKey.IsZero() && !laneKey.verifyProof(c.possessionMessage(lane), s.possessionProofs[lane]) {
-			return Claim{}, fmt.Errorf("lane %d %w", lane, ErrPossession)
+			return Claim{}, fmt.Errorf("lane %d %w", lane, errPossession)
 		}
 	}
 	return c, nil

@@ -105,23 +105,23 @@ func TestSignedClaimParsesAndVerifiesUnchanged(t *testing.T) {
 func TestClaimCannotBeForgedOrReused(t *testing.T) {
 	a, attacker := newTestNode("a"), newTestNode("b")
 	victim := a.sign(a.claim(3))
-	if _, err := parseAndVerify(t, victim, attacker); !errors.Is(err, ErrSignature) {
+	if _, err := parseAndVerify(t, victim, attacker); !errors.Is(err, errSignature) {
 		t.Errorf("another node's claim under the attacker's name: got %v, want ErrSignature", err)
 	}
 	as := attacker
 	as.name, as.uid = a.name, a.uid
 	s, _ := Parse(as.sign(a.claim(4)))
-	if _, err := s.Verify(a.name, a.uid, a.signingKey()); !errors.Is(err, ErrSignature) {
+	if _, err := s.Verify(a.name, a.uid, a.signingKey()); !errors.Is(err, errSignature) {
 		t.Errorf("a claim forged under the victim's name: got %v, want ErrSignature", err)
 	}
 	reborn := a
 	reborn.uid = "other"
-	if _, err := parseAndVerify(t, victim, reborn); !errors.Is(err, ErrSignature) {
+	if _, err := parseAndVerify(t, victim, reborn); !errors.Is(err, errSignature) {
 		t.Errorf("a claim for the previous Node UID: got %v, want ErrSignature", err)
 	}
 	stolen := attacker.claim(5)
 	stolen.Keys[0] = a.wireGuardPublicKey(0)
-	if _, err := parseAndVerify(t, attacker.sign(stolen), attacker); !errors.Is(err, ErrPossession) {
+	if _, err := parseAndVerify(t, attacker.sign(stolen), attacker); !errors.Is(err, errPossession) {
 		t.Errorf("a stolen WireGuard key: got %v, want ErrPossession", err)
 	}
 	// Copying the victim's proof of possession fails too, because it covers the victim's name.
@@ -129,12 +129,12 @@ func TestClaimCannotBeForgedOrReused(t *testing.T) {
 	proofs := len(copied) - 3*len(Signature{})
 	body := copied[:proofs+2*len(Signature{})]
 	sig := claimSignerFor(attacker.signingPrivateKey)(attacker.claim(3).claimMessage(body))
-	if _, err := parseAndVerify(t, append(body, sig[:]...), attacker); !errors.Is(err, ErrPossession) {
+	if _, err := parseAndVerify(t, append(body, sig[:]...), attacker); !errors.Is(err, errPossession) {
 		t.Errorf("a stolen WireGuard key with its proof: got %v, want ErrPossession", err)
 	}
 	swapped := a.claim(6)
 	swapped.Keys[0], swapped.Keys[1] = swapped.Keys[1], swapped.Keys[0]
-	if _, err := parseAndVerify(t, a.sign(swapped), a); !errors.Is(err, ErrPossession) {
+	if _, err := parseAndVerify(t, a.sign(swapped), a); !errors.Is(err, errPossession) {
 		t.Errorf("a proof for the other lane's key: got %v, want ErrPossession", err)
 	}
 }
@@ -159,7 +159,7 @@ func TestTamperedOrTruncatedClaimIsRejected(t *testing.T) {
 			t.Errorf("Parse accepted a claim truncated to %d bytes", n)
 		}
 	}
-	if _, err := Parse(append(record, 0)); !errors.Is(err, ErrMalformed) {
+	if _, err := Parse(append(record, 0)); !errors.Is(err, errMalformed) {
 		t.Errorf("trailing bytes: got %v, want ErrMalformed", err)
 	}
 }

@@ -55,7 +55,7 @@ func appendEndpoint(b []byte, ep netip.AddrPort) []byte {
 func Parse(b []byte) (SignedClaim, error) {
 	c := fieldReader{rest: b}
 	if version := c.readByte(); c.failed || version != claimVersion {
-		return SignedClaim{}, fmt.Errorf("parse claim: %w", ErrVersion)
+		return SignedClaim{}, fmt.Errorf("parse claim: %w", errVersion)
 	}
 	s := SignedClaim{raw: bytes.Clone(b)}
 	s.claim.Epoch = binary.BigEndian.Uint64(c.readBytes(8))
@@ -75,7 +75,7 @@ func Parse(b []byte) (SignedClaim, error) {
 	}
 	s.sig = Signature(c.readBytes(len(Signature{})))
 	if c.failed || len(c.rest) > 0 || s.claim.Keys == [Lanes]Key{} {
-		return SignedClaim{}, fmt.Errorf("parse claim: %w", ErrMalformed)
+		return SignedClaim{}, fmt.Errorf("parse claim: %w", errMalformed)
 	}
 	return s, nil
 }

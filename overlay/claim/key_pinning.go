@@ -19,7 +19,7 @@ func ParseAcceptance(text string) (Acceptance, error) {
 	if len(words) != 2 {
 		return Acceptance{}, errors.New("parse accepted signing key: want the Node's UID and the key")
 	}
-	key, err := ParseSigningKey(words[1])
+	key, err := parseSigningKey(words[1])
 	return Acceptance{UID: words[0], Key: key}, err
 }
 
@@ -70,7 +70,7 @@ func (s *Store) KeyChanges() []KeyChange {
 		if a.unacceptedKey == "" {
 			continue
 		}
-		key, err := ParseSigningKey(a.unacceptedKey)
+		key, err := parseSigningKey(a.unacceptedKey)
 		if err != nil {
 			key = SigningKey{}
 		}

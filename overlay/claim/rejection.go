@@ -75,11 +75,11 @@ func oldEpochRejection(node string, got, have uint64) Rejection {
 func rejectionOf(node string, err error) Rejection {
 	c := Malformed
 	switch {
-	case errors.Is(err, ErrVersion):
+	case errors.Is(err, errVersion):
 		c = UnknownVersion
-	case errors.Is(err, ErrSignature):
+	case errors.Is(err, errSignature):
 		c = BadSignature
-	case errors.Is(err, ErrPossession):
+	case errors.Is(err, errPossession):
 		c = NoKeyPossession
 	}
 	return Rejection{Node: node, Cause: c, Detail: err.Error()}

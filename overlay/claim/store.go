@@ -117,7 +117,7 @@ func (s *Store) setNode(n *Node) error {
 			return nil
 		}
 		var err error
-		if state.key, err = ParseSigningKey(n.SigningKey); err != nil {
+		if state.key, err = parseSigningKey(n.SigningKey); err != nil {
 			return s.reject(n.Name, NoSigningKey, "annotation %s: %v", SigningKeyAnnotation, err)
 		}
 		state.pinned = !s.pinningDisabled && (n.KeyPinned || s.isKeyAccepted(n))

@@ -16,7 +16,7 @@ var headerVersionPattern = regexp.MustCompile(`^kith [a-z.-]+ ([0-9]{1,9})\s`)
 func (f Dir) SetAsideDamaged() error {
 	var errs []error
 	for _, name := range []string{claimFile, cacheFile, presharedKeysFile, rotationRequestFile, apiServerFile} {
-		if errors.Is(f.load(name, new(any)), ErrInvalidFile) {
+		if errors.Is(f.load(name, new(any)), errInvalidFile) {
 			errs = append(errs, f.File(name).SetAside())
 		}
 	}

@@ -30,8 +30,8 @@ import (
 // Dir is the path of the agent's state directory.
 type Dir string
 
-// ErrInvalidFile is wrapped by the error for a state file that exists but is corrupt or has an unsupported version.
-var ErrInvalidFile = errors.New("refused")
+// errInvalidFile is wrapped by the error for a state file that exists but is corrupt or has an unsupported version.
+var errInvalidFile = errors.New("refused")
 
 // The format version and names of the state files. schema.go defines their contents.
 const (
@@ -91,13 +91,13 @@ func (f Dir) load(name string, v any) error {
 	}
 	first, body, _ := bytes.Cut(text, []byte("\n"))
 	if want := fmt.Appendf(nil, "kith %s %d ", name, formatVersion); !bytes.HasPrefix(first, want) {
-		return fmt.Errorf("%s %w: it does not begin with %q", file, ErrInvalidFile, want)
+		return fmt.Errorf("%s %w: it does not begin with %q", file, errInvalidFile, want)
 	}
 	if !bytes.Equal(append(first, '\n'), fileHeader(name, body)) {
-		return fmt.Errorf("%s %w: checksum mismatch: the file was truncated or modified", file, ErrInvalidFile)
+		return fmt.Errorf("%s %w: checksum mismatch: the file was truncated or modified", file, errInvalidFile)
 	}
 	if err := json.Unmarshal(body, v); err != nil {
-		return fmt.Errorf("%s %w: %v", file, ErrInvalidFile, err)
+		return fmt.Errorf("%s %w: %v", file, errInvalidFile, err)
 	}
 	return nil
 }

@@ -84,7 +84,7 @@ func TestCorruptFileIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		m, err := f.LoadCache()
-		if !errors.Is(err, ErrInvalidFile) || !strings.Contains(err.Error(), path) || len(m.Nodes) != 0 {
+		if !errors.Is(err, errInvalidFile) || !strings.Contains(err.Error(), path) || len(m.Nodes) != 0 {
 			t.Fatalf("%q: got %v, %v, want ErrRefused with the path", text, m, err)
 		}
 	}

@@ -101,7 +101,7 @@ func (c *Cache) saveIfChanged() bool {
 // snapshot returns the state to save, and false if the gossip keys or the Nodes are not known yet.
 func (c *Cache) snapshot() (overlay.Cache, bool) {
 	keys, err := c.GossipKeys.Keys()
-	nodes := c.Claims.WithVerifiedClaims(c.Nodes.List())
+	nodes := c.Claims.withVerifiedClaims(c.Nodes.List())
 	slices.SortFunc(nodes, func(x, y overlay.Node) int { return cmp.Compare(x.Name, y.Name) })
 	cache := overlay.Cache{Nodes: nodes, GossipKeys: keys}
 	if c.APIServerPorts != nil {

@@ -210,7 +210,7 @@ func TestAdvertisedIPOverridesNodeStatusForIPBlocks(t *testing.T) {
 	}
 	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7", "192.0.2.2", "2001:db8::2")
 	nodeIPs := func() []netip.Addr {
-		granted := overlay.Grant(overlay.Bounds{Self: "n1"}, a.Claims.WithEndpointIPs(nodes), nil).Nodes
+		granted := overlay.Grant(overlay.Bounds{Self: "n1"}, a.Claims.withEndpointIPs(nodes), nil).Nodes
 		n := policy.Node{Addresses: granted[1].Addresses, UnverifiedIPs: granted[1].UnverifiedIPs, MeshIPs: overlay.MeshAddresses(granted[1].PodCIDRs)}
 		return slices.Concat([]netip.Addr{n.NodeIPForMeshIP(n.MeshIPs[0], policy.Accept)}, n.Addresses, n.UnverifiedIPs)
 	}

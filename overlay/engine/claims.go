@@ -110,8 +110,8 @@ func (c *Claims) DisablePinning() {
 	c.store.DisablePinning()
 }
 
-// WithEndpointIPs returns a copy of nodes in which each WithEndpointIPs field lists the endpoint IPs in that node's claim.
-func (c *Claims) WithEndpointIPs(nodes []overlay.Node) []overlay.Node {
+// withEndpointIPs returns a copy of nodes in which each withEndpointIPs field lists the endpoint IPs in that node's claim.
+func (c *Claims) withEndpointIPs(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return overlay.WithEndpointIPs(nodes, c.store)
@@ -125,8 +125,8 @@ func (c *Claims) SetAcceptedKeys(all map[string]claim.Acceptance) {
 	c.changed.Notify()
 }
 
-// WithVerifiedClaims returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
-func (c *Claims) WithVerifiedClaims(nodes []overlay.Node) []overlay.Node {
+// withVerifiedClaims returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
+func (c *Claims) withVerifiedClaims(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return overlay.WithVerifiedClaims(nodes, c.store)

@@ -94,7 +94,7 @@ func (n *Nodes) recomputeGrants(inputs *grantInputs) {
 		nodes = n.watch.List()
 		n.claims.SetNodes(nodes)
 	}
-	n.granted, n.lastInputs = overlay.Grant(inputs.bounds, n.claims.WithEndpointIPs(nodes), n.granted.Nodes), inputs
+	n.granted, n.lastInputs = overlay.Grant(inputs.bounds, n.claims.withEndpointIPs(nodes), n.granted.Nodes), inputs
 }
 
 func tryReceive(signal <-chan struct{}) bool {

@@ -50,7 +50,7 @@ func filterSlice[T any](all []T, wanted func(T) bool) (out []T) {
 func kithAnnotations(all map[string]string) map[string]string {
 	out := make(map[string]string, 4)
 	for _, name := range []string{
-		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, PolicyDigestAnnotation, keyReplacedAnnotation,
+		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, policyDigestAnnotation, keyReplacedAnnotation,
 		overlay.NodeTrafficAnnotation, overlay.EndpointAnnotation, overlay.HubAnnotation, overlay.NATEndpointsAnnotation, overlay.EgressAddressesAnnotation,
 		overlay.EgressFailuresAnnotation, overlay.SecondaryAddressesAnnotation, overlay.LostAddressesAnnotation,
 	} {

@@ -13,12 +13,12 @@ import (
 	"github.com/kithnet/kith/internal/task"
 )
 
-// NotReadyTaint keeps pods off a node until its agent removes the taint. The kubelet or an autoscaler sets it on new
+// notReadyTaint keeps pods off a node until its agent removes the taint. The kubelet or an autoscaler sets it on new
 // nodes.
-const NotReadyTaint = "kith.network/agent-not-ready"
+const notReadyTaint = "kith.network/agent-not-ready"
 
 // KeepNetworkReady marks the local Node's network as ready whenever reasons returns no reason to wait. It sets the
-// NetworkUnavailable condition to False and removes NotReadyTaint. It marks the Node again if the Node is recreated, or
+// NetworkUnavailable condition to False and removes notReadyTaint. It marks the Node again if the Node is recreated, or
 // if another controller reverts the change, as cloud route controllers do. The caller signals on changed when the
 // result of reasons may have changed.
 func (n *Nodes) KeepNetworkReady(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
@@ -58,7 +58,7 @@ func (n *Nodes) isMarkedReady() bool {
 	return err != nil || !exists || !ok || networkAvailable(node) && !slices.ContainsFunc(node.Spec.Taints, isNotReadyTaint)
 }
 
-func isNotReadyTaint(t corev1.Taint) bool { return t.Key == NotReadyTaint }
+func isNotReadyTaint(t corev1.Taint) bool { return t.Key == notReadyTaint }
 
 func isNetworkCondition(c corev1.NodeCondition) bool { return c.Type == corev1.NodeNetworkUnavailable }
 
@@ -68,7 +68,7 @@ func networkAvailable(node *corev1.Node) bool {
 	})
 }
 
-// markReady fetches the local Node, and as needed sets NetworkUnavailable to False and removes NotReadyTaint. It sets
+// markReady fetches the local Node, and as needed sets NetworkUnavailable to False and removes notReadyTaint. It sets
 // the condition first, so that a client that sees the taint disappear finds the network available.
 func (n *Nodes) markReady(ctx context.Context) error {
 	node, err := n.client.CoreV1().Nodes().Get(ctx, n.self, metav1.GetOptions{})
@@ -90,9 +90,9 @@ func (n *Nodes) markReady(ctx context.Context) error {
 		{"op": "replace", "path": "/spec/taints", "value": slices.DeleteFunc(slices.Clone(node.Spec.Taints), isNotReadyTaint)},
 	}
 	if err := n.patchSelf(ctx, types.JSONPatchType, patch); err != nil {
-		return fmt.Errorf("remove taint %s from node %s: %w", NotReadyTaint, n.self, err)
+		return fmt.Errorf("remove taint %s from node %s: %w", notReadyTaint, n.self, err)
 	}
-	n.log.Info("removed the startup taint; pods can be scheduled", "node", n.self, "taint", NotReadyTaint)
+	n.log.Info("removed the startup taint; pods can be scheduled", "node", n.self, "taint", notReadyTaint)
 	return nil
 }
 

@@ -23,8 +23,8 @@ import (
 // condition.
 func taintedNode() *corev1.Node {
 	n := sampleNode()
-	n.Spec.Taints = []corev1.Taint{{Key: NotReadyTaint, Effect: corev1.TaintEffectNoExecute}, {Key: "other", Effect: corev1.TaintEffectNoSchedule},
-		{Key: NotReadyTaint, Effect: corev1.TaintEffectNoSchedule}}
+	n.Spec.Taints = []corev1.Taint{{Key: notReadyTaint, Effect: corev1.TaintEffectNoExecute}, {Key: "other", Effect: corev1.TaintEffectNoSchedule},
+		{Key: notReadyTaint, Effect: corev1.TaintEffectNoSchedule}}
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue},
 		{Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionTrue, Reason: "NoRouteCreated"}}
 	return n
@@ -110,7 +110,7 @@ func TestMarkReadyKeepsConcurrentlyAddedTaints(t *testing.T) {
 	old := taintedNode()
 	old.Spec.Taints = old.Spec.Taints[:1]
 	client.PrependReactor("get", "nodes", func(ktesting.Action) (bool, runtime.Object, error) { return true, old, nil })
-	if err := n.markReady(t.Context()); err == nil || !strings.Contains(err.Error(), "remove taint "+NotReadyTaint) {
+	if err := n.markReady(t.Context()); err == nil || !strings.Contains(err.Error(), "remove taint "+notReadyTaint) {
 		t.Errorf("got %v, want an error for patching an outdated list of taints", err)
 	}
 }

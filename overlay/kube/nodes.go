@@ -146,7 +146,7 @@ func (n *Nodes) PolicyDigestsChanged() <-chan struct{} { return n.policyDigestCh
 
 func policyDigest(object any) string {
 	if node, ok := object.(*corev1.Node); ok {
-		return node.Annotations[PolicyDigestAnnotation]
+		return node.Annotations[policyDigestAnnotation]
 	}
 	return ""
 }

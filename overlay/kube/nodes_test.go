@@ -269,7 +269,7 @@ func TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats(t *testing.T) {
 	if len(changed) > 0 {
 		t.Error("EnforcedChanged fired for a heartbeat")
 	}
-	after.Annotations[PolicyDigestAnnotation] = "digest"
+	after.Annotations[policyDigestAnnotation] = "digest"
 	n.handleChange(before, after)
 	if len(changed) != 1 {
 		t.Error("EnforcedChanged did not fire for a new digest")

@@ -23,8 +23,8 @@ const (
 	maxRetryDelay = 10 * time.Second
 )
 
-// PolicyDigestAnnotation is the Node annotation with a digest of the cluster policies applied in that node's kernel.
-const PolicyDigestAnnotation = "kith.network/cluster-policies"
+// policyDigestAnnotation is the Node annotation with a digest of the cluster policies applied in that node's kernel.
+const policyDigestAnnotation = "kith.network/cluster-policies"
 
 // Publish writes p to the local Node's annotations. It retries until it succeeds or ctx is canceled.
 func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
@@ -46,7 +46,7 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 
 // PublishPolicyDigest writes the digest of the enforced policies to the local Node. It retries like Publish.
 func (n *Nodes) PublishPolicyDigest(ctx context.Context, digest string) error {
-	return n.annotateWithRetry(ctx, map[string]string{PolicyDigestAnnotation: digest})
+	return n.annotateWithRetry(ctx, map[string]string{policyDigestAnnotation: digest})
 }
 
 // PublishEgressAddresses writes the EgressGateway addresses that this node has to the local Node. It retries like

@@ -43,8 +43,8 @@ func TestDeferredRequestHasMonotonicTime(t *testing.T) {
 	a, b, now := newTestNode("a"), newTestNode("b"), time.Now()
 	peer, sent := a.peerInfoFor(b), now.Add(-time.Second)
 	peer.InUse[0] = true
-	if _, err := a.accept(b.mustRequest(t, a, 0, sent), peer, now); !errors.Is(err, ErrBusy) {
-		t.Fatalf("got %v, want %v", err, ErrBusy)
+	if _, err := a.accept(b.mustRequest(t, a, 0, sent), peer, now); !errors.Is(err, errBusy) {
+		t.Fatalf("got %v, want %v", err, errBusy)
 	}
 	if got := a.PeerRequestedAt(peer, 0); got.String() != sent.String() { // only String shows the monotonic reading
 		t.Errorf("got %s, want %s", got, sent)

@@ -37,8 +37,8 @@ type message struct {
 	sig  claim.Signature
 }
 
-// ErrMalformed is returned for a message that cannot be parsed.
-var ErrMalformed = errors.New("malformed")
+// errMalformed is returned for a message that cannot be parsed.
+var errMalformed = errors.New("malformed")
 
 func payloadSize(kind byte) int {
 	switch kind {
@@ -96,7 +96,7 @@ func parse(b []byte) (*message, error) {
 	m.senderKey, m.receiverKey = claim.Key(take(len(claim.Key{}))), claim.Key(take(len(claim.Key{})))
 	if head[0] != protocolVersion || m.kind < kindRequest || m.kind > kindDecline || m.lane >= claim.Lanes ||
 		len(rest) != payloadSize(m.kind)+signatureSize || m.from == "" || m.to == "" || len(m.from) > maxNameLength || len(m.to) > maxNameLength {
-		return nil, ErrMalformed
+		return nil, errMalformed
 	}
 	m.payload = take(payloadSize(m.kind))
 	m.body, m.sig = b[:len(b)-signatureSize], claim.Signature(rest)
@@ -110,7 +110,7 @@ func (m *message) verify(name, uid string, from Peer) error {
 		return ErrUnknownPeer
 	}
 	if !from.SigningKey.Verify(m.signingInput(from.UID, uid), m.sig) {
-		return ErrSignature
+		return errSignature
 	}
 	return nil
 }

@@ -108,7 +108,7 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 func TestLowerNamedNodeWinsSimultaneousRequests(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime)
-	if _, err := a.accept(fromB, a.peerInfoFor(b), testTime); !errors.Is(err, ErrBusy) {
+	if _, err := a.accept(fromB, a.peerInfoFor(b), testTime); !errors.Is(err, errBusy) {
 		t.Errorf("the node with the lower name: got %v, want ErrBusy", err)
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
@@ -120,7 +120,7 @@ func TestReorderedOlderRequestIsRejected(t *testing.T) {
 	first := a.mustRequest(t, b, 0, testTime)
 	second := a.mustRequest(t, b, 0, testTime.Add(time.Minute))
 	reply := b.mustReceive(t, a, second)
-	if _, err := b.accept(first, b.peerInfoFor(a), testTime); !errors.Is(err, ErrReplay) {
+	if _, err := b.accept(first, b.peerInfoFor(a), testTime); !errors.Is(err, errReplay) {
 		t.Errorf("the older request: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
@@ -145,16 +145,16 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 		"sent back to the sender":      {good, a, a.peerInfoFor(b), ErrUnknownPeer},
 		"for another node":             {good, c, c.peerInfoFor(a), ErrUnknownPeer},
 		"from another node":            {good, b, b.peerInfoFor(c), ErrUnknownPeer},
-		"wrong sender WireGuard key":   {good, b, with(func(peer *Peer) { peer.RemoteKeys[0] = claim.Key{'x'} }), ErrKeyMismatch},
-		"wrong receiver WireGuard key": {good, b, with(func(peer *Peer) { peer.LocalKeys[0] = claim.Key{'x'} }), ErrKeyMismatch},
-		"another signing key":          {good, b, with(func(peer *Peer) { peer.SigningKey = c.peerInfoFor(b).SigningKey }), ErrSignature},
-		"another UID":                  {good, b, with(func(peer *Peer) { peer.UID = "reborn" }), ErrSignature},
-		"a tampered signature":         {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
-		"a tampered sequence number":   {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
-		"a lane in use":                {good, b, with(func(peer *Peer) { peer.InUse[0] = true }), ErrBusy},
-		"truncated":                    {good[:len(good)-1], b, other, ErrMalformed},
-		"trailing byte":                {append(bytes.Clone(good), 0), b, other, ErrMalformed},
-		"empty":                        {nil, b, other, ErrMalformed},
+		"wrong sender WireGuard key":   {good, b, with(func(peer *Peer) { peer.RemoteKeys[0] = claim.Key{'x'} }), errKeyMismatch},
+		"wrong receiver WireGuard key": {good, b, with(func(peer *Peer) { peer.LocalKeys[0] = claim.Key{'x'} }), errKeyMismatch},
+		"another signing key":          {good, b, with(func(peer *Peer) { peer.SigningKey = c.peerInfoFor(b).SigningKey }), errSignature},
+		"another UID":                  {good, b, with(func(peer *Peer) { peer.UID = "reborn" }), errSignature},
+		"a tampered signature":         {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, errSignature},
+		"a tampered sequence number":   {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, errSignature},
+		"a lane in use":                {good, b, with(func(peer *Peer) { peer.InUse[0] = true }), errBusy},
+		"truncated":                    {good[:len(good)-1], b, other, errMalformed},
+		"trailing byte":                {append(bytes.Clone(good), 0), b, other, errMalformed},
+		"empty":                        {nil, b, other, errMalformed},
 	} {
 		if reply, err := test.by.accept(test.message, test.from, testTime); !errors.Is(err, test.want) || reply != nil {
 			t.Errorf("%s: %v, want %v", name, err, test.want)
@@ -164,19 +164,19 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 		}
 	}
 	reply := b.mustReceive(t, a, good)
-	if _, err := b.accept(good, other, testTime); !errors.Is(err, ErrReplay) {
+	if _, err := b.accept(good, other, testTime); !errors.Is(err, errReplay) {
 		t.Errorf("a repeated request: got %v, want ErrReplay", err)
 	}
 	again := New(b.newSelf("b"), b.Secrets())
-	if _, err := again.accept(good, other, testTime); !errors.Is(err, ErrReplay) {
+	if _, err := again.accept(good, other, testTime); !errors.Is(err, errReplay) {
 		t.Errorf("a repeated request after a restart: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
-	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnsolicited) {
+	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, errUnsolicited) {
 		t.Errorf("a repeated response: got %v, want ErrUnasked", err)
 	}
 	a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
-	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnsolicited) {
+	if _, err := a.accept(reply, a.peerInfoFor(b), testTime); !errors.Is(err, errUnsolicited) {
 		t.Errorf("a response to another request: got %v, want ErrUnasked", err)
 	}
 	checkSharedKey(t, a, b, 0)
@@ -204,14 +204,14 @@ func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	ahead := a.mustRequest(t, b, 0, testTime.Add(time.Hour)) // the sender's clock is an hour ahead
 	forged := b.peerInfoFor(a)
 	forged.SigningKey = b.peerInfoFor(c).SigningKey
-	checkRejected(ahead, forged, testTime, ErrSignature)
+	checkRejected(ahead, forged, testTime, errSignature)
 	checkWanted(time.Time{})
 	later := testTime.Add(10 * time.Minute)
-	checkRejected(old, b.peerInfoFor(a), later, ErrBusy)
+	checkRejected(old, b.peerInfoFor(a), later, errBusy)
 	checkWanted(testTime)
-	checkRejected(ahead, b.peerInfoFor(a), later, ErrBusy)
+	checkRejected(ahead, b.peerInfoFor(a), later, errBusy)
 	for _, message := range [][]byte{old, ahead} {
-		checkRejected(message, b.peerInfoFor(a), later.Add(time.Minute), ErrBusy)
+		checkRejected(message, b.peerInfoFor(a), later.Add(time.Minute), errBusy)
 		checkWanted(later)
 	}
 	b.inUse[0] = false
@@ -220,7 +220,7 @@ func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	checkSharedKey(t, a, b, 0)
 	b.inUse[0] = true
 	for _, message := range [][]byte{old, ahead, last} {
-		checkRejected(message, b.peerInfoFor(a), later, ErrReplay)
+		checkRejected(message, b.peerInfoFor(a), later, errReplay)
 	}
 	checkWanted(time.Time{})
 }

@@ -72,7 +72,7 @@ func (pending *pendingRequest) observeLateResponse(m *message) {
 // is encoded as a decline whose sequence number differs from the request's, which older agents ignore.
 func (a *Negotiator) Handle(b []byte, peer Peer, now time.Time) ([]byte, error) {
 	reply, rejection := a.accept(b, peer, now)
-	if !errors.Is(rejection, ErrReplay) && !errors.Is(rejection, ErrBusy) {
+	if !errors.Is(rejection, errReplay) && !errors.Is(rejection, errBusy) {
 		return reply, rejection
 	}
 	m, err := parse(b)

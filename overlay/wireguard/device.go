@@ -39,8 +39,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// ErrNotServed means that the wireguard-go process is not serving the device yet.
-var ErrNotServed = errors.New("no device: is kith-wireguard running?")
+// errNotServed means that the wireguard-go process is not serving the device yet.
+var errNotServed = errors.New("no device: is kith-wireguard running?")
 
 // When the wireguard-go process cannot serve a device, it writes the reason to the file NAME.problem in controlDir,
 // next to the control sockets. maxProblemBytes limits how much of that file is read.
@@ -49,18 +49,18 @@ const (
 	maxProblemBytes = 1024
 )
 
-// notServedError returns ErrNotServed, wrapped with the contents of the device's problem file if there is one.
+// notServedError returns errNotServed, wrapped with the contents of the device's problem file if there is one.
 func notServedError(dir, name string) error {
 	file, err := os.Open(filepath.Join(dir, name+".problem"))
 	if err != nil {
-		return ErrNotServed
+		return errNotServed
 	}
 	defer func() { _ = file.Close() }()
 	text, err := io.ReadAll(io.LimitReader(file, maxProblemBytes))
 	if err != nil || len(text) == 0 {
-		return ErrNotServed
+		return errNotServed
 	}
-	return fmt.Errorf("%w It reports: %q", ErrNotServed, text)
+	return fmt.Errorf("%w It reports: %q", errNotServed, text)
 }
 
 // Mode selects the WireGuard implementation.

@@ -24,7 +24,7 @@ var (
 func (d *Device) addFailure(failed error, step overlay.Step, err error) error {
 	feature := d.missingFeature(step, err)
 	switch {
-	case feature != nil && errors.Is(failed, feature), errors.Is(err, ErrNotServed) && errors.Is(failed, ErrNotServed):
+	case feature != nil && errors.Is(failed, feature), errors.Is(err, errNotServed) && errors.Is(failed, errNotServed):
 		return failed
 	case feature != nil:
 		return errors.Join(failed, feature)

@@ -9,10 +9,10 @@ import (
 )
 
 // TestMissingDeviceErrorQuotesWireGuardGoProblemFile checks that the error for a missing device includes the file in
-// which wireguard-go explains its failure, truncated and on one line. Without that file, the error is plain ErrNotServed.
+// which wireguard-go explains its failure, truncated and on one line. Without that file, the error is plain errNotServed.
 func TestMissingDeviceErrorQuotesWireGuardGoProblemFile(t *testing.T) {
 	dir := t.TempDir()
-	if err := notServedError(dir, "kith0"); err != ErrNotServed {
+	if err := notServedError(dir, "kith0"); err != errNotServed {
 		t.Errorf("without a problem file: got %v, want ErrAbsent", err)
 	}
 	for text, want := range map[string]string{
@@ -23,10 +23,10 @@ func TestMissingDeviceErrorQuotesWireGuardGoProblemFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := notServedError(dir, "kith0")
-		if !errors.Is(err, ErrNotServed) || !strings.HasSuffix(err.Error(), want) {
+		if !errors.Is(err, errNotServed) || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("%v, want …%s", err, want)
 		}
-		if err := notServedError(dir, "kith1"); err != ErrNotServed {
+		if err := notServedError(dir, "kith1"); err != errNotServed {
 			t.Errorf("for the other device: got %v, want ErrAbsent", err)
 		}
 	}

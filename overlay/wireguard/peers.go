@@ -158,7 +158,7 @@ func (l *lane) readPeers(ctx context.Context, visit func(devicePeer)) error {
 	case isNotServed(err) && l.mode == Kernel:
 		return nil // the agent has not created the device yet
 	case isNotServed(err):
-		return ErrNotServed
+		return errNotServed
 	case err != nil:
 		return fmt.Errorf("read peers of %s: %w", l.name, err)
 	}

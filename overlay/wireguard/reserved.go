@@ -28,7 +28,7 @@ func ReservedRanges() ([]overlay.ReservedRange, error) {
 			out = append(out, overlay.Reserve(addr, what))
 		}
 	}
-	gateways, err := Gateways()
+	gateways, err := gateways()
 	add(overlay.Gateway, gateways...)
 	servers, dnsErr := NameServers()
 	add(overlay.DNSServer, slices.DeleteFunc(servers, isInLocalPodNetwork)...)
@@ -38,9 +38,9 @@ func ReservedRanges() ([]overlay.ReservedRange, error) {
 	return out, errors.Join(err, dnsErr)
 }
 
-// Gateways returns the next hops of this node's routes. It omits next hops that are pods, which are legitimately inside
+// gateways returns the next hops of this node's routes. It omits next hops that are pods, which are legitimately inside
 // a pod CIDR.
-func Gateways() ([]netip.Addr, error) {
+func gateways() ([]netip.Addr, error) {
 	routes, err := nldump.RoutePerNextHop()
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)

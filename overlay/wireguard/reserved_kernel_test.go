@@ -55,7 +55,7 @@ func inNodeWithRoutedPods(t *testing.T, test func()) {
 
 func TestPodsAreNotGateways(t *testing.T) {
 	inNodeWithRoutedPods(t, func() {
-		got, err := Gateways()
+		got, err := gateways()
 		if want := kithtest.Addrs("192.0.2.1", "192.0.2.9"); err != nil || !slices.Equal(got, want) {
 			t.Errorf("got %v and error %v, want %v", got, err, want)
 		}

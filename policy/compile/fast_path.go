@@ -15,8 +15,8 @@ func (a *attachmentState) canUseFastPath() bool {
 	return !a.hasSchedule() && !a.hasDomainRules()
 }
 
-// FastPathInterfaces returns the interfaces of the pods whose connections may use the fast path, sorted.
-func (c *Compiler) FastPathInterfaces() []string {
+// fastPathInterfaces returns the interfaces of the pods whose connections may use the fast path, sorted.
+func (c *Compiler) fastPathInterfaces() []string {
 	var all []string
 	for name, a := range c.attachments.byInterface {
 		if len(a.elements) > 0 && a.canUseFastPath() {

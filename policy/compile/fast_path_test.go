@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces FastPathInterfaces lists as eligible for the fast
+// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces fastPathInterfaces lists as eligible for the fast
 // path. The last pod is outside the policy's namespace, so it is always eligible.
 func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 	in := coffeeCluster()
@@ -33,7 +33,7 @@ func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 		in.Policies = []policy.Policy{c.policy}
 		compiler := CompilerOf(in)
 		compiler.Commit()
-		if d := cmp.Diff(c.want, compiler.FastPathInterfaces()); d != "" {
+		if d := cmp.Diff(c.want, compiler.fastPathInterfaces()); d != "" {
 			t.Errorf("%s (-want +got):\n%s", name, d)
 		}
 	}

@@ -148,8 +148,8 @@ func (a IPClassifier) isPod(addr netip.Addr) bool {
 	return false
 }
 
-// OwnerOf returns the owner of c. It returns false if this node opened the connection or if no pod is involved.
-func (a IPClassifier) OwnerOf(c Connection) (Owner, bool) {
+// ownerOf returns the owner of c. It returns false if this node opened the connection or if no pod is involved.
+func (a IPClassifier) ownerOf(c Connection) (Owner, bool) {
 	if _, own := a.localIPs[c.ClientIP]; own || c.ClientIP.IsLoopback() {
 		return Owner{}, false
 	}

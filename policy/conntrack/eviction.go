@@ -27,7 +27,7 @@ func NewEvictionSelector[T any](c *EntryCounter, result ScanResult) *EvictionSel
 // Offer considers c for eviction. The callback name builds the entry's key, and is called only if c is among the best
 // candidates so far.
 func (s *EvictionSelector[T]) Offer(c Connection, key func() T) {
-	h, ok := s.counter.addresses.OwnerOf(c)
+	h, ok := s.counter.addresses.ownerOf(c)
 	if !ok {
 		return
 	}

@@ -66,7 +66,7 @@ func (c *EntryCounter) Count(x Connection) {
 	if !x.Offloaded {
 		c.maxTimeout[x.Class] = max(c.maxTimeout[x.Class], x.Timeout)
 	}
-	h, ok := c.addresses.OwnerOf(x)
+	h, ok := c.addresses.ownerOf(x)
 	if !ok {
 		return
 	}

@@ -46,7 +46,7 @@ func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
 		{"a client of this node", "203.0.113.1", "192.0.2.1", Owner{}},
 		{"IP just outside a pod CIDR", "10.244.2.200", "203.0.113.1", Owner{}},
 	} {
-		got, ok := testAddresses().OwnerOf(Connection{ClientIP: addr(tt.from), ServerIP: addr(tt.to)})
+		got, ok := testAddresses().ownerOf(Connection{ClientIP: addr(tt.from), ServerIP: addr(tt.to)})
 		if got != tt.want || ok != (tt.want != Owner{}) {
 			t.Errorf("%s: got owner %v, want %v", tt.name, got, tt.want)
 		}

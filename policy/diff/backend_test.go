@@ -31,7 +31,7 @@ func TestCompareBackendsAgreesWithReferenceEvaluator(t *testing.T) {
 			allowed := policy.Decide(c, after).Allowed
 			want := policy.Decide(c, before).Allowed != allowed
 			got := slices.ContainsFunc(result.Lines, func(l Line) bool {
-				for from := range l.Pairs() {
+				for from := range l.pairs() {
 					if from.pods[1] == client {
 						return l.Allowed == allowed && (l.Family == "" || l.Family == familyName(familyIndex(source)))
 					}

@@ -180,7 +180,7 @@ func (s *connectionSpace) newWorkloadLines(clusters [numVersions]policy.Cluster,
 func (s *connectionSpace) wherePeerIs(p *identity.Pod) region {
 	networks := emptyRegion
 	for _, a := range p.Addresses {
-		narrowest := Result{Endpoints: s.networks}.ExternalEndpoint(a)
+		narrowest := Result{Endpoints: s.networks}.externalEndpoint(a)
 		networks = s.or(networks, s.where(varPeerNetwork, indexSpansOfMatches(s.networks, func(e *Endpoint) bool { return e == narrowest })...))
 	}
 	return s.and(networks, s.and(s.where(varPeerType, singleValueSpan(peerOtherPod)), s.whereValueIn(varPeerNamespace, p.Namespace)))

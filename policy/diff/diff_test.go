@@ -99,7 +99,7 @@ func newDiffChecker(before, after policy.Cluster) *diffChecker {
 	result := CompareExisting(before, after)
 	d.endpoints = result.Endpoints
 	for _, l := range result.Lines {
-		for from, to := range l.Pairs() {
+		for from, to := range l.pairs() {
 			d.linesByPair[[2]*Endpoint{from, to}] = append(d.linesByPair[[2]*Endpoint{from, to}], l)
 		}
 	}
@@ -128,11 +128,11 @@ func (d *diffChecker) checkPair(from, to *Endpoint, ports []policy.Flow) (flowsC
 			}
 			var found []Line
 			for _, l := range d.linesByPair[[2]*Endpoint{from, to}] {
-				is := l.HasPort(p.Protocol, p.Port) && (l.Family == "" || l.Family == familyName)
+				is := l.hasPort(p.Protocol, p.Port) && (l.Family == "" || l.Family == familyName)
 				if is {
 					found = append(found, l)
 				}
-				if holds := l.Covers(Flow{from, to, p.Protocol, p.Port, familyName}); holds != is {
+				if holds := l.covers(Flow{from, to, p.Protocol, p.Port, familyName}); holds != is {
 					return flowsChecked, changes, fmt.Errorf("Holds = %v for %s to %s, which contradicts Pairs", holds, from.Name, to.Name)
 				}
 			}

@@ -33,8 +33,8 @@ func (l Line) compare(m Line) int {
 	)
 }
 
-// HasPort reports whether the line covers the given protocol and port.
-func (l Line) HasPort(p identity.Protocol, port uint16) bool {
+// hasPort reports whether the line covers the given protocol and port.
+func (l Line) hasPort(p identity.Protocol, port uint16) bool {
 	slot := protocolSlot(p)
 	return slices.ContainsFunc(l.Ports, func(r PortRange) bool {
 		if r.Protocol == 0 {
@@ -52,13 +52,13 @@ type Flow struct {
 	Family   string
 }
 
-// Covers reports whether the line covers f.
-func (l Line) Covers(f Flow) bool {
+// covers reports whether the line covers f.
+func (l Line) covers(f Flow) bool {
 	subject, other := f.To, f.From
 	if l.Direction == policy.Egress {
 		subject, other = f.From, f.To
 	}
-	if _, ok := slices.BinarySearch(l.subjectGroupIDs, subject.groupID); !ok || l.Family != "" && l.Family != f.Family || !l.HasPort(f.Protocol, f.Port) {
+	if _, ok := slices.BinarySearch(l.subjectGroupIDs, subject.groupID); !ok || l.Family != "" && l.Family != f.Family || !l.hasPort(f.Protocol, f.Port) {
 		return false
 	}
 	if subject == other || l.PeerRelation == SamePod {
@@ -68,9 +68,9 @@ func (l Line) Covers(f Flow) bool {
 	return ok && l.matchesRelation(subject, other)
 }
 
-// ExternalEndpoint returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server, it
+// externalEndpoint returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server, it
 // returns the endpoint of type APIServer, if there is one.
-func (r Result) ExternalEndpoint(a netip.Addr) *Endpoint {
+func (r Result) externalEndpoint(a netip.Addr) *Endpoint {
 	var found *Endpoint
 	for _, e := range r.Endpoints {
 		if e.Type == APIServer && e.Address == a {
@@ -83,8 +83,8 @@ func (r Result) ExternalEndpoint(a netip.Addr) *Endpoint {
 	return found
 }
 
-// Pairs iterates over the source and destination pairs that the line covers.
-func (l Line) Pairs() iter.Seq2[*Endpoint, *Endpoint] {
+// pairs iterates over the source and destination pairs that the line covers.
+func (l Line) pairs() iter.Seq2[*Endpoint, *Endpoint] {
 	return func(yield func(*Endpoint, *Endpoint) bool) {
 		for _, subjects := range l.Subjects {
 			for _, subject := range subjects {

@@ -165,8 +165,8 @@ func (c clusterAddrs) findExternalAddr(e *Endpoint) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// IPBlocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
-func IPBlocks(endpoints []*Endpoint) []policy.IPBlock {
+// ipBlocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
+func ipBlocks(endpoints []*Endpoint) []policy.IPBlock {
 	included := map[*Endpoint]bool{}
 	for _, e := range endpoints {
 		included[e] = e.Type == Network

@@ -96,7 +96,7 @@ func lineExplainsChange(l SelectorLine, d [2]policy.Decision, f policy.Flow) boo
 	same := func(c Cause, d policy.Decision) bool {
 		return c.Allowed == d.Allowed && c.Policy == d.Policy && c.Rule == d.Rule
 	}
-	return l.Direction == d[0].Direction && same(l.Old, d[0]) && same(l.New, d[1]) && Line{Ports: l.Ports}.HasPort(f.Protocol, f.Port)
+	return l.Direction == d[0].Direction && same(l.Old, d[0]) && same(l.New, d[1]) && Line{Ports: l.Ports}.hasPort(f.Protocol, f.Port)
 }
 
 // endpointsKnown reports whether each IP of f that is in a pod CIDR belongs to a pod or a node.

@@ -151,7 +151,7 @@ func (n NameIndex) apiServerNames(endpoints []*Endpoint) (out []string) {
 
 // formatCIDRs formats network endpoints as CIDRs with exceptions.
 func formatCIDRs(networks []*Endpoint) (out []string) {
-	for _, b := range IPBlocks(networks) {
+	for _, b := range ipBlocks(networks) {
 		text := b.CIDR.String()
 		for i, e := range b.Except {
 			text += []string{" except ", " and "}[min(i, 1)] + e.String()

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestCIDRSummaryCoversExactlyTheGivenNetworks checks that the result of IPBlocks contains a sample IP of each given
+// TestCIDRSummaryCoversExactlyTheGivenNetworks checks that the result of ipBlocks contains a sample IP of each given
 // CIDR, and no sample IP of any other CIDR that a policy mentions.
 func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 	networks := 0
@@ -25,7 +25,7 @@ func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 				some = append(some, e)
 			}
 		}
-		blocks := IPBlocks(some)
+		blocks := ipBlocks(some)
 		for _, e := range endpoints {
 			networks++
 			sample := e.sampleAddrs[familyIndex(e.prefix.Addr())]

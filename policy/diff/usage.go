@@ -48,7 +48,7 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 		}
 		slices.Sort(lineIndexes)
 		for _, i := range slices.Compact(lineIndexes) {
-			if r.Lines[i].Covers(f) || r.Lines[i].Covers(named) {
+			if r.Lines[i].covers(f) || r.Lines[i].covers(named) {
 				out[i].Count += s.Count
 				if s.Last.After(out[i].Last) {
 					out[i].Last = s.Last
@@ -63,7 +63,7 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 // there is none.
 func (r Result) findEndpoint(p flow.Endpoint, endpoints map[string]*Endpoint) *Endpoint {
 	if p.QualifiedPodName() == "" {
-		return cmp.Or(r.apiServerEndpointFor(p), endpoints[p.Address.String()], r.ExternalEndpoint(p.Address))
+		return cmp.Or(r.apiServerEndpointFor(p), endpoints[p.Address.String()], r.externalEndpoint(p.Address))
 	}
 	workload := workloadBaseName(cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels)))
 	return cmp.Or(endpoints[p.QualifiedPodName()], endpoints[p.Namespace+"/"+workload])

@@ -25,7 +25,7 @@ func (f Failure) describe(gateway string) string {
 }
 
 // Failures is the value of a gateway's annotation. Each entry has a hash of an object's name and a Failure, so that the
-// entries of MaxObjects fit.
+// entries of maxObjects fit.
 type Failures string
 
 func failureKey(o Object) string {

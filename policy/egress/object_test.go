@@ -151,12 +151,12 @@ func TestPriorityOverridesAge(t *testing.T) {
 
 func TestObjectsBeyondTheLimitAreRejected(t *testing.T) {
 	var all []Object
-	for i := range MaxObjects + 1 {
+	for i := range maxObjects + 1 {
 		all = append(all, newObject(fmt.Sprint(i), -i, "0.0.0.0/0", "a", "192.0.2.10"))
 	}
 	all = Resolve(all)
-	if !all[MaxObjects-1].Accepted() || all[MaxObjects].Reason != ReasonTooMany || len(Report(all, nil)) > 17+MaxObjects {
-		t.Errorf("got the reasons %q and %q, and a report of %d bytes", all[MaxObjects-1].Reason, all[MaxObjects].Reason, len(Report(all, nil)))
+	if !all[maxObjects-1].Accepted() || all[maxObjects].Reason != ReasonTooMany || len(Report(all, nil)) > 17+maxObjects {
+		t.Errorf("got the reasons %q and %q, and a report of %d bytes", all[maxObjects-1].Reason, all[maxObjects].Reason, len(Report(all, nil)))
 	}
 }
 

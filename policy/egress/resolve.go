@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// MaxObjects limits the accepted objects, so that a node's report fits in one packet.
-const MaxObjects = 500
+// maxObjects limits the accepted objects, so that a node's report fits in one packet.
+const maxObjects = 500
 
 // comparePriority orders objects by ascending priority. Objects without one come last.
 func comparePriority(a, b Object) int {
@@ -30,8 +30,8 @@ func Resolve(objects []Object) []Object {
 	for i := range all {
 		switch o := &all[i]; {
 		case !o.Accepted():
-		case i >= MaxObjects:
-			o.Reason, o.Message = ReasonTooMany, fmt.Sprintf("%d EgressGateways take precedence, and the limit is %d; merge or delete some", i, MaxObjects)
+		case i >= maxObjects:
+			o.Reason, o.Message = ReasonTooMany, fmt.Sprintf("%d EgressGateways take precedence, and the limit is %d; merge or delete some", i, maxObjects)
 		default:
 			if groups := findOverlaps(o, all); len(o.Conflicts) == 0 {
 				join(o, groups, all)
@@ -95,8 +95,8 @@ func describeConflict(o, earlier Object, common netip.Prefix) string {
 		"set spec.nodes to %v, or remove the overlap", common, earlier.Name, reason, earlier.Nodes)
 }
 
-// Digest returns a hash that is equal on nodes that have the same versions of the resolved objects.
-func Digest(objects []Object) string {
+// digest returns a hash that is equal on nodes that have the same versions of the resolved objects.
+func digest(objects []Object) string {
 	hash := sha256.New()
 	for _, o := range objects {
 		fmt.Fprintln(hash, o.Name, o.UID, o.Generation)

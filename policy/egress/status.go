@@ -13,9 +13,9 @@ import (
 
 // The condition types of an EgressGateway.
 const (
-	ConditionAccepted  = "Accepted"  // the object is valid and has no conflict
-	ConditionEnforced  = "Enforced"  // every node has the object's rules, so no other source IP is used
-	ConditionAvailable = "Available" // every live node reaches a gateway that has an address
+	conditionAccepted  = "Accepted"  // the object is valid and has no conflict
+	conditionEnforced  = "Enforced"  // every node has the object's rules, so no other source IP is used
+	conditionAvailable = "Available" // every live node reaches a gateway that has an address
 )
 
 // Status is the status of an EgressGateway.
@@ -30,14 +30,14 @@ const (
 	reasonAgentDown = "AgentDown"
 )
 
-// Report encodes what a node tells the agent that writes conditions: the Digest of its objects, a colon, and for each
+// Report encodes what a node tells the agent that writes conditions: the digest of its objects, a colon, and for each
 // object the index of a working gateway in spec.nodes, or a dash. It is empty if there are no objects.
 func Report(objects []Object, paths map[string]Path) string {
 	if len(objects) == 0 {
 		return ""
 	}
-	report := []byte(Digest(objects) + ":")
-	for _, o := range objects[:min(len(objects), MaxObjects)] {
+	report := []byte(digest(objects) + ":")
+	for _, o := range objects[:min(len(objects), maxObjects)] {
 		if i := slices.Index(o.Nodes, paths[o.Name].Gateway); i >= 0 && paths[o.Name].Failure == "" {
 			report = append(report, byte('0'+i))
 		} else {
@@ -57,7 +57,7 @@ type Cluster struct {
 
 // Statuses returns the status of each object, in the order of r.Objects. The conditions have no transition time.
 func Statuses(r Rules, c Cluster) []Status {
-	choices, digest := map[string]string{}, Digest(r.Objects)
+	choices, digest := map[string]string{}, digest(r.Objects)
 	var rollout conditions.Rollout
 	for _, n := range c.Nodes {
 		reported, choice, _ := strings.Cut(n.Report.Gateways, ":")
@@ -87,10 +87,10 @@ func falseCondition(kind, reason, message string) metav1.Condition {
 
 func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
 	if !o.Accepted() {
-		return falseCondition(ConditionAccepted, o.Reason, o.Message)
+		return falseCondition(conditionAccepted, o.Reason, o.Message)
 	}
 	if len(o.Conflicts) > 0 {
-		return falseCondition(ConditionAccepted, ReasonConflict, o.ConflictMessage+". The other destinations are not affected")
+		return falseCondition(conditionAccepted, ReasonConflict, o.ConflictMessage+". The other destinations are not affected")
 	}
 	message := "the object is valid"
 	if len(p.UnknownNodes) > 0 {
@@ -101,15 +101,15 @@ func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
 	}
 	for _, cidr := range slices.Compact([]int{0, len(o.Destinations) - 1}) {
 		if inFamily := o.Destinations[cidr].Addr(); !o.SourceInFamilyOf(inFamily, o.Addresses).IsValid() {
-			return trueCondition(ConditionAccepted, fmt.Sprintf("%s; traffic to its %s destinations is dropped, because it lists no such address", message, phrase.Family(inFamily)))
+			return trueCondition(conditionAccepted, fmt.Sprintf("%s; traffic to its %s destinations is dropped, because it lists no such address", message, phrase.Family(inFamily)))
 		}
 	}
-	return trueCondition(ConditionAccepted, message)
+	return trueCondition(conditionAccepted, message)
 }
 
 func enforcedCondition(o Object, r conditions.Rollout) metav1.Condition {
 	if !o.Accepted() {
-		return falseCondition(ConditionEnforced, "Rejected", fmt.Sprintf("the selected pods' traffic to the destinations is dropped on %d of %d nodes", r.Applied, r.Total))
+		return falseCondition(conditionEnforced, "Rejected", fmt.Sprintf("the selected pods' traffic to the destinations is dropped on %d of %d nodes", r.Applied, r.Total))
 	}
 	return r.Enforced(conditions.Reasons{
 		BehindReason: "Waiting", BehindEffect: "pods may use another source IP: check and upgrade the agents there",
@@ -120,7 +120,7 @@ func enforcedCondition(o Object, r conditions.Rollout) metav1.Condition {
 // availability returns the gateways that the live nodes use for the object with the given index, and its condition.
 func (c Cluster) availability(o Object, index int, choices map[string]string) (gateways []string, _ metav1.Condition) {
 	if !o.Accepted() {
-		return nil, falseCondition(ConditionAvailable, "Rejected", "the object is not accepted")
+		return nil, falseCondition(conditionAvailable, "Rejected", "the object is not accepted")
 	}
 	users := make([]int, len(o.Nodes))
 	var waiting, without []string
@@ -144,13 +144,13 @@ func (c Cluster) availability(o Object, index int, choices map[string]string) (g
 	unresponsive := filter(gateways, func(node string) bool { return !conditions.Find(c.Nodes, node).Live })
 	switch failure := c.Paths[o.Name].Failure; {
 	case len(without) > 0 && failure != "":
-		return gateways, falseCondition(ConditionAvailable, "NoGateway", "traffic is dropped on "+conditions.Abbreviate(without)+": "+failure)
+		return gateways, falseCondition(conditionAvailable, "NoGateway", "traffic is dropped on "+conditions.Abbreviate(without)+": "+failure)
 	case len(without) > 0:
-		return gateways, falseCondition(ConditionAvailable, "NoGateway", "traffic is dropped on "+conditions.Abbreviate(without)+"; kith status gives the cause")
+		return gateways, falseCondition(conditionAvailable, "NoGateway", "traffic is dropped on "+conditions.Abbreviate(without)+"; kith status gives the cause")
 	case len(unresponsive) > 0:
-		return gateways, falseCondition(ConditionAvailable, reasonAgentDown, "no response from the agent on gateway "+conditions.Abbreviate(unresponsive)+", so at least new pods' traffic is dropped")
+		return gateways, falseCondition(conditionAvailable, reasonAgentDown, "no response from the agent on gateway "+conditions.Abbreviate(unresponsive)+", so at least new pods' traffic is dropped")
 	case len(waiting) > 0 || len(gateways) == 0:
-		return gateways, falseCondition(ConditionAvailable, "Waiting", "no report from "+conditions.Abbreviate(waiting))
+		return gateways, falseCondition(conditionAvailable, "Waiting", "no report from "+conditions.Abbreviate(waiting))
 	}
-	return gateways, trueCondition(ConditionAvailable, strings.Join(parts, ", "))
+	return gateways, trueCondition(conditionAvailable, strings.Join(parts, ", "))
 }

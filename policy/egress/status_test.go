@@ -32,8 +32,8 @@ func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
 		"dead node with an old version":  {via("a"), via("a"), "0123456789abcdef:0", "a b", "a Accepted Waiting Available"},
 		"gateway with an older agent":    {"", via("a"), via("a"), "b c", " Accepted Waiting NoGateway"},
 		"one node reaches no gateway":    {via("a"), via("a"), failing, "a b c", "a Accepted Enforced NoGateway"},
-		"index beyond the list of nodes": {via("a"), via("a"), Digest(objects) + ":7", "a b c", "a Accepted Enforced NoGateway"},
-		"truncated report":               {via("a"), via("a"), Digest(objects) + ":", "a b c", "a Accepted Enforced Waiting"},
+		"index beyond the list of nodes": {via("a"), via("a"), digest(objects) + ":7", "a b c", "a Accepted Enforced NoGateway"},
+		"truncated report":               {via("a"), via("a"), digest(objects) + ":", "a b c", "a Accepted Enforced Waiting"},
 	} {
 		s := Statuses(Rules{Objects: objects}, clusterWithReports(tt.live, tt.a, tt.b, tt.c))[0]
 		if got := fmt.Sprint(s.Gateways, " ", s.Conditions[0].Reason, " ", s.Conditions[1].Reason, " ", s.Conditions[2].Reason); got != tt.want {

@@ -144,13 +144,13 @@ func (e *Enforcer) enqueue(u queuedUpdate) {
 	}
 }
 
-// Put queues a change of an API object, and replaces any queued change of the same object. It never blocks.
-func (e *Enforcer) Put(object any, change func(*compile.Compiler)) {
+// put queues a change of an API object, and replaces any queued change of the same object. It never blocks.
+func (e *Enforcer) put(object any, change func(*compile.Compiler)) {
 	e.pendingChanges.put(objectChange{object, change})
 	e.wakeup.Notify()
 }
 
-// PutAll is like calling Put for each object in any order, but the changes reach the kernel in one write.
+// PutAll is like calling put for each object in any order, but the changes reach the kernel in one write.
 func (e *Enforcer) PutAll(changes map[any]func(*compile.Compiler)) {
 	all := make([]objectChange, 0, len(changes))
 	for object, change := range changes {
@@ -263,7 +263,7 @@ func (e *Enforcer) reconcile(ctx context.Context) error {
 }
 
 // applyUpdates applies u, and any further queued updates, to the compiler. Before each update it applies the changes
-// queued by Put, so that a caller of Await sees everything that was passed to Put earlier.
+// queued by put, so that a caller of Await sees everything that was passed to put earlier.
 func (e *Enforcer) applyUpdates(u queuedUpdate) {
 	e.compiler.SetTime(time.Now()) // an update may start a closing period
 	for n := 1; ; n++ {

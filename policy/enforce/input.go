@@ -62,13 +62,13 @@ func (in *Input) Pods(c identity.PodChange) {
 			}
 		}
 	}
-	in.enforcer.Put(coalescingKey(c, identity.Pod.Key), func(r *compile.Compiler) { in.barrier.applyPods(c, r) })
+	in.enforcer.put(coalescingKey(c, identity.Pod.Key), func(r *compile.Compiler) { in.barrier.applyPods(c, r) })
 }
 
 // queueLabelCheck denies a local pod a closing period under labels that it no longer has. The check has its own key,
 // because the pod's deletion or its successor replaces a queued change of its labels.
 func (in *Input) queueLabelCheck(p identity.Pod) {
-	in.enforcer.Put(identity.PodRef{Pod: p.Key(), UID: p.UID}, func(r *compile.Compiler) {
+	in.enforcer.put(identity.PodRef{Pod: p.Key(), UID: p.UID}, func(r *compile.Compiler) {
 		if before, known := r.KnownPod(p.Key()); known && before.UID == p.UID && !r.SameLabels(p) {
 			r.MarkLabelsOutdated(p.Key())
 		}
@@ -78,7 +78,7 @@ func (in *Input) queueLabelCheck(p identity.Pod) {
 // Namespaces queues a change of namespaces, and returns immediately.
 func (in *Input) Namespaces(c identity.NamespaceChange) {
 	in.invalidModes.update(c)
-	in.enforcer.Put(coalescingKey(c, func(n identity.Namespace) string { return n.Name }), func(r *compile.Compiler) { in.barrier.applyNamespaces(c, r) })
+	in.enforcer.put(coalescingKey(c, func(n identity.Namespace) string { return n.Name }), func(r *compile.Compiler) { in.barrier.applyNamespaces(c, r) })
 }
 
 // Policy applies a changed policy. It must be called on the goroutine that owns the compiler.
@@ -108,7 +108,7 @@ func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) 
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	in.node.Store(n.Node)
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
-	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
+	in.enforcer.put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
 		if in.isValidCIDR == nil {
 			in.releasedCIDRs.inherit(n.UnassignedCIDRs(in.enforcer.startupRuleset), time.Now())
 			in.network.PodRanges = compile.GuardedPodRanges(in.enforcer.startupRuleset)
@@ -131,7 +131,7 @@ func (in *Input) setNetwork(r *compile.Compiler) {
 		in.cidrExpiryTimer.Stop()
 	}
 	if at, ok := in.releasedCIDRs.nextExpiry(); ok {
-		in.cidrExpiryTimer = time.AfterFunc(time.Until(at), func() { in.enforcer.Put(allObjectsKey[releasedCIDR]{}, in.setNetwork) })
+		in.cidrExpiryTimer = time.AfterFunc(time.Until(at), func() { in.enforcer.put(allObjectsKey[releasedCIDR]{}, in.setNetwork) })
 	}
 }
 

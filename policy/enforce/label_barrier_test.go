@@ -108,7 +108,7 @@ func startLaggingPolicyWatch(t *testing.T, initialPolicy networkingv1.NetworkPol
 	client.PrependWatchReactor("networkpolicies", func(kubetesting.Action) (bool, watch.Interface, error) { return true, l.watch, nil })
 	policies := policykube.NewWatch(client, l.metadataClient(), func(batch []policykube.Change) {
 		for _, c := range batch {
-			e.Put(c.Name, func(r *compile.Compiler) { r.PutPolicy(*c.Put) })
+			e.put(c.Name, func(r *compile.Compiler) { r.PutPolicy(*c.Put) })
 		}
 	})
 	l.Input = NewInput(e.log, e, Sources{policies, upToDateSource{}, upToDateSource{}}, func() int { return 1 })

@@ -16,7 +16,7 @@ func TestPolicyIsAppliedAfterEarlierNodeChange(t *testing.T) {
 	in := NewInput(e.log, e, Sources{}, func() int { return 1 })
 	in.Network(compile.Network{Nodes: []policy.Node{{Name: "n1"}}}, func(netip.Prefix) bool { return true })
 	nodes := 0
-	e.Put(policy.Name{Name: "deny"}, func(c *compile.Compiler) { nodes = len(c.ClusterSubset(netip.Addr{}, netip.Addr{}).Nodes) })
+	e.put(policy.Name{Name: "deny"}, func(c *compile.Compiler) { nodes = len(c.ClusterSubset(netip.Addr{}, netip.Addr{}).Nodes) })
 	e.pendingChanges.applyAll(e.compiler)
 	if nodes != 1 {
 		t.Errorf("the policy arrived at %d nodes, want 1", nodes)

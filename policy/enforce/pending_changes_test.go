@@ -31,7 +31,7 @@ func TestRapidObjectChangesDoNotBlockWatches(t *testing.T) {
 		for i := range times {
 			in.Pods(identity.PodChange{Put: []identity.Pod{{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"n": fmt.Sprint(i)}}}})
 			p := policy.Policy{Namespace: "shop", Name: fmt.Sprint("p", i%2), Subject: labels.Everything()}
-			in.enforcer.Put(p.Key(), func(c *compile.Compiler) { c.PutPolicy(p) })
+			in.enforcer.put(p.Key(), func(c *compile.Compiler) { c.PutPolicy(p) })
 			in.Namespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop"}}})
 		}
 	}()

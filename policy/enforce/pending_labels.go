@@ -68,7 +68,7 @@ func (b *labelBarrier) timeDeferral() {
 func (b *labelBarrier) checkWaitAfter(delay time.Duration) {
 	if !b.restriction.isTimerOn {
 		b.restriction.isTimerOn = true
-		time.AfterFunc(delay, func() { b.enforcer.Put(allObjectsKey[restriction]{}, b.restrictIfOverdue) })
+		time.AfterFunc(delay, func() { b.enforcer.put(allObjectsKey[restriction]{}, b.restrictIfOverdue) })
 	}
 }
 

@@ -87,7 +87,7 @@ func (s *rateShare) estimate(changes map[objectKey]deferredChange, allNodes int)
 			continue
 		}
 		s.lastEstimated = time.Now()
-		s.enforcer.Put(allObjectsKey[nodeCountEstimate]{}, func(r *compile.Compiler) {
+		s.enforcer.put(allObjectsKey[nodeCountEstimate]{}, func(r *compile.Compiler) {
 			nodes, ok := r.CountNodesNeedingSync(*c.pod)
 			if !ok {
 				nodes = allNodes

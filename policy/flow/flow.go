@@ -190,10 +190,10 @@ type Connection struct {
 	Service             netip.AddrPort // original destination, if DNAT changed it
 }
 
-// ViaService reports whether an observed connection went through a Service. A connection from a pod to its own IP
+// viaService reports whether an observed connection went through a Service. A connection from a pod to its own IP
 // counts even if Service is unset: some kernels do not report the original destination of a denied packet, and such a
 // packet leaves the pod only if it was addressed to a Service.
-func (c Connection) ViaService() bool {
+func (c Connection) viaService() bool {
 	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
 }
 
@@ -250,7 +250,7 @@ func (s KernelEvent) Flow() policy.Flow {
 	c := s.AsEvaluated()
 	return policy.Flow{
 		Source: c.Source.Addr(), Destination: c.Destination.Addr(), Protocol: identity.Protocol(c.Protocol), Port: c.Destination.Port(),
-		Hairpin: c.ViaService(), Untracked: s.IsUntrackedToNode,
+		Hairpin: c.viaService(), Untracked: s.IsUntrackedToNode,
 	}
 }
 

@@ -314,13 +314,13 @@ func TestGlobMatchesWildcards(t *testing.T) {
 	}
 }
 
-// FuzzParseSelector checks that neither ParseSelector nor the selector that it returns panics.
+// FuzzParseSelector checks that neither parseSelector nor the selector that it returns panics.
 func FuzzParseSelector(f *testing.F) {
 	for _, s := range []string{"shop", "shop/web-*", "app=web", "shop/app in (a,b)", "10.0.0.1", "10.0.0.0/8", "fd00::/8", "*/*", "a.b/c=d", "*\xd9"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(_ *testing.T, text string) {
-		if s, err := ParseSelector(text); err == nil {
+		if s, err := parseSelector(text); err == nil {
 			s(clientEndpoint())
 			s(Endpoint{})
 		}

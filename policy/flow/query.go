@@ -56,7 +56,7 @@ type Filter struct {
 	Not       bool     `json:"not,omitempty"`       // invert the match of the fields below
 	Namespace string   `json:"namespace,omitempty"` // namespace of the source or destination
 	Pod       string   `json:"pod,omitempty"`       // source or destination pod, as name or namespace/name
-	From      []string `json:"from,omitempty"`      // the source must match one of these selectors (see ParseSelector)
+	From      []string `json:"from,omitempty"`      // the source must match one of these selectors (see parseSelector)
 	To        []string `json:"to,omitempty"`
 	Port      uint16   `json:"port,omitempty"` // destination port or Service port
 	Protocol  string   `json:"protocol,omitempty"`
@@ -181,14 +181,14 @@ func (p Endpoint) workload() string {
 	return p.Workload
 }
 
-func (p Endpoint) matchesAny(by []Selector) bool {
-	return slices.ContainsFunc(by, func(s Selector) bool { return s(p) })
+func (p Endpoint) matchesAny(by []selector) bool {
+	return slices.ContainsFunc(by, func(s selector) bool { return s(p) })
 }
 
-func parseSelectors(texts []string) ([]Selector, error) {
-	var out []Selector
+func parseSelectors(texts []string) ([]selector, error) {
+	var out []selector
 	for _, text := range texts {
-		s, err := ParseSelector(text)
+		s, err := parseSelector(text)
 		if err != nil {
 			return nil, fmt.Errorf("select %s: %w", text, err)
 		}

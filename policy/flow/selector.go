@@ -7,15 +7,15 @@ import (
 	"github.com/kithnet/kith/internal/names"
 )
 
-// Selector reports whether an endpoint of a flow (a Endpoint) matches.
-type Selector func(Endpoint) bool
+// selector reports whether an endpoint of a flow (a Endpoint) matches.
+type selector func(Endpoint) bool
 
-// ParseSelector parses an endpoint selector: a namespace, NS/NAME, LABELS, NS/LABELS, an IP or a CIDR. Names may
+// parseSelector parses an endpoint selector: a namespace, NS/NAME, LABELS, NS/LABELS, an IP or a CIDR. Names may
 // contain the wildcard *.
 //
 // Agents of all releases accept these forms in a Query, so the CLI translates other names into them. svc/db is
 // therefore the pod db in the namespace svc.
-func ParseSelector(text string) (Selector, error) {
+func parseSelector(text string) (selector, error) {
 	n, err := names.Parse(text, names.Syntax{Unqualified: names.Namespace, IsNamespace: func(string) bool { return true }})
 	switch {
 	case err != nil:

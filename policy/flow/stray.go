@@ -14,8 +14,8 @@ const (
 	StrayNoGateway  Stray = "noGateway"
 )
 
-// Description returns the reason as a clause for messages.
-func (s Stray) Description() string {
+// description returns the reason as a clause for messages.
+func (s Stray) description() string {
 	switch s {
 	case StrayNoEndpoint:
 		return "the Service had no endpoint for this port"

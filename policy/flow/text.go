@@ -43,7 +43,7 @@ func (r Record) String() string {
 		fmt.Fprintf(&b, ", %s by the current policies", r.PolicyVerdict)
 	}
 	if r.Stray != "" && r.Stray != StrayOutdated {
-		b.WriteString("; " + r.Stray.Description())
+		b.WriteString("; " + r.Stray.description())
 	}
 	if r.FromNotice {
 		fmt.Fprintf(&b, ", reported by %s", r.Node)

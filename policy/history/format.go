@@ -20,12 +20,12 @@ const (
 	ObjectName = "kith"
 )
 
-// FormatVersion is the newest version of the stored format. An older agent drops the fields that it does not know, so
+// formatVersion is the newest version of the stored format. An older agent drops the fields that it does not know, so
 // a new field or cause needs a new version unless readers can do without it.
 //
 // Version 2 has higher limits, and compresses the content. A history uses it only if it exceeds the limits of version
 // 1, so that older agents and clients keep working with all other histories.
-const FormatVersion = 2
+const formatVersion = 2
 
 // Errors that Decode wraps.
 var (
@@ -109,8 +109,8 @@ func Decode(object []byte) (History, error) {
 	var header struct {
 		FormatVersion int `json:"formatVersion"`
 	}
-	if json.Unmarshal(object, &header) == nil && header.FormatVersion > FormatVersion {
-		return History{}, fmt.Errorf("%w (format %d, supported %d)", ErrNewerFormat, header.FormatVersion, FormatVersion)
+	if json.Unmarshal(object, &header) == nil && header.FormatVersion > formatVersion {
+		return History{}, fmt.Errorf("%w (format %d, supported %d)", ErrNewerFormat, header.FormatVersion, formatVersion)
 	}
 	var o storedObject
 	err := json.Unmarshal(object, &o)
@@ -133,7 +133,7 @@ func Decode(object []byte) (History, error) {
 		h.Entries = append(h.Entries, e)
 	}
 	for i, g := range h.Gaps {
-		if g.Cause.Description() == "" || !isPrintableASCII(g.Node) || g.From.IsZero() || g.Until.Before(g.From) {
+		if g.Cause.description() == "" || !isPrintableASCII(g.Node) || g.From.IsZero() || g.Until.Before(g.From) {
 			return History{}, fmt.Errorf("%w: gaps[%d] is invalid", ErrMalformed, i)
 		}
 	}

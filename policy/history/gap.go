@@ -28,8 +28,8 @@ const (
 	CauseStopped      Cause = "Stopped"
 )
 
-// Description returns the cause as a clause for messages, or "" if the cause is not valid.
-func (c Cause) Description() string {
+// description returns the cause as a clause for messages, or "" if the cause is not valid.
+func (c Cause) description() string {
 	switch c {
 	case CauseAgentDown:
 		return "the agent was restarting, down or not recording"
@@ -78,7 +78,7 @@ func (g Gap) Description() string {
 	if g.BriefRestarts {
 		return "agents restarted several times, each time for at most two minutes"
 	}
-	return g.Cause.Description()
+	return g.Cause.description()
 }
 
 // Contains reports whether g makes other redundant.

@@ -133,7 +133,7 @@ func TestStatusWriteRequiresUnchangedResourceVersion(t *testing.T) {
 		return true, parseUnstructured(t, denyAllYAML), apiErr
 	})
 	status := StatusUpdate{Name: "a", ResourceVersion: "5", Conditions: []metav1.Condition{{
-		Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "m", ObservedGeneration: 3, LastTransitionTime: metav1.Unix(0, 0),
+		Type: conditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "m", ObservedGeneration: 3, LastTransitionTime: metav1.Unix(0, 0),
 	}}}
 	if err := w.SetStatus(t.Context(), status); err != nil {
 		t.Fatal(err)

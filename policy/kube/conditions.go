@@ -39,8 +39,8 @@ type StatusUpdate struct {
 
 // The condition types that Kith sets on a ClusterNetworkPolicy.
 const (
-	ConditionAccepted = "Accepted" // the whole policy is valid and supported
-	ConditionEnforced = "Enforced" // all nodes have applied the policy
+	conditionAccepted = "Accepted" // the whole policy is valid and supported
+	conditionEnforced = "Enforced" // all nodes have applied the policy
 )
 
 const (
@@ -91,7 +91,7 @@ func outdatedStatuses(objects []ClusterPolicyState, nodes []conditions.Node, now
 
 func notEnforcedCondition(reason, why string) metav1.Condition {
 	return metav1.Condition{
-		Type: ConditionEnforced, Status: metav1.ConditionFalse, Reason: reason,
+		Type: conditionEnforced, Status: metav1.ConditionFalse, Reason: reason,
 		Message: why + ": it is not enforced, and kith flows --audit shows what it would decide",
 	}
 }
@@ -113,7 +113,7 @@ func (o ClusterPolicyState) completeConditions(want []metav1.Condition, now time
 
 func acceptedCondition(problems []Problem) metav1.Condition {
 	if len(problems) == 0 {
-		return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "the policy is valid"}
+		return metav1.Condition{Type: conditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "the policy is valid"}
 	}
 	var message strings.Builder
 	for i, p := range problems {
@@ -130,7 +130,7 @@ func acceptedCondition(problems []Problem) metav1.Condition {
 		}
 		message.WriteString(line)
 	}
-	return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionFalse, Reason: "Refused", Message: message.String()}
+	return metav1.Condition{Type: conditionAccepted, Status: metav1.ConditionFalse, Reason: "Refused", Message: message.String()}
 }
 
 func enforcedCondition(digest string, nodes []conditions.Node) metav1.Condition {

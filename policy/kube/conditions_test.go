@@ -77,7 +77,7 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 // TestAuditedPolicyIsReportedAsNotEnforced also checks that the mode is part of the digest.
 func TestAuditedPolicyIsReportedAsNotEnforced(t *testing.T) {
 	o := ClusterPolicyState{Name: "a", UID: "1", Generation: 2, Audited: true}
-	if c := statusesWithLiveNodes([]ClusterPolicyState{o}, map[string]string{"one": Digest([]ClusterPolicyState{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
+	if c := statusesWithLiveNodes([]ClusterPolicyState{o}, map[string]string{"one": Digest([]ClusterPolicyState{o})}, testNow)[0].Conditions[1]; c.Type != conditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
 		t.Errorf("got condition %+v, want Enforced=False with reason Audit", c)
 	}
 	if enforced := (ClusterPolicyState{Name: "a", UID: "1", Generation: 2}); Digest([]ClusterPolicyState{o}) == Digest([]ClusterPolicyState{enforced}) {

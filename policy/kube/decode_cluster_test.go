@@ -88,7 +88,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 			t.Fatalf("%s: CatchUp: %v", when, err)
 		}
 		want := map[int]metav1.ConditionStatus{0: metav1.ConditionTrue, 1: metav1.ConditionFalse}[problems]
-		if accepted := statusesWithLiveNodes([]ClusterPolicyState{*c.ClusterPolicy}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
+		if accepted := statusesWithLiveNodes([]ClusterPolicyState{*c.ClusterPolicy}, nil, testNow)[0].Conditions[0]; accepted.Type != conditionAccepted || accepted.Status != want {
 			t.Errorf("%s: got condition %+v, want Accepted=%s", when, accepted, want)
 		}
 		if problems > 0 && c.Problems[0].Field != "spec.priority" {
@@ -132,7 +132,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 
 func TestReadConditionsSkipsMalformedEntries(t *testing.T) {
 	got := readConditions(parseUnstructured(t, `{status: {conditions: [{type: Accepted, status: "True"}, {type: 5}, later]}}`))
-	if d := cmp.Diff([]metav1.Condition{{Type: ConditionAccepted, Status: metav1.ConditionTrue}}, got); d != "" {
+	if d := cmp.Diff([]metav1.Condition{{Type: conditionAccepted, Status: metav1.ConditionTrue}}, got); d != "" {
 		t.Error(d)
 	}
 	if got := readConditions(parseUnstructured(t, `{status: later}`)); got != nil {

@@ -89,8 +89,8 @@ func (p *ProblemTracker) List() []string {
 
 // Reasons for the Kubernetes Events about a policy.
 const (
-	ReasonRefused = "PolicyRefused" // the policy has validation problems
-	ReasonExpired = "PolicyLapsed"  // the policy's enforcement window has expired
+	reasonRefused = "PolicyRefused" // the policy has validation problems
+	reasonExpired = "PolicyLapsed"  // the policy's enforcement window has expired
 )
 
 // ForEachEvent calls do for each policy with problems, and then for each expired policy, both sorted by name. text is a
@@ -105,12 +105,12 @@ func (p *ProblemTracker) ForEachEvent(do func(o policy.Name, uid, reason, text s
 		for _, q := range r.problems {
 			text = append(text, fmt.Sprintf("%s: %s; %s", q.Field, q.Message, q.Fix))
 		}
-		do(r.problems[0].Policy, r.uid, ReasonRefused, strings.Join(text, "; "))
+		do(r.problems[0].Policy, r.uid, reasonRefused, strings.Join(text, "; "))
 	}
 	now, expiries := time.Now(), p.copyExpiries()
 	for _, n := range slices.SortedFunc(maps.Keys(expiries), func(a, b policy.Name) int { return cmp.Compare(a.String(), b.String()) }) {
 		if at := expiries[n].until; !now.Before(at) {
-			do(n, expiries[n].uid, ReasonExpired, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
+			do(n, expiries[n].uid, reasonExpired, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
 				at.Format(time.RFC3339), policy.EnforceUntilKey))
 		}
 	}

@@ -41,7 +41,7 @@ func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 		}
 	}
 	status := statusesWithLiveNodes([]ClusterPolicyState{*c.ClusterPolicy}, nil, time.Unix(0, 0))
-	if cond := meta.FindStatusCondition(status[0].Conditions, ConditionAccepted); cond == nil || cond.Status != "False" || !strings.Contains(cond.Message, "spec.egress[1]") {
+	if cond := meta.FindStatusCondition(status[0].Conditions, conditionAccepted); cond == nil || cond.Status != "False" || !strings.Contains(cond.Message, "spec.egress[1]") {
 		t.Errorf("got condition %v, want Accepted=False that names spec.egress[1]", cond)
 	}
 	if same := in.WithinSizeLimit(7); same.Put != in.Put || len(same.Problems) > 0 {

@@ -106,7 +106,7 @@ func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav
 		return condition(metav1.ConditionFalse, "Invalid", "The restriction is invalid, so %s.", o.UnconfirmedEffect())
 	case o.AwaitsConfirmation():
 		return condition(metav1.ConditionFalse, reasonUnconfirmed, "The restriction is not confirmed, so %s. Confirm it with kith policy apply or, without any check, with: %s",
-			o.UnconfirmedEffect(), o.ConfirmCommand())
+			o.UnconfirmedEffect(), o.confirmCommand())
 	case len(r.unrestricted) > 0 && (enforced.Status != metav1.ConditionFalse || enforced.Reason == "Pending"):
 		return condition(metav1.ConditionFalse, "PortsOpen", "Management ports are open to all on %s. kith status shows why.", abbreviate(r.unrestricted, ", "))
 	case enforced.Status != metav1.ConditionTrue:

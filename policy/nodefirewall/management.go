@@ -92,8 +92,8 @@ func (o Object) UnconfirmedEffect() string {
 	return "the management ports stay open to all, unless another object restricts them"
 }
 
-// ConfirmCommand returns the command that confirms the object's restriction without a trial.
-func (o Object) ConfirmCommand() string {
+// confirmCommand returns the command that confirms the object's restriction without a trial.
+func (o Object) confirmCommand() string {
 	return fmt.Sprintf("kubectl annotate --overwrite nodefirewall %s %s=%s", o.Name, ConfirmedAnnotation, o.Management.Digest)
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// View is the table as one packet sees it if commits happen while it is in a netfilter hook. The packet starts in
+// view is the table as one packet sees it if commits happen while it is in a netfilter hook. The packet starts in
 // generation From, and continues in generation To from one of its reads on. As in the kernel:
 //
 //   - Each lookup sees the current elements.
@@ -16,12 +16,12 @@ import (
 //   - A deleted set is empty. The kernel does this only to verdict maps, but does not promise more.
 //   - New elements of an interval set may become visible after the commit's other changes (nft_set_commit_update).
 //   - A lookup may miss a map element that is being replaced. Linux 6.17 fixed this.
-type View struct {
+type view struct {
 	From, To int
 	// MissedElement reports that a lookup missed an element that was being replaced.
 	MissedElement bool
 
-	history         *History
+	history         *history
 	switchReadIndex int  // index of the first read that sees generation To, or -1 if the packet stays in From
 	intervalSetsLag bool // interval sets do not show the elements that generation To added yet
 
@@ -38,18 +38,18 @@ type switchPoint struct {
 	readsReplacedElement bool // the read looks up an element that the last commit replaces
 }
 
-// History is a sequence of consecutive generations of a table. The writer did not wait for packets in flight between
+// history is a sequence of consecutive generations of a table. The writer did not wait for packets in flight between
 // them, so one packet may see several.
-type History struct {
+type history struct {
 	generations         []ruleset.Ruleset
 	baseChains          [][]ruleset.ChainSpec
 	changesIntervalSets []bool
 }
 
-// NewHistory returns the History of the given generations. Sets and chains that did not change should be shared between
+// newHistory returns the history of the given generations. Sets and chains that did not change should be shared between
 // them.
-func NewHistory(generations []ruleset.Ruleset) *History {
-	h := &History{generations: generations, changesIntervalSets: make([]bool, len(generations))}
+func newHistory(generations []ruleset.Ruleset) *history {
+	h := &history{generations: generations, changesIntervalSets: make([]bool, len(generations))}
 	for i, r := range generations {
 		h.baseChains = append(h.baseChains, MemoryTable(r).BaseChains())
 		for name, set := range r.Sets {
@@ -59,12 +59,12 @@ func NewHistory(generations []ruleset.Ruleset) *History {
 	return h
 }
 
-// EachView calls walk with each distinct View that one packet can have, and stops at the first error. walk must
+// eachView calls walk with each distinct view that one packet can have, and stops at the first error. walk must
 // simulate the same packet each time. Only one generation switch per packet is modeled.
-func (h *History) EachView(simulate func(*View) error) error {
+func (h *history) eachView(simulate func(*view) error) error {
 	for to := range h.generations {
 		for from := range to + 1 {
-			undisturbed := &View{From: from, To: to, history: h, switchReadIndex: -1}
+			undisturbed := &view{From: from, To: to, history: h, switchReadIndex: -1}
 			if err := simulate(undisturbed); err != nil {
 				return err
 			}
@@ -81,26 +81,26 @@ func (h *History) EachView(simulate func(*View) error) error {
 
 // variants returns the views in which the packet switches generations at one of the points that v recorded. v must have
 // been used to simulate a packet that stayed in one generation.
-func (v *View) variants() []View {
-	var views []View
+func (v *view) variants() []view {
+	var views []view
 	late := v.history.changesIntervalSets[v.To]
 	if late && v.From == v.To {
-		views = append(views, View{From: v.To - 1, switchReadIndex: 0, intervalSetsLag: true})
+		views = append(views, view{From: v.To - 1, switchReadIndex: 0, intervalSetsLag: true})
 	}
 	for _, c := range v.switchPoints {
-		views = append(views, View{From: v.From, switchReadIndex: c.readIndex})
+		views = append(views, view{From: v.From, switchReadIndex: c.readIndex})
 		if late {
-			views = append(views, View{From: v.From, switchReadIndex: c.readIndex, intervalSetsLag: true})
+			views = append(views, view{From: v.From, switchReadIndex: c.readIndex, intervalSetsLag: true})
 		}
 		if c.readsReplacedElement {
-			views = append(views, View{From: v.From, switchReadIndex: c.readIndex, MissedElement: true})
+			views = append(views, view{From: v.From, switchReadIndex: c.readIndex, MissedElement: true})
 		}
 	}
 	return views
 }
 
 // String describes the view. It is complete only after a packet has been simulated in the view.
-func (v *View) String() string {
+func (v *view) String() string {
 	if v.switchReadIndex < 0 {
 		return fmt.Sprintf("generation %d", v.From)
 	}
@@ -108,7 +108,7 @@ func (v *View) String() string {
 }
 
 // countRead counts a read of the named object, and returns the generation in which it happens.
-func (v *View) countRead(name string) int {
+func (v *view) countRead(name string) int {
 	if v.readCount == v.switchReadIndex {
 		v.switchObjectName = name
 	}
@@ -120,7 +120,7 @@ func (v *View) countRead(name string) int {
 
 // addSwitchPoint records that the result of the latest read depends on the generation. It also records the entry into
 // the current base chain as a switch point, because a packet that switches before that entry sees different rules.
-func (v *View) addSwitchPoint(c switchPoint) {
+func (v *view) addSwitchPoint(c switchPoint) {
 	c.readIndex = v.readCount - 1
 	if last := len(v.switchPoints) - 1; c.readIndex != v.baseChainEntryRead && (last < 0 || v.switchPoints[last].readIndex < v.baseChainEntryRead) {
 		v.switchPoints = append(v.switchPoints, switchPoint{readIndex: v.baseChainEntryRead})
@@ -129,12 +129,12 @@ func (v *View) addSwitchPoint(c switchPoint) {
 }
 
 // BaseChains returns the base chains of the current generation.
-func (v *View) BaseChains() []ruleset.ChainSpec {
+func (v *view) BaseChains() []ruleset.ChainSpec {
 	return slices.Clone(v.history.baseChains[v.countRead("a hook")])
 }
 
 // Rules returns the rules that the packet finds in a chain.
-func (v *View) Rules(name string) ([]ruleset.Rule, error) {
+func (v *view) Rules(name string) ([]ruleset.Rule, error) {
 	now := v.countRead(name)
 	first, last := v.history.generations[v.From].Chains[name], v.history.generations[v.To].Chains[name]
 	isBase := first != nil && first.Hook != nil || last != nil && last.Hook != nil
@@ -151,7 +151,7 @@ func (v *View) Rules(name string) ([]ruleset.Rule, error) {
 }
 
 // Set returns the spec of the named set, or false if the set exists in none of the generations that the packet may see.
-func (v *View) Set(name string) (ruleset.SetSpec, bool) {
+func (v *view) Set(name string) (ruleset.SetSpec, bool) {
 	for _, r := range v.history.generations[v.From : v.To+1] {
 		if spec, ok := MemoryTable(r).Set(name); ok {
 			return spec, true
@@ -161,7 +161,7 @@ func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 }
 
 // Lookup looks a key up in the current generation.
-func (v *View) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
+func (v *view) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	now := v.countRead(set.Name)
 	value, found := v.findIn(now, set, key)
 	switch {
@@ -181,7 +181,7 @@ func (v *View) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, err
 	return value, found, nil
 }
 
-func (v *View) findIn(generation int, set ruleset.SetSpec, key string) (ruleset.Value, bool) {
+func (v *view) findIn(generation int, set ruleset.SetSpec, key string) (ruleset.Value, bool) {
 	r := MemoryTable(v.history.generations[generation])
 	if r.Sets[set.Name] == nil {
 		return ruleset.Value{}, false
@@ -190,5 +190,5 @@ func (v *View) findIn(generation int, set ruleset.SetSpec, key string) (ruleset.
 	return value, found
 }
 
-// IsFull always returns false, because a View does not model full sets.
-func (v *View) IsFull(string) bool { return false }
+// IsFull always returns false, because a view does not model full sets.
+func (v *view) IsFull(string) bool { return false }

@@ -26,7 +26,7 @@ type rollout struct {
 	states         []ruleset.Ruleset // the compiler's ruleset for each state
 	// the table after each commit, grouped into periods between drains (waits for packets in flight)
 	drainWindows     [][]tableGeneration
-	histories        []*History // one History for each entry of drainWindows, built on demand
+	histories        []*history // one history for each entry of drainWindows, built on demand
 	updatesViaCopies int        // number of updates that used temporary copies of chains
 }
 
@@ -231,7 +231,7 @@ func checkNoDanglingReferences(r ruleset.Ruleset) error {
 // possible state allows, and those that every possible state denies.
 type viewCoverage struct{ views, allowed, denied int }
 
-// checkFlow simulates each kind of packet of a flow with every View of the table that the rollout makes possible. The
+// checkFlow simulates each kind of packet of a flow with every view of the table that the rollout makes possible. The
 // packet must get the verdict of a state that was in effect while it was in flight. A drop is also acceptable if the
 // view simulates a lookup that missed a map element.
 func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
@@ -254,7 +254,7 @@ func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 			accepts = append(accepts, droppedBy == "")
 		}
 		for i, window := range r.drainWindows {
-			err := r.history(i).EachView(func(v *View) error {
+			err := r.history(i).eachView(func(v *view) error {
 				own.table = v
 				droppedBy, err := paths.sendPacket(f, conn)
 				possible := accepts[window[v.From].firstState : window[v.To].lastState+1]
@@ -275,18 +275,18 @@ func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 	return nil
 }
 
-func (r *rollout) history(window int) *History {
+func (r *rollout) history(window int) *history {
 	for _, generations := range r.drainWindows[len(r.histories):] {
 		var tables []ruleset.Ruleset
 		for _, g := range generations {
 			tables = append(tables, g.Ruleset)
 		}
-		r.histories = append(r.histories, NewHistory(tables))
+		r.histories = append(r.histories, newHistory(tables))
 	}
 	return r.histories[window]
 }
 
-func (c *viewCoverage) count(v *View, possible []bool) {
+func (c *viewCoverage) count(v *view, possible []bool) {
 	if v.switchReadIndex <= 0 {
 		return
 	}

@@ -27,7 +27,7 @@ type Lookup struct {
 func (trace Trace) Lookup() (l Lookup, needed bool) { return trace.lookup, trace.lookup.Name != "" }
 
 func (w Snapshot) isUnresolved(t Target) bool {
-	_, isDomain := w.Domain(t)
+	_, isDomain := w.domain(t)
 	return isDomain && len(t.Resolved) == 0
 }
 
@@ -39,7 +39,7 @@ func (w Snapshot) planLookup(trace Trace) (Trace, error) {
 	if l.OfSource {
 		domain, client, clientHop = client, domain, HopDestination
 	}
-	if l.Name, _ = w.Domain(domain); domain.Kind == kindService {
+	if l.Name, _ = w.domain(domain); domain.Kind == kindService {
 		l.Service = identity.PodKey{Namespace: domain.Namespace, Name: domain.Name}
 	}
 	if !w.isUnresolved(client) {

@@ -56,8 +56,8 @@ func (w Snapshot) inferKind(t Target) Target {
 	return t
 }
 
-// Domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
-func (w Snapshot) Domain(t Target) (name string, needsLookup bool) {
+// domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
+func (w Snapshot) domain(t Target) (name string, needsLookup bool) {
 	t = w.inferKind(t)
 	if s, err := w.findService(t); t.Kind == kindService && err == nil {
 		return s.ExternalName, s.ExternalName != ""

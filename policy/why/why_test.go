@@ -87,7 +87,7 @@ func planTrace(t *testing.T, w Snapshot, from, to string) (Trace, error) {
 	if err != nil {
 		return Trace{}, err
 	}
-	if name, domain := w.Domain(d); domain {
+	if name, domain := w.domain(d); domain {
 		d.Name, d.Resolved = name, kithtest.Addrs("203.0.113.80")
 	}
 	return w.Plan(Query{f, d, port})

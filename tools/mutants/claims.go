@@ -102,7 +102,7 @@ func signingKeyMutants() []mutant {
 		},
 		{
 			name: "preshared key negotiation trusts the annotation over the pinned key", file: "overlay/engine/peer_view.go",
-			right: "out = append(out, o)", wrong: "o.presharedPeer.SigningKey, _ = claim.ParseSigningKey(n.SigningKey)\n\t\tout = append(out, o)",
+			right: "out = append(out, o)", wrong: "o.presharedPeer.SigningKey, _ = claim.parseSigningKey(n.SigningKey)\n\t\tout = append(out, o)",
 			pkg: "./overlay/engine", test: "TestPresharedKeysUsePinnedSigningKey",
 		},
 		{
@@ -204,7 +204,7 @@ func presharedKeyMutants() []mutant {
 		},
 		{
 			name: "an unsolicited preshared key response is not rejected", file: file,
-			right: "pending.observeLateResponse(m)\n\t\treturn ErrUnsolicited", wrong: "return nil",
+			right: "pending.observeLateResponse(m)\n\t\treturn errUnsolicited", wrong: "return nil",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{

@@ -17,7 +17,7 @@ func scaleMutants() []mutant {
 		},
 		{
 			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",
-			right: "in.enforcer.Put(allObjectsKey[policy.Node]{}, func", wrong: "in.enforcer.Update(func", pkg: "./policy/enforce", test: "TestPolicyIsAppliedAfterEarlierNodeChange",
+			right: "in.enforcer.put(allObjectsKey[policy.Node]{}, func", wrong: "in.enforcer.Update(func", pkg: "./policy/enforce", test: "TestPolicyIsAppliedAfterEarlierNodeChange",
 		},
 		{
 			name: "grants ignore new claims", file: "overlay/engine/nodes.go",

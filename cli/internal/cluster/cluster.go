@@ -242,7 +242,7 @@ func (c *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...
 	}
 	ctx, cancel := WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	out, err := c.Exec(ctx, a.Pod.Name, append([]string{"/kith"}, args...))
+	out, err := c.exec(ctx, a.Pod.Name, append([]string{"/kith"}, args...))
 	decodeErr := json.Unmarshal(out, response)
 	switch {
 	case decodeErr == nil:
@@ -294,8 +294,8 @@ func notRunning(pod *corev1.Pod) (reason string, exited bool) {
 	return fmt.Sprintf("is %s", pod.Status.Phase), false
 }
 
-// Exec runs a command in an agent's container and returns its output.
-func (c *Client) Exec(ctx context.Context, pod string, command []string) ([]byte, error) {
+// exec runs a command in an agent's container and returns its output.
+func (c *Client) exec(ctx context.Context, pod string, command []string) ([]byte, error) {
 	var stdout bytes.Buffer
 	err := c.streamInAgent(ctx, pod, command, nil, &stdout)
 	return stdout.Bytes(), err

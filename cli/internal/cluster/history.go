@@ -23,8 +23,8 @@ import (
 	"github.com/kithnet/kith/policy/history"
 )
 
-// TrafficHistories is the resource of the namespaces' traffic histories.
-var TrafficHistories = KithResource(kinds.TrafficHistory)
+// trafficHistories is the resource of the namespaces' traffic histories.
+var trafficHistories = KithResource(kinds.TrafficHistory)
 
 // HistorySetting is the configuration that turns on the traffic history.
 const HistorySetting = "flows.history: true"
@@ -79,17 +79,17 @@ func (c *Client) readHistories(ctx context.Context, namespaces []string) (histor
 		return nil
 	}
 	if len(namespaces) == 0 {
-		if err := c.Each(ctx, TrafficHistories, add); err != nil && !apierrors.IsNotFound(err) {
+		if err := c.Each(ctx, trafficHistories, add); err != nil && !apierrors.IsNotFound(err) {
 			return nil, nil, err
 		}
 	}
 	for _, namespace := range namespaces {
-		u, err := c.Dynamic(TrafficHistories.In(namespace)).Get(ctx, history.ObjectName, metav1.GetOptions{})
+		u, err := c.Dynamic(trafficHistories.In(namespace)).Get(ctx, history.ObjectName, metav1.GetOptions{})
 		if err == nil {
 			err = add(u)
 		}
 		if err != nil && !apierrors.IsNotFound(err) {
-			return nil, nil, RequestError("get", TrafficHistories.In(namespace), err)
+			return nil, nil, RequestError("get", trafficHistories.In(namespace), err)
 		}
 	}
 	return histories, unreadable, nil

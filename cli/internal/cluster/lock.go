@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// LockLease names the Lease that a command holds while it changes the installation or runs pods on the nodes. It
+	// lockLease names the Lease that a command holds while it changes the installation or runs pods on the nodes. It
 	// is in kube-system, because Kith's namespace may not exist.
-	LockLease = "kith-cli"
+	lockLease = "kith-cli"
 	// lockExpiry is how long a Lease must remain unchanged before another command takes it over. Each command measures
 	// it with its own clock, so the clocks need not agree.
 	lockExpiry        = 15 * time.Second
@@ -51,7 +51,7 @@ func Lock(ctx context.Context, api kubernetes.Interface, holder string) (locked 
 	return commandLock{api.CoordinationV1().Leases(metav1.NamespaceSystem), holder}.lock(ctx)
 }
 
-// commandLock is one command's access to LockLease.
+// commandLock is one command's access to lockLease.
 type commandLock struct {
 	leases leaseStore
 	holder string
@@ -80,13 +80,13 @@ func (l commandLock) acquire(ctx context.Context) (*coordinationv1.Lease, error)
 	for start := time.Now(); ; {
 		now := metav1.NowMicro()
 		lease, err := l.leases.Create(ctx, &coordinationv1.Lease{
-			ObjectMeta: metav1.ObjectMeta{Name: LockLease},
+			ObjectMeta: metav1.ObjectMeta{Name: lockLease},
 			Spec:       coordinationv1.LeaseSpec{HolderIdentity: &l.holder, AcquireTime: &now, RenewTime: &now, LeaseDurationSeconds: new(int32(lockExpiry.Seconds()))},
 		}, metav1.CreateOptions{})
 		if !apierrors.IsAlreadyExists(err) {
 			return lease, err
 		}
-		lease, err = l.leases.Get(ctx, LockLease, metav1.GetOptions{})
+		lease, err = l.leases.Get(ctx, lockLease, metav1.GetOptions{})
 		switch {
 		case err != nil:
 		case first == nil:
@@ -94,7 +94,7 @@ func (l commandLock) acquire(ctx context.Context) (*coordinationv1.Lease, error)
 		case lease.ResourceVersion != first.ResourceVersion:
 			return nil, fmt.Errorf("%w: %s", ErrLocked, describeHolder(lease))
 		case time.Since(start) > lockExpiry:
-			err = l.leases.Delete(ctx, LockLease, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &lease.ResourceVersion}})
+			err = l.leases.Delete(ctx, lockLease, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &lease.ResourceVersion}})
 		}
 		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 			return nil, err
@@ -107,7 +107,7 @@ func (l commandLock) acquire(ctx context.Context) (*coordinationv1.Lease, error)
 
 func describeHolder(lease *coordinationv1.Lease) string {
 	if lease.Spec.HolderIdentity == nil {
-		return "see Lease kube-system/" + LockLease
+		return "see Lease kube-system/" + lockLease
 	}
 	return output.OneLine(*lease.Spec.HolderIdentity)
 }
@@ -119,10 +119,10 @@ func (l commandLock) hold(ctx context.Context, own *coordinationv1.Lease) error 
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockExpiry)
 			defer cancel()
 			// The error is ignored, because a Lease that remains expires after lockExpiry.
-			_ = l.leases.Delete(ctx, LockLease, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &own.UID}})
+			_ = l.leases.Delete(ctx, lockLease, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &own.UID}})
 			return nil
 		}
-		lease, err := l.leases.Get(ctx, LockLease, metav1.GetOptions{})
+		lease, err := l.leases.Get(ctx, lockLease, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) || err == nil && lease.UID != own.UID {
 			return ErrLockLost
 		} else if err == nil {

@@ -34,7 +34,7 @@ func (f *fakeLeases) Get(context.Context, string, metav1.GetOptions) (*coordinat
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.lease == nil {
-		return nil, apierrors.NewNotFound(coordinationv1.Resource("leases"), LockLease)
+		return nil, apierrors.NewNotFound(coordinationv1.Resource("leases"), lockLease)
 	}
 	return f.lease.DeepCopy(), nil
 }
@@ -43,7 +43,7 @@ func (f *fakeLeases) Create(_ context.Context, lease *coordinationv1.Lease, _ me
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.lease != nil {
-		return nil, apierrors.NewAlreadyExists(coordinationv1.Resource("leases"), LockLease)
+		return nil, apierrors.NewAlreadyExists(coordinationv1.Resource("leases"), lockLease)
 	}
 	lease.UID = types.UID(fmt.Sprint(f.version))
 	return f.store(lease), nil
@@ -53,7 +53,7 @@ func (f *fakeLeases) Update(_ context.Context, lease *coordinationv1.Lease, _ me
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.lease == nil || f.lease.ResourceVersion != lease.ResourceVersion {
-		return nil, apierrors.NewConflict(coordinationv1.Resource("leases"), LockLease, nil)
+		return nil, apierrors.NewConflict(coordinationv1.Resource("leases"), lockLease, nil)
 	}
 	return f.store(lease), nil
 }
@@ -62,7 +62,7 @@ func (f *fakeLeases) Delete(_ context.Context, _ string, options metav1.DeleteOp
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if p := options.Preconditions; f.lease == nil || p.UID != nil && *p.UID != f.lease.UID || p.ResourceVersion != nil && *p.ResourceVersion != f.lease.ResourceVersion {
-		return apierrors.NewConflict(coordinationv1.Resource("leases"), LockLease, nil)
+		return apierrors.NewConflict(coordinationv1.Resource("leases"), lockLease, nil)
 	}
 	f.lease = nil
 	return nil

@@ -52,7 +52,7 @@ func (c *Client) RequestChecks(ctx context.Context, nodes []NodeStatus, start ti
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, checkRequestTimeout)
 			defer cancel()
-			_, err := c.Exec(ctx, n.Pod, []string{"/kith", "status", "--check-watches"})
+			_, err := c.exec(ctx, n.Pod, []string{"/kith", "status", "--check-watches"})
 			return err
 		})
 	}

@@ -22,7 +22,7 @@ import (
 
 // Resolver looks up names in a cluster.
 type Resolver struct {
-	// Client is nil if the command uses no cluster. Every lookup then fails with ErrOffline.
+	// Client is nil if the command uses no cluster. Every lookup then fails with errOffline.
 	Client *cluster.Client
 	// Namespace is the default for names that have none. It is empty for all namespaces.
 	Namespace string
@@ -30,8 +30,8 @@ type Resolver struct {
 	IsRecordedNamespace func(string) bool
 }
 
-// ErrOffline is the result of a lookup without a cluster.
-var ErrOffline = errors.New("the API server is not used")
+// errOffline is the result of a lookup without a cluster.
+var errOffline = errors.New("the API server is not used")
 
 // IsMissing reports whether err means that a name certainly matches nothing.
 func IsMissing(err error) bool {
@@ -54,7 +54,7 @@ func (r Resolver) Parse(ctx context.Context, text string, s names.Syntax, known 
 
 func (r Resolver) getNamespace(ctx context.Context, name string) error {
 	if r.Client == nil {
-		return ErrOffline
+		return errOffline
 	}
 	if len(validation.IsDNS1123Label(name)) > 0 {
 		return apierrors.NewNotFound(cluster.Namespaces.GroupResource(), name)
@@ -128,7 +128,7 @@ func byName(name string) metav1.ListOptions {
 // list returns the objects of one kind in a namespace or, if that is empty, in the cluster. It reads only metadata.
 func (r Resolver) list(ctx context.Context, kind names.Kind, namespace string, o metav1.ListOptions) (all []names.Object, err error) {
 	if r.Client == nil {
-		return nil, ErrOffline
+		return nil, errOffline
 	}
 	resource := cluster.NewResource(kind.Group(), strings.ToLower(string(kind))+"s")
 	if kind.IsNamespaced() {

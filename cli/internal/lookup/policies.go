@@ -14,7 +14,7 @@ import (
 // CheckPolicy is like Check for a pattern of NAME or NAMESPACE/NAME that refers to policies or NodeFirewalls.
 func (r Resolver) CheckPolicy(ctx context.Context, pattern string) error {
 	if r.Client == nil {
-		return ErrOffline
+		return errOffline
 	}
 	resources := []cluster.Resource{cluster.NetworkPolicies}
 	isQualified := strings.Contains(pattern, "/")

@@ -18,7 +18,7 @@ import (
 // Services returns the Services that n matches. Its errors are those of Check.
 func (r Resolver) Services(ctx context.Context, n names.Name) (all []names.ServiceSpec, err error) {
 	if r.Client == nil {
-		return nil, ErrOffline
+		return nil, errOffline
 	}
 	namespace := n.SingleNamespace()
 	err = cluster.EachItem(ctx, r.Client.API.CoreV1().Services(namespace).List, serverSideFilter(n, names.Service), func(o *corev1.Service) error {

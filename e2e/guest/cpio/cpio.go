@@ -55,8 +55,8 @@ func (w *Writer) File(name string, perm uint32, data []byte) {
 	w.writeEntry(name, typeFile|perm&0o7777, data)
 }
 
-// Link adds a symbolic link to target.
-func (w *Writer) Link(name, target string) {
+// link adds a symbolic link to target.
+func (w *Writer) link(name, target string) {
 	name = cleanName(name)
 	w.Dir(path.Dir(name))
 	w.writeEntry(name, typeLink|0o777, []byte(target))

@@ -47,7 +47,7 @@ func TestParentDirsAreWrittenFirstAndOnce(t *testing.T) {
 	w.File("/lib/modules/a.ko", 0o644, []byte("12345"))
 	w.File("lib/modules/b.ko", 0o644, nil)
 	w.Dir("lib")
-	w.Link("var/run", "/run")
+	w.link("var/run", "/run")
 	w.File("init", 0o755, []byte("x"))
 	if err := w.Close(); err != nil {
 		t.Fatal(err)

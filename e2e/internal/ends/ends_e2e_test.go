@@ -30,11 +30,11 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 	c.Must(c.InstallKith(t.Context()))
 	c.CLI.RequestTimeout = time.Minute
 	c.Step("without policies", func(c *fixture.Cluster) {
-		runWithCapture(c, Scenario{Events: EventsWithoutPolicies(), Node: 1}.Run)
+		runWithCapture(c, Scenario{Events: eventsWithoutPolicies(), Node: 1}.Run)
 		checkResetsAreReported(c, 1, "pod-deleted")
 	})
 	c.Step("with policies", func(c *fixture.Cluster) {
-		runWithCapture(c, Scenario{Events: EventsWithPolicies(), Node: 1}.Run)
+		runWithCapture(c, Scenario{Events: eventsWithPolicies(), Node: 1}.Run)
 		checkResetsAreReported(c, 1, "denied")
 	})
 	step := loadDebian(c, Scenario{}, "haproxy", "redis-server", "postgresql-"+postgresVersion)
@@ -51,8 +51,8 @@ func TestApplicationsLearnOfEndedConnections(t *testing.T) {
 				runWithCapture(c, Scenario{Events: events, Node: 1, ResetAfter: resetAfter, Gateway: true}.Run)
 			}
 		}
-		c.Step("without policies", run(EventsWithoutPolicies()))
-		c.Step("with policies", run(EventsWithPolicies()))
+		c.Step("without policies", run(eventsWithoutPolicies()))
+		c.Step("with policies", run(eventsWithPolicies()))
 	})
 	c.Step("idle under a domain rule", checkIdleDomainConnectionSurvives)
 	c.Must(c.CheckNoDisagreement(t.Context(), ""))
@@ -97,7 +97,7 @@ func TestReferenceNetworkEndsConnections(t *testing.T) {
 }}]}' >/etc/cni/net.d/10-reference.conflist`, cidrs[0], cidrs[1]))
 	}
 	c.Must(c.WaitReady(t.Context()))
-	c.Step("without policies", Scenario{Events: EventsWithoutPolicies(), Node: 1, WithoutKith: true}.Run)
+	c.Step("without policies", Scenario{Events: eventsWithoutPolicies(), Node: 1, WithoutKith: true}.Run)
 	step := loadDebian(c, Scenario{WithoutKith: true}, "haproxy", "redis-server")
 	step("HAProxy", checkProxyDeliversDataOfDeletedPods)
 	step("Redis pool", checkDialsOfDeletedPod)

@@ -31,13 +31,13 @@ const (
 	TrialDenial           Event = "trial" // a trial of kith policy apply outlasts connections.resetAfter, and expires
 )
 
-// EventsWithoutPolicies returns the events that need no policy engine.
-func EventsWithoutPolicies() []Event {
+// eventsWithoutPolicies returns the events that need no policy engine.
+func eventsWithoutPolicies() []Event {
 	return []Event{NoEvent, GracefulDeletion, ForceDeletion, SlowForceDeletion, NoGracePeriod, Replacement, SlowReaderDeletion}
 }
 
-// EventsWithPolicies returns the other events.
-func EventsWithPolicies() []Event {
+// eventsWithPolicies returns the other events.
+func eventsWithPolicies() []Event {
 	return []Event{NoEventIsolated, IsolatedForceDeletion, Uninstall, Denial, Relabeling, BriefDenial, BriefRelabeling, AuditedDenial, TrialDenial}
 }
 

@@ -51,14 +51,14 @@ func Start(c *fixture.Cluster, i int, program Program, release Release) *Neighbo
 	c.Must(n.mountRoot())
 	n.MustRun(n.recipe.configure)
 	c.Must(n.start())
-	if n.IsFirewall() {
+	if n.isFirewall() {
 		n.followManual()
 	}
 	return n
 }
 
-// IsFirewall reports whether the program filters the node's incoming connections.
-func (n *Neighbor) IsFirewall() bool { return n.recipe.firewallCommand != "" }
+// isFirewall reports whether the program filters the node's incoming connections.
+func (n *Neighbor) isFirewall() bool { return n.recipe.firewallCommand != "" }
 
 // followManual runs each line of firewallGuide that starts with the firewall's command.
 func (n *Neighbor) followManual() {
@@ -83,7 +83,7 @@ func (n *Neighbor) followManual() {
 // Open makes a firewall allow ports such as "9100/tcp" permanently. It does nothing for other programs.
 func (n *Neighbor) Open(ports ...string) {
 	n.cluster.T.Helper()
-	if n.IsFirewall() {
+	if n.isFirewall() {
 		n.MustRun("set -- " + strings.Join(ports, " ") + "\n" + n.recipe.open)
 	}
 }

@@ -79,9 +79,9 @@ func combinations(c Case, d dimension) (all []Case) {
 	return all
 }
 
-// Generate returns the listed cases, and further ones until every possible pair is covered. It always adds a case that
+// generate returns the listed cases, and further ones until every possible pair is covered. It always adds a case that
 // covers the most new pairs, and the seed breaks ties.
-func Generate(seed int) (cases []Case) {
+func generate(seed int) (cases []Case) {
 	covered := map[pair]bool{}
 	add := func(c Case) {
 		cases = append(cases, c)

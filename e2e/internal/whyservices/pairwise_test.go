@@ -27,7 +27,7 @@ func whyImpossible(p Case) string {
 }
 
 func TestCasesCoverEveryPossiblePairWithoutAnotherBlocker(t *testing.T) {
-	cases := Generate(fixture.Seed())
+	cases := generate(fixture.Seed())
 	t.Logf("%d cases", len(cases))
 	for b := range feature {
 		for a := range b {

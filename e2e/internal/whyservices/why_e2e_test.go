@@ -37,7 +37,7 @@ func TestWhyAgreesWithRealConnections(t *testing.T) {
 	c := clusterFor(t)
 	pattern, err := regexp.Compile(*casesFlag)
 	c.Must(err)
-	cases := slices.DeleteFunc(Generate(fixture.Seed()), func(c Case) bool { return !pattern.MatchString(c.String()) })
+	cases := slices.DeleteFunc(generate(fixture.Seed()), func(c Case) bool { return !pattern.MatchString(c.String()) })
 	if len(cases) == 0 {
 		t.Fatalf("no case matches %q", pattern)
 	}

@@ -30,8 +30,8 @@ func fingerprintOf(o metav1.Object) fingerprint {
 // Put adds an object, or replaces its earlier version.
 func (d *Digest) Put(o metav1.Object) { d.add(fingerprintOf(o)) }
 
-// Delete removes an object.
-func (d *Digest) Delete(o metav1.Object) { d.remove(fingerprintOf(o)) }
+// delete removes an object.
+func (d *Digest) delete(o metav1.Object) { d.remove(fingerprintOf(o)) }
 
 func (d *Digest) add(f fingerprint) {
 	if d.hashes == nil {

@@ -60,7 +60,7 @@ func (h *History) follow(ctx context.Context, events watch.Interface, digest *Di
 			case event.Type == watch.Error:
 				return apierrors.FromObject(event.Object)
 			case event.Type == watch.Deleted:
-				digest.Delete(event.Object.(metav1.Object))
+				digest.delete(event.Object.(metav1.Object))
 			case event.Type != watch.Bookmark:
 				digest.Put(event.Object.(metav1.Object))
 			}

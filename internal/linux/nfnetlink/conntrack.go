@@ -25,8 +25,8 @@ type Tuple struct {
 	Source, Destination netip.AddrPort
 }
 
-// Valid reports whether both addresses are known.
-func (t Tuple) Valid() bool { return t.Source.IsValid() && t.Destination.IsValid() }
+// valid reports whether both addresses are known.
+func (t Tuple) valid() bool { return t.Source.IsValid() && t.Destination.IsValid() }
 
 // Reverse returns the tuple with its source and destination swapped. That is the reply tuple unless NAT applies.
 func (t Tuple) Reverse() Tuple { return Tuple{t.Protocol, t.Destination, t.Source} }
@@ -43,7 +43,7 @@ type Entry struct {
 }
 
 // Valid reports whether both directions are known.
-func (e Entry) Valid() bool { return e.Original.Valid() && e.Reply.Valid() }
+func (e Entry) Valid() bool { return e.Original.valid() && e.Reply.valid() }
 
 // ParseEntry decodes the attributes of a conntrack entry in a dump, an event or an NFLOG message.
 func ParseEntry(attributes Attributes) Entry {

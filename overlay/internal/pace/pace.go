@@ -18,8 +18,8 @@ const (
 	maxPause = 500 * time.Millisecond
 )
 
-// Pause returns the minimum time between two reactions in a mesh of the given size.
-func Pause(nodes int) time.Duration { return min(time.Duration(nodes)*pausePerNode, maxPause) }
+// pause returns the minimum time between two reactions in a mesh of the given size.
+func pause(nodes int) time.Duration { return min(time.Duration(nodes)*pausePerNode, maxPause) }
 
 // A pause grows by up to maxStretch under load, so a small mesh stays quick in any case.
 const (
@@ -33,7 +33,7 @@ const (
 // PauseAfter returns the pause after a reaction that took the given time. A node that is short of CPU time thus reacts
 // less often, to more events at once.
 func PauseAfter(nodes int, took time.Duration) time.Duration {
-	return max(Pause(nodes), min(pausePerWork*took, maxStretch*Pause(nodes), maxPauseAfterWork))
+	return max(pause(nodes), min(pausePerWork*took, maxStretch*pause(nodes), maxPauseAfterWork))
 }
 
 // Throttle coalesces notifications. The zero value is ready to use, and safe for concurrent use.
@@ -53,7 +53,7 @@ func (t *Throttle) Notify(nodes int, notify func()) {
 		if time.Since(t.next) >= t.pause {
 			t.pause = 0
 		}
-		t.pause = max(Pause(nodes), min(2*t.pause, maxStretch*Pause(nodes), maxBurstPause))
+		t.pause = max(pause(nodes), min(2*t.pause, maxStretch*pause(nodes), maxBurstPause))
 		t.next, t.due = time.Now().Add(t.pause), false
 		notify()
 	}

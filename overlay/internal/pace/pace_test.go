@@ -24,7 +24,7 @@ func TestThrottleSendsTheFirstAndLastNotificationOfABurst(t *testing.T) {
 		for at := range sent {
 			got = append(got, at)
 		}
-		if want := []time.Duration{0, Pause(nodes), time.Minute}; !slices.Equal(got, want) {
+		if want := []time.Duration{0, pause(nodes), time.Minute}; !slices.Equal(got, want) {
 			t.Errorf("got notifications at %v, want %v", got, want)
 		}
 	})

@@ -97,7 +97,7 @@ func (c *testCluster) start(name string) {
 	n.NamespacesChanged(identity.NamespaceChange{All: true, Put: []identity.Namespace{{Name: "shop"}}})
 	n.PodsChanged(identity.PodChange{All: true, Put: slices.Collect(maps.Values(c.pods))})
 	n.Start(n.progress)
-	n.RecordOpen(c.t.Context())
+	n.recordOpen(c.t.Context())
 }
 
 // stop stops an agent as SIGTERM does, and kill without warning.
@@ -137,16 +137,16 @@ func (c *testCluster) run(d time.Duration) {
 	for end := c.now.Add(d); c.now.Before(end); {
 		c.now = c.now.Add(ReportInterval)
 		for _, r := range c.recorders() {
-			r.ResolveReplies(replyTimeout)
+			r.resolveReplies(replyTimeout)
 			r.SyncDue(c.t.Context())
 			r.SendReport()
 			r.CheckNext(c.t.Context())
 			if c.now.Unix()%60 == 0 {
-				r.Expire()
+				r.expire()
 				r.saveProgress(c.now)
 			}
 			if c.now.Unix()%300 == 0 {
-				r.RecordOpen(c.t.Context())
+				r.recordOpen(c.t.Context())
 			}
 		}
 	}

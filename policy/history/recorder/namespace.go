@@ -175,8 +175,8 @@ func (r *Recorder) addGap(n *namespaceState, g history.Gap) {
 	r.counters.Gaps++
 }
 
-// Expire frees the entries that are stored and no longer observed, and the state of namespaces without local pods.
-func (r *Recorder) Expire() {
+// expire frees the entries that are stored and no longer observed, and the state of namespaces without local pods.
+func (r *Recorder) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.Now()

@@ -172,9 +172,9 @@ func (r *Recorder) recordPending(key connectionKey, e history.Entry) {
 	r.record(e, fromEvent)
 }
 
-// ResolveReplies looks up in the conntrack table whether the connections in probation have got a reply. It records
+// resolveReplies looks up in the conntrack table whether the connections in probation have got a reply. It records
 // those that have, and those that are at least minAge old.
-func (r *Recorder) ResolveReplies(minAge time.Duration) {
+func (r *Recorder) resolveReplies(minAge time.Duration) {
 	r.mu.Lock()
 	waiting, now := maps.Clone(r.pending.entries), r.Now()
 	r.mu.Unlock()
@@ -205,9 +205,9 @@ func (r *Recorder) ResolveReplies(minAge time.Duration) {
 	}
 }
 
-// RecordOpen records the connections that are open now. Call it at startup and every history.LongLivedAfter, but not
+// recordOpen records the connections that are open now. Call it at startup and every history.LongLivedAfter, but not
 // concurrently.
-func (r *Recorder) RecordOpen(ctx context.Context) {
+func (r *Recorder) recordOpen(ctx context.Context) {
 	found := map[connectionKey]openConnection{}
 	err := r.ScanOpen(ctx, func(all []observe.Observation) {
 		r.mu.Lock()

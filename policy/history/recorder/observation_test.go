@@ -57,7 +57,7 @@ func TestConnectionToProbedPortIsRecordedOnceItStaysOpen(t *testing.T) {
 	for range 2 {
 		probe.Source.Port++
 		c.nodes["a"].open = []observe.Observation{probe, pooled}
-		c.nodes["a"].RecordOpen(t.Context())
+		c.nodes["a"].recordOpen(t.Context())
 	}
 	c.nodes["a"].open = nil
 	c.run(time.Minute)

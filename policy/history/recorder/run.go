@@ -74,7 +74,7 @@ func (r *Recorder) Start(progress []byte) {
 
 // Run records until ctx is canceled, and then writes what is pending. Call Start first.
 func (r *Recorder) Run(ctx context.Context) {
-	r.RecordOpen(ctx)
+	r.recordOpen(ctx)
 	var wg sync.WaitGroup
 	repeat := func(interval time.Duration, step func()) {
 		wg.Go(func() {
@@ -88,15 +88,15 @@ func (r *Recorder) Run(ctx context.Context) {
 		})
 	}
 	repeat(time.Second, func() { r.SyncDue(ctx) })
-	repeat(progressInterval, func() { r.Expire(); r.saveProgress(r.Now()) })
+	repeat(progressInterval, func() { r.expire(); r.saveProgress(r.Now()) })
 	repeat(replyLookupInterval, func() {
 		start := time.Now()
-		r.ResolveReplies(replyTimeout)
+		r.resolveReplies(replyTimeout)
 		task.Sleep(ctx, min(20*time.Since(start), 15*time.Second)) // a large table must not keep a CPU busy
 	})
 	wg.Go(func() {
 		for task.Sleep(ctx, history.LongLivedAfter) {
-			r.RecordOpen(ctx)
+			r.recordOpen(ctx)
 		}
 	})
 	wg.Go(func() { r.coordinate(ctx) })
@@ -130,7 +130,7 @@ func (r *Recorder) flush(ctx context.Context) {
 	r.mu.Lock()
 	r.stopped = true
 	r.mu.Unlock()
-	r.ResolveReplies(0)
+	r.resolveReplies(0)
 	for range 2 { // a second time after a conflict
 		var group errgroup.Group
 		group.SetLimit(maxParallelFlushes)

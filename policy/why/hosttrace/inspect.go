@@ -113,8 +113,8 @@ func (e endpoint) podName() string {
 	return e.pod.Pod.Namespace + "/" + e.pod.Pod.Name
 }
 
-// Inspect adds this node's checks of flow f to the trace p.
-func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
+// inspect adds this node's checks of flow f to the trace p.
+func (n Node) inspect(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	if to.location == externalHost && p.HasDialedIP && !f.Via.IsValid() {

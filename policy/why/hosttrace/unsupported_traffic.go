@@ -11,10 +11,10 @@ import (
 	"github.com/kithnet/kith/internal/agentapi"
 )
 
-// InspectWithUnsupported is like Inspect, but adds a failed check for traffic that Kith drops by design, such as multicast.
+// InspectWithUnsupported is like inspect, but adds a failed check for traffic that Kith drops by design, such as multicast.
 // The added check is the root cause, so it is inserted before the other failed checks.
 func (n Node) InspectWithUnsupported(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
-	n.Inspect(ctx, f, p)
+	n.inspect(ctx, f, p)
 	if limit, found := n.checkUnsupportedTraffic(f); found {
 		first := slices.IndexFunc(p.Checks, func(c agentapi.Check) bool {
 			return c.Kind != agentapi.CheckSource || c.Result == agentapi.CheckFailed

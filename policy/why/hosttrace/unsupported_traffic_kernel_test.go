@@ -53,7 +53,7 @@ func TestPodRangeGuardSparesAnIPOfTheNode(t *testing.T) {
 		n.Network = func() compile.Network { return network }
 		for to, want := range map[string]compile.DropCause{"10.1.9.5": "", "10.1.9.6": compile.NodeUnknown} {
 			p := agentapi.NodeTrace{HasDialedIP: want == ""}
-			n.Inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &p)
+			n.inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &p)
 			if _, isBlocked := firstNotPassed(p.Checks); p.GuardCause != string(want) || isBlocked != (want != "") {
 				t.Errorf("%s: got the cause %q and the checks %v, want the cause %q", to, p.GuardCause, p.Checks, want)
 			}
