@@ -54,7 +54,7 @@ var lastingWarnings = map[string]string{
 	"the node has never had this protection":        "MigrationUnencrypted NodeBehind",
 	"the gap has ended; only a reboot clears it":    "BootUnitInactive",
 	"the rule may not be meant for Kith's traffic":  "FirewallRuleBypassed",
-	"only reports and load are affected":            "ProblemsOmitted Unclassified DirectDigestsRecommended FlowRecordingFailed FlowExportStalled HistoryWriteFailed",
+	"only reports and load are affected":            "ProblemsOmitted DirectDigestsRecommended FlowRecordingFailed FlowExportStalled HistoryWriteFailed",
 }
 
 func TestLastingLossOfProtectionIsAnError(t *testing.T) {
