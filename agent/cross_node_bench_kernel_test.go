@@ -39,6 +39,9 @@ import (
 //
 // `make bench-instructions` runs it in a guest whose clock counts instructions. On any other machine, the result
 // includes the CPU time of unrelated processes.
+//
+// Each node's flow recorder has its own process, and the benchmark fails unless each node records every connection
+// once. The count includes the end of each conntrack entry, and the recorder's share of garbage collection.
 func BenchmarkCrossNode(b *testing.B) {
 	withNetwork := func(adjust func(*compile.Network)) func(crossNodeLab) {
 		return func(l crossNodeLab) { l.enforceWithDefaults(l.isolatedPods(), tunnelUnderlayMTU, adjust) }

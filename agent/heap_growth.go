@@ -9,7 +9,8 @@ import (
 )
 
 // By default, Go lets the heap double between garbage collections. The agent lets it grow by only heapHeadroom bytes or
-// minGCPercent, whichever is more. A large heap is mostly the cluster's pods and policies, which rarely change.
+// minGCPercent, whichever is more. A large heap is mostly the cluster's pods and policies, which rarely change. A heap
+// below heapHeadroom may still double.
 const (
 	heapHeadroom     = 16 << 20
 	minGCPercent     = 25

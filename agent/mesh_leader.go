@@ -31,7 +31,8 @@ func liveNodeNames(self string, members []overlay.Member, responsive []string) [
 
 // leader returns the node whose agent writes status conditions and cluster-wide Events: the first live node by name.
 // That rule must not change, because agents of different versions must agree during a rollout. Until this node has
-// joined the mesh, leader returns this node.
+// joined the mesh, leader returns this node. All nodes agree on the leader even while gossip is partitioned, if the
+// tunnels work.
 func (mc *meshComponent) leader() string {
 	if live := mc.liveNodes(); len(live) > 0 {
 		return live[0]

@@ -27,6 +27,9 @@ func (pc *podComponent) releaseHoldsOfSyncedNodes(ctx context.Context) error {
 
 // clearReusedIPs deletes the conntrack entries of those IPs of a new attachment that an earlier pod had. It bypasses
 // the limiter, which would delay the ADD to form a batch, and send resets in the name of the new pod.
+//
+// DEL has deleted them once, but packets recreate entries if another program flushes the table during DEL. An IP that
+// the journal has never seen needs no dump.
 func (pc *podComponent) clearReusedIPs(ips []netip.Addr) error {
 	err := kernel.New("/proc/sys").DeleteByIP(pc.ipam.Reused(ips))
 	if errors.Is(err, conntrack.ErrUnavailable) {

@@ -15,6 +15,11 @@ type checkFlags struct {
 }
 
 // policyCheckCommand returns the `kith policy check` command.
+//
+// The verdict is unknown if an outside client is denied but a Service forwards it through nodes that are admitted, or
+// if the pod's Node is not in the input. Without any Node in the input, each ipBlock may admit nodes. It is also
+// unknown for a query to a node's secondary address, which may be NodeLocal DNSCache's, from a pod that may use the
+// cluster's DNS.
 func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 	f := checkFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{

@@ -38,7 +38,8 @@ func (stored ipAnnouncement) overrides(r *podRecord) bool {
 	if r == nil || stored.settled || stored.pod == r.ref() {
 		return false
 	}
-	// An assignment also overrides another node's pod, because a deleted Node's pod CIDR passes to a new node.
+	// An assignment also overrides another node's pod, because a deleted Node's pod CIDR passes to a new node. Queries
+	// do not repair the loss of such an assignment, because they go to the previous pod's node.
 	return stored.node == r.node || stored.pod != PodRef{}
 }
 
@@ -159,7 +160,9 @@ func (t *Table) disableAnnouncement(a netip.Addr, stored ipAnnouncement) {
 	}
 }
 
-// settleAnnouncements settles the hints that r's status has caught up with. before holds the IPs of the pod's previous status.
+// settleAnnouncements settles the hints that r's status has caught up with. before holds the IPs of the pod's previous
+// status. After a withdrawal, the statuses have caught up once a different pod's status starts to list the IP, because
+// that pod's assignment was lost.
 func (t *Table) settleAnnouncements(r *podRecord, before []netip.Addr) {
 	for _, a := range r.statusIPs() {
 		stored := t.announcementByIP[a]

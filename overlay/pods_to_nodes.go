@@ -9,6 +9,12 @@ import (
 
 // The connections of pods to other nodes' IPs use the tunnel, and the nodes' own connections to the same IPs do not. No
 // routing rule can tell the replies of the two apart, so nftables marks the packets that belong in the tunnel.
+//
+// Any routing rule costs each forwarded packet a second route lookup. A route for one TOS value in the main table would
+// not, but it is unsafe:
+//   - The rule of a VPN or of a second interface precedes the main table, so the guard would drop the traffic.
+//   - A host process that uses that DSCP would enter the tunnel, even on an exempt port.
+//   - IPv6 has no such routes.
 
 const (
 	// PodsToNodesTable has the routes to the IPs of the nodes that accept pods' connections from the tunnel.

@@ -78,6 +78,8 @@ func (p *planner) proxiedTraffic(firewalls *netwalk.Firewalls) (found []agentapi
 }
 
 // faultyPortForwards warns of the port forwards that work for other hosts, but break connections of the node's pods.
+// REDIRECT of the node's own IP times out for those pods. DNAT of any destination to a container or another host also
+// takes their connections to that port.
 func (p *planner) faultyPortForwards(firewalls *netwalk.Firewalls, isReported func(netwalk.Rule) bool) (found []agentapi.Problem) {
 	warn := func(rules []netwalk.Rule, fault string) {
 		for _, rule := range slices.DeleteFunc(rules, isReported) {

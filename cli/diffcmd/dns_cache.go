@@ -12,8 +12,8 @@ import (
 
 // lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that may use
 // names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded,
-// and every client in a cluster with the cache may use names.
-// hadDNS reports whether a pod could query the cache at an IP before the change.
+// and every client in a cluster with the cache may use names. hadDNS reports whether a pod could query the cache at an
+// IP before the change. If the command finds no pod of the cache, only connections to Services and domains count.
 func (e evaluation) lostDNS(hadDNS func(pod flow.Endpoint, cache netip.Addr) bool) (unknown []Connection) {
 	isDone := map[string]bool{}
 	for _, x := range e.traffic.Records {

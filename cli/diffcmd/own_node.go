@@ -76,7 +76,8 @@ func (e evaluation) ownNodeReport(traffic cluster.Traffic) DryRunReport {
 }
 
 // mayHaveReachedOwnNode reports whether x is an allowed connection from an isolated pod to a server that may be on the
-// pod's node. A traffic history lacks the pod's node, and no record shows that an unlisted IP is a node's.
+// pod's node. A traffic history lacks the pod's node, and no record shows that an unlisted IP is a node's. An unlisted
+// IP therefore counts if it was used after the namespace's first policy for egress.
 func (e evaluation) mayHaveReachedOwnNode(x flow.Record) bool {
 	from, to := x.Source, x.Destination
 	if x.Direction != flow.Egress || x.Verdict != flow.Allowed || x.Derived || from.QualifiedPodName() == "" || to.QualifiedPodName() != "" {

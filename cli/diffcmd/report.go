@@ -89,6 +89,10 @@ func (r DiffReport) Changed() bool {
 
 // Inconclusive reports whether the input was too complex to compare, had nothing that can be compared, or hides the
 // effect of a change: in a placeholder, an invalid old object, or something uncompared that may hold a policy.
+//
+// An uncompared change may hold or switch a policy if it is another kind or its configuration, an unread, linked or
+// encrypted file, a deleted SOPS Secret, a later enforcement period, or audit mode. So may a git path with a submodule,
+// or with a link into one or out of the repository, that may have changed.
 func (r DiffReport) Inconclusive() bool { return r.inconclusive }
 
 // markInconclusive records what could not be compared, and makes the report inconclusive.

@@ -20,6 +20,15 @@ import (
 // unevaluatedInput records the input of one version that the model of the cluster does not represent, so that a
 // comparison can name what changed in it. A document is recorded unless the reader evaluates it, or isIrrelevant lists
 // its type. The methods that add to it do nothing on a nil receiver.
+//
+// A comparison lists these changes as not compared:
+//   - another kind, such as a HelmRelease or a Node, and the ConfigMaps and Secrets that may configure it;
+//   - a values file, a patch, a template, or another file of up to 32 MiB that contains a policy or workload, but no
+//     documentation;
+//   - a removed pod, a new replica, or the template of a workload whose pods are in the input;
+//   - the later effect of an enforcement period, or a Namespace's audit mode for policies outside the input;
+//   - a Service's new target, if one version has no pod behind it;
+//   - an error in only the old version, or a change beside a placeholder such as ${CIDR}.
 type unevaluatedInput struct {
 	seed    maphash.Seed // shared by both versions
 	root    string       // the version's own path

@@ -97,6 +97,10 @@ func denialRecord(node string, c agentapi.DeniedConnection) flow.Record {
 
 // isExpected reports whether a denial is no reason to roll back. Port scans are expected, and so are new clients that a
 // management list refuses. Cut SSH connections are expected too, because some password guesser always has one open.
+//
+// A cut connection is a reason to roll back, even an idle one to a node process, except on port 22, or if it was silent
+// for 20 seconds and its client did not answer a TCP probe before the trial. So is a new connection to a served port,
+// unless its client also tried five ports on which nothing listens.
 func (d *firewallDenials) isExpected(r flow.Record) bool {
 	toManagement := r.Decision != nil && r.Tier == nodefirewall.ManagementTier
 	if r.Firewall == flow.TargetConnection {

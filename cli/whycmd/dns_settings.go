@@ -25,7 +25,7 @@ type kubeletDNS struct {
 }
 
 // readKubeletDNS reads the DNS settings of a node's kubelet. If that fails, it returns the usual settings, and an
-// assumption that says so.
+// assumption that says so. The usual settings are cluster.local and the Service labeled k8s-app=kube-dns.
 func readKubeletDNS(ctx context.Context, k *cluster.Client, node string) (d kubeletDNS, assumption string, err error) {
 	var response struct {
 		Config *kubeletDNS `json:"kubeletconfig"`

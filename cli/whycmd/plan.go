@@ -17,7 +17,8 @@ import (
 
 // planPath computes the path of a connection from the API objects. It first tries to read only the objects that the
 // connection depends on. If RBAC forbids one of those requests, it instead reads all objects that the user may list.
-// The name api-server means the API server, unless a pod or Service has that name.
+// The name api-server means the API server, unless a pod or Service has that name. The first attempt lists further pods
+// for an IP, a node's port, a CronJob or a misspelled name.
 func planPath(ctx context.Context, k *cluster.Client, q why.Query) (cluster.Snapshot, why.Trace, error) {
 	s, trace, err := planFromSelectedObjects(ctx, k, q)
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {

@@ -15,6 +15,10 @@ const recentUseWindow = 20 * time.Second
 // hold lists the IPs that were in use when some nodes fell silent. Those nodes keep their last rules, which give each
 // of the IPs the access of its pod at that time. They know no other IP of this node. The type is part
 // of the journal's format.
+//
+// A hold also has the IPs that were freed since recentUseWindow before the last allocation. Each silence has its own
+// hold, so a dead Node's hold does not grow. If only held IPs are free, a pod gets the least recently freed one. A
+// starting agent counts each node as silent until that node responds.
 type hold struct {
 	Nodes []string     `json:"nodes"`
 	IPs   []netip.Addr `json:"ips"`

@@ -75,6 +75,10 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 
 // delHostPortsOf sends portmap a DEL for abandoned sandboxes. It ignores errors, because the agent allocates no IP
 // to which a remaining rule leads.
+//
+// Only the node's programs can delete rules in iptables-legacy. The plugin therefore does this when a pod with a
+// hostPort starts or no IP is free, for each container that has rules but no record, unless a veth has no record
+// either.
 func delHostPortsOf(ctx context.Context, conf cni.NetConf, add *skel.CmdArgs, containerIDs []string) {
 	// portmap ignores a DEL without mappings, and otherwise deletes all rules of the container.
 	portmap := cni.Delegate{Name: cni.Portmap, RuntimeConfig: map[string]json.RawMessage{

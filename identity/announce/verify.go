@@ -84,7 +84,9 @@ func (a *Announcer) queryNodes(read readFunc, first, count int) {
 	}
 }
 
-// respond sends the sender of a query a hint for each wrong assignment.
+// respond sends the sender of a query a hint for each wrong assignment. It answers from the node's attachments, once
+// the watches have synced. It calls an IP free only if no status lists it either, because pods of a previous CNI plugin
+// have no attachment. The answer's sequence number exceeds the query's.
 func (a *Announcer) respond(read readFunc, q query) {
 	var packets [][]byte
 	read(func(t identity.Assignments) {

@@ -6,7 +6,10 @@ const (
 	CodeCRDMissing Code = "CRDMissing"
 )
 
-// A POST to CheckWatchesPath starts a check of the agent's watches, which lowers Input.AgeSeconds in later reports.
+// A POST to CheckWatchesPath starts a check of the agent's watches, which lowers Input.AgeSeconds in later reports. The
+// agent asks for the resource version, and adds a short watch, whose bookmark shows that no earlier event is missing.
+// It starts at most one such check per resource in two seconds. A report counts a check only once the changes before it
+// are in the kernel.
 const CheckWatchesPath = "/v1/watches/check"
 
 // Input describes the objects of one resource as a node has applied them.

@@ -9,7 +9,7 @@ import (
 
 // Each WireGuard key is derived from an Ed25519 key, using the birational map between edwards25519 and Curve25519 (RFC
 // 7748, section 4.1). A node can therefore sign with it to prove possession of the private key, which a plain X25519
-// key cannot do.
+// key cannot do. See Thormarker, "On using the same key pair for Ed25519 and an X25519 based KEM", 2021.
 
 // WireGuardKeys converts an Ed25519 key to the X25519 key pair that WireGuard uses.
 func WireGuardKeys(key ed25519.PrivateKey) (private [32]byte, public Key) {

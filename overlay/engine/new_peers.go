@@ -60,7 +60,7 @@ func (l *Lanes) markNewPeers(peerViews []peerView, now time.Time) {
 		}
 		l.knownPeers[peer.claim.SigningKey] = now
 	}
-	// A deleted Node can register again, and still have its sessions and pods.
+	// A deleted Node can register again, and still have its sessions and pods. Its key stays known for RejectAfterTime.
 	maps.DeleteFunc(l.knownPeers, func(_ claim.SigningKey, seen time.Time) bool { return now.Sub(seen) >= rotation.RejectAfterTime })
 }
 

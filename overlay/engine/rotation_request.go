@@ -38,6 +38,9 @@ func (l *Lanes) saveRotationRequest(generation uint32) error {
 // renumberKeys gives the current keys a later generation. Operators take a higher generation for a rotation, so it also
 // requests one, which takes place even if the peer that is ahead disappears. The request is stored first, so that no
 // crash leaves the new number without it. A request for a later generation is kept.
+//
+// The new request replaces an operator's pending one, which is lost if the agent crashes between the two writes and
+// every peer that was ahead disappears. kith status then shows the old generation.
 func (l *Lanes) renumberKeys(generation uint32) error {
 	l.mu.Lock()
 	requested := max(l.requestedGeneration, generation+1)

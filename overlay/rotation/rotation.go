@@ -33,7 +33,8 @@ import (
 )
 
 // RejectAfterTime is WireGuard's Reject-After-Time. A lane whose last handshake is at least this old has no usable
-// session.
+// session. Traffic does not leave a silent lane before that time, because leaving earlier can restart the peer's idle
+// timer, and so delay that peer's move.
 const RejectAfterTime = 180 * time.Second
 
 // overdueAfter is how long peers may take to follow a rotation before they are reported.
@@ -215,7 +216,8 @@ func (in Input) targetGeneration() uint32 {
 
 // maxPlausibleGeneration returns the highest generation to which a minority can make other nodes skip. Without a limit,
 // one node could make the counter overflow. The limit grows by one per minute, because one claim could move a cluster
-// to a fixed limit, and so end the catch-up for good.
+// to a fixed limit, and so end the catch-up for good. The limit is the Unix time in minutes, and at least 16,777,216.
+// Above it, a node skips ahead only to the majority's generation.
 func maxPlausibleGeneration(now time.Time) int64 {
 	const withUnsetClock = 1 << 24
 	return max(withUnsetClock, now.Unix()/60)

@@ -17,6 +17,12 @@ import (
 //
 // Only a pod that nothing selects may close in this way, because its policies may be deleted along with it. Its IPs
 // have no identity, so the policies of its peers deny it as they deny any unknown pod.
+//
+// The interface is blocked at once if:
+//   - a policy selected the pod when it was deleted, or a policy or an EgressGateway selects its last labels later;
+//   - a label change of the pod or its namespace was waiting;
+//   - the agent learned of the deletion from a full list, which does not show the pod's last labels;
+//   - the agent has restarted and its watches have synced, because no file records the labels.
 
 // closingState is what an attachment remembers for the time after its pod's deletion.
 type closingState struct {

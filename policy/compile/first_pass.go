@@ -19,7 +19,8 @@ import (
 //
 // Accepting rules must not go to the confirmed chains directly. Many kernels validate a chain again for each rule that
 // leads to it (nft_chain_validate), so a commit would take the product of the two passes' sizes. The nested passes
-// would also use up the kernel's 16 levels of chains.
+// would also use up the kernel's 16 levels of chains. They would need all 15 below the base chain, and the separate
+// pass needs 12.
 
 // labelVersion selects the labels that a policy chain evaluates.
 type labelVersion uint8

@@ -18,6 +18,9 @@ import (
 // KeepIsolation stands in for the NetworkPolicies that a namespace may have lost since table was written. It adds
 // policies without rules. They isolate each pod of the table at the times at which the table does, and all other pods
 // always. Policies add up, so the namespace's remaining ones allow what they did before.
+//
+// A table has only a pod's next scheduled change, so a window that had not begun loses its end. The policies end when
+// the watch shows the namespace as gone or active.
 func (c *Compiler) KeepIsolation(namespace string, table ruleset.Ruleset) {
 	keys := map[string]bool{}
 	for id := range c.identities.IdentitiesIn(namespace) {

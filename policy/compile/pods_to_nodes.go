@@ -78,6 +78,9 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 //
 // A busy node can fill the set of requests, so another set has only the server's port. UDP uses it as a last resort,
 // because a node also sends its own datagrams from such a port. Those of a VPN below the tunnel would loop.
+//
+// The set of requests keeps up to 65,535, each for requestSeconds after the last request or reply. A later reply counts
+// as the node's own traffic. Untracked TCP always uses the set of ports, which keeps a port for an hour.
 func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
 	rules := []ruleset.Rule{rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort))}
 	if g.HasConntrackLabels {

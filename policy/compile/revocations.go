@@ -11,14 +11,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Revocations describes how a Commit may have denied open connections. Pods that only start and stop cause none.
+// Revocations describes how a Commit may have denied open connections. Pods that only start and stop cause none. A
+// change of a Node or of more than 64 policies, or a repair of the table, covers all connections of selected local
+// pods.
 type Revocations struct {
 	// RulesChanged is true if a policy, a label or a node has changed the ruleset.
 	RulesChanged bool
 	// OnlyAffected narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat an IP.
 	OnlyAffected bool
 	Affected     []netip.Addr
-	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the IPs.
+	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the
+	// IPs. Such an IP causes a scan only if its node has not withdrawn it by the end of the reset delay.
 	Orphaned []netip.Addr
 	// Replaced has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
 	Replaced []netip.Addr

@@ -31,6 +31,9 @@ func (r *exceptionRules) addUnassignedIPRules(f ipFamily) {
 // other packets, so an open connection survives if the Node registers again in time.
 //
 // The rules test addresses, because after DNAT the output hook still sees the interface of the original destination.
+//
+// The guard cannot send the RST, because the kernel cannot reject in the postrouting hook. These rules run after DNAT
+// and after the client's policies, and exclude the pod CIDRs of existing Nodes and the IPs of local pods.
 func (r *exceptionRules) deletedNodeRejectRules() (rules []ruleset.Rule) {
 	network := r.writer.current
 	// Without its own Node, this node cannot tell its mesh IP from those of other deleted Nodes.

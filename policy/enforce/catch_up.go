@@ -99,6 +99,11 @@ func (b *labelBarrier) run(ctx context.Context) error {
 }
 
 // roundCost returns the time in which the token bucket regains what a round takes from it.
+//
+// All nodes compete for changed labels, and for new pods that each have other labels. In a rollout, only the nodes
+// whose policies name the new pods as peers compete. If few of the cluster's new pods concern a node, it waits longer,
+// up to the delay of a change that all nodes check. A policy counts as naming every pod if it denies pods by selector,
+// or has an egress rule with a named port for IP ranges or all peers.
 func roundCost(queries, competingNodes int) time.Duration {
 	return max(time.Duration(queries)*delayPerQuery, time.Duration(competingNodes)*delayPerNode)
 }
@@ -151,7 +156,8 @@ func (b *labelBarrier) planQueries(changes map[objectKey]deferredChange) querySe
 	}
 	if len(policies) > maxPerNamespaceQueries && len(policies) > b.enforcer.Status().Counts.Policies/policiesPerQuery {
 		queries.add("network policies", s.Policies.CatchUpAll)
-		// A starting pod still needs the query for its own namespace, which may have been recreated.
+		// A starting pod still needs the query for its own namespace, which may have been recreated. A check that
+		// involves a terminating namespace also asks for that namespace, which can take two further round trips.
 		maps.DeleteFunc(policies, func(n string, _ bool) bool {
 			_, starting := changes[keyOfNamespace(podStartKey, n)]
 			return !starting

@@ -19,7 +19,8 @@ const (
 	rotationMemory = time.Hour
 )
 
-// withholdUntilNextAgent keeps pods from caching an answer whose IPs no agent would allow.
+// withholdUntilNextAgent keeps pods from caching an answer whose IPs no agent would allow. Under subdomains-of, it
+// covers only names that the pod has resolved before.
 func (t *Tracker) withholdUntilNextAgent(dnsTap DNSTap) {
 	t.mu.Lock()
 	names := map[netip.Addr][]policy.Domain{}

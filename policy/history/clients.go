@@ -15,7 +15,8 @@ const (
 )
 
 // ClientDay holds the external clients that were last seen on one day. Each day's CIDRs are widened separately, so a
-// client that keeps connecting does not renew a wider CIDR of an earlier day.
+// client that keeps connecting does not renew a wider CIDR of an earlier day. A widened CIDR narrows to the remaining
+// clients when a day expires. The IPs of other peers, such as a domain, stay as long as their entry.
 type ClientDay struct {
 	Day   time.Time      `json:"day"` // midnight in UTC
 	CIDRs []netip.Prefix `json:"cidrs"`

@@ -93,7 +93,8 @@ func orderByPriority(entries []Entry, isDeleted func(namespace string) bool) []i
 }
 
 // evictionRank is higher for entries that are dropped earlier. Denials rank last, because they must never cause a gap
-// in the allowed connections.
+// in the allowed connections. Of the allowed entries, peers in deleted namespaces are dropped first, and those that
+// were answered and repeated last.
 type evictionRank int
 
 const (

@@ -40,6 +40,9 @@ const pollInterval = time.Minute
 // The API server is not queried if the cluster deletes pods before policies and the namespace watch shows the namespace
 // as active. This shortcut is unsafe only if two things go wrong at once: the deletion order is violated, and the watch
 // lags by more than the 5 seconds that the namespace controller waits before it starts deleting.
+//
+// await runs for each pod start and each ordering check in a namespace. If the watch shows the namespace as gone or
+// active, each such event causes a query, which is repeated at pollInterval while the API server disagrees.
 type deferredDeletes struct {
 	client kubernetes.Interface
 	// reports whether the namespace watch shows the namespace as present and not terminating

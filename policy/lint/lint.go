@@ -4,6 +4,18 @@
 // Most findings are connections that an object declares and policy.Decide denies, and have an edit that fixes them.
 // Warnings are about policies that allow more than they seem to. They have no edit, because it could cut traffic.
 //
+// Lint guesses what the manifests do not state, so these inputs can cause a false finding or warning:
+//   - A workload only displays a URL, or dials only pod IPs and needs no DNS.
+//   - A service mesh tunnels the connection through another port.
+//   - The policy that allows the connection is not in the input, or the user may not read it.
+//   - An Ingress has no class, and the input has another proxy but not its controller.
+//   - A proxy or scraper runs in its backend's namespace under a compound name such as proxyserver.
+//   - The pods are not in the input, and their selector is one letter away from a workload's label (api and app).
+//   - The pods are not in the input, one rule has only "from", and the next has only "ports".
+//   - A rule for 0.0.0.0/0 stands beside a narrower rule, and serves hosts that no manifest names.
+//
+// Workloads of different kinds with the same name and namespace count as one, but both are checked.
+//
 // Invariants:
 //   - A connection counts as denied only if no label, port name or IP that the input lacks could allow it, and no
 //     policy that lint cannot read or evaluate.

@@ -53,6 +53,13 @@ func Compile(in Input) ruleset.Ruleset {
 }
 
 // compiler builds the table. A chain that evaluates objects accepts what they allow, and returns otherwise.
+//
+// The main chains and sets are:
+//   - decide accepts the cluster's addresses, what the objects allow, and what is always allowed.
+//   - decide_objects selects the enforced objects by the clock.
+//   - allow_HASH has the rules of one object.
+//   - deny_TARGET and audit_TARGET count a denied packet by its flow.FirewallTarget.
+//   - The sets cluster4_HASH and cluster6_HASH have the cluster's verified addresses and pod CIDRs.
 type compiler struct {
 	Input
 	tableBuilder

@@ -102,7 +102,8 @@ func isReportedUnconfirmed(u *unstructured.Unstructured) bool {
 const maxHashedEntries = 1 << 15
 
 // findSubset returns the restriction that has the given digest, and from which r differs only by added sources and
-// ports. It tries the fewest additions first, and returns nil if it finds none.
+// ports. It tries the fewest additions first, and returns nil if it finds none. It does not find a CIDR that was
+// widened in place. The agents skip this search for an object whose status already says Unconfirmed.
 func (r *Restriction) findSubset(digest string) *Restriction {
 	type candidate struct {
 		Restriction

@@ -8,6 +8,15 @@ import (
 
 // If conntrack loses an inbound connection and the node sends next, the new entry has the node as its client. These sets
 // identify such a reversed connection, so that it does not pass as one of the node's own.
+//
+// A packet that the node sends without a conntrack entry starts a connection of its own. Two kinds count as replies
+// instead: TCP segments without SYN from a listening port, and packets of a connection in deniedReplySet. Their denials
+// are counted, but have no flow record, and a trial does not list them. Each set holds 65,535 connections per IP
+// family.
+//
+// A flush cuts an outbound TCP connection from a listening port that outboundSet lacks, because it then looks like a
+// denied inbound one. Until the agent has noticed a new listener, at the next denial or update, only the SYN adds a
+// connection to that set, and only from a port below firstEphemeralPort.
 const (
 	// deniedReplySet has the connections whose replies were denied. Its timeout exceeds TCP's longest retransmission timeout.
 	deniedReplySet, deniedReplySeconds = "cut", 180

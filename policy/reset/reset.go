@@ -72,7 +72,8 @@ func ServerEnd(c conntrack.Connection) End { return End{Socket: Socket{c.Server,
 // WaitingEnds returns the ends of a conntrack entry that may not know that the connection is over.
 //
 // The entry's state does not show that, because conntrack sees a FIN or RST before a rule drops it. Only an
-// acknowledgment proves that a segment has arrived.
+// acknowledgment proves that a segment has arrived. An end is skipped if it was sent a FIN, neither direction has
+// unacknowledged data, and no RST was seen.
 func WaitingEnds(c conntrack.Connection) []End {
 	state := c.Class.State
 	wasAccepted := c.Offloaded || stateSynReceived <= state && state <= stateClose

@@ -67,6 +67,12 @@ func (t *trafficGroup) isInSourceRanges() bool {
 // addServiceClients adds the peers for the ports to which any node forwards outside clients, and returns the traffic
 // that those peers do not replace. Such a port must admit the nodes, and so admits every client through some node. It
 // therefore gets a rule for all clients, which passes them through the pod's own node too.
+//
+// With loadBalancerSourceRanges, the rule has those ranges, the nodes, and other recorded clients. The ranges do not
+// count with externalIPs or a proxy. A port with a few public clients outside the ranges, or with a policy that admits
+// clients but no nodes, gets its clients as an undecided rule, and the nodes if one was recorded. k3s's ServiceLB pods
+// are added if the user may list them or they were recorded. Without the Nodes, the cluster counts as one node unless
+// the pods or their records name a second.
 func (r *Result) addServiceClients(s *workload, needed *peerList, traffic []*trafficGroup, public publicPortSet) (rest []*trafficGroup) {
 	cs, isRestricted := r.snapshot, r.restrictedPorts(s, traffic, public)
 	for _, t := range traffic {

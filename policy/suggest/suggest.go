@@ -6,6 +6,9 @@
 // rule's Name is a comment for the reader, such as which nodes its IPs belong to or how much more it allows than was
 // recorded.
 //
+// Three peers of one namespace, or three IPs in a small network, are enough to share a rule. Clients count as public if
+// they are in more than eight networks (IPv4 /16 or IPv6 /32), or so many that the history merged them.
+//
 // Invariants:
 //   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in Left.
 //   - Traffic that the current policies deny is not allowed by a new rule, unless Request.IncludeDenied asks for that.

@@ -74,6 +74,9 @@ func (c connectionPath) withLinkLocalDestination(source *agentapi.NodeTrace) *co
 // WithLocalDestination returns the trace to the source's own node, and true, if the answer of that node shows that it
 // receives the connection itself. NodeLocal DNSCache does so with a Service's IP, by exempting that IP from conntrack.
 // The caller must then query the agents again.
+//
+// A Service without a ready endpoint stops the connection even then. For a workload on several nodes, the result is
+// unknown if the policies deny the Service itself, because another node may lack that server.
 func (trace Trace) WithLocalDestination(source Response) (Trace, bool) {
 	c := trace.path
 	if c == nil || c.from.node == "" || source.NodeTrace == nil || !source.NodeTrace.HasDialedIP {

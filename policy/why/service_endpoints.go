@@ -11,6 +11,10 @@ import (
 
 // servicePaths returns every path from an endpoint through a Service to one of its backends. If there is no path, it
 // returns the hop that explains why.
+//
+// With internalTrafficPolicy: Local, a ClusterIP leads only to endpoints on the client's node. With
+// externalTrafficPolicy: Local, other addresses lead only to endpoints on the receiving node, unless the client is on
+// that node.
 func (w Snapshot) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
 	if from.node == "" && a.frontendType == viaClusterIP {
 		return w.pathsFromOutside(a, from)

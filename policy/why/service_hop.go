@@ -92,7 +92,8 @@ func (s Hop) hasVerifiedDNAT() bool {
 }
 
 // excludingSourceRanges returns the loadBalancerSourceRanges that keep the source out, or nil. kube-proxy ignores the
-// ranges of the other IP family, and admits every client of a family without ranges.
+// ranges of the other IP family, and admits every client of a family without ranges. The ranges apply to the load
+// balancer IP, also for pods. A client outside them is traced only through the pod's node, because every node drops it.
 func (c *connectionPath) excludingSourceRanges() []netip.Prefix {
 	if c.service.frontendType != viaExternalIP || !slices.Contains(c.service.LoadBalancerVIPs, c.dialedAddr.Addr()) {
 		return nil

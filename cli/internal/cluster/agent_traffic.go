@@ -122,6 +122,11 @@ func (n nodeTraffic) hasRecordsSinceJoining() bool {
 }
 
 // nodeGap returns the reason why a node's records may lack connections that f.Pods made after since.
+//
+// Pods that started before --since, or before a file's records, do not change the exit code. Lost denials count only in
+// a dry run that allows more. In a file, a node has a gap if its records begin five minutes after both its pods and the
+// rest of the file. In a history, a workload whose pods are all older than the history is a gap, unless a dry run
+// restricts no egress or covers the whole cluster.
 func (f FlowSource) nodeGap(n nodeTraffic, since time.Time) (gap Gap, found bool) {
 	gap.Node = n.Node
 	switch {

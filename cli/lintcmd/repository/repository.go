@@ -5,6 +5,9 @@
 // The package finds the parts (scan.go), renders them (kustomize.go, chart.go), and joins those that can be in one
 // cluster (groups.go). Whatever it leaves out becomes a gap (gaps.go).
 //
+// A chart that tests .Capabilities for anything but a stable built-in kind becomes a gap, and so do the parts that
+// maxFullGroups keeps out of a group.
+//
 // Invariants:
 //   - Nothing is fetched, no plugin runs, and the directories are not modified. A renderer sees only a temporary copy
 //     that lacks the means for all three.

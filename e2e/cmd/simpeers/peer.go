@@ -28,7 +28,10 @@ import (
 
 const underlayMTU = 1500
 
-// peer wires the mesh of one simulated node, as agent/mesh_join.go does for a real one.
+// peer wires the mesh of one simulated node, as agent/mesh_join.go does for a real one. It runs Kith's gossip with all
+// nodes, and writes its claims to its Node. It pings a member at most every 30 seconds. Its mesh engine, prober and
+// wireguard-go see only the real nodes. A fixed pause imitates the pacing of a large mesh, and its other limits are
+// those of a small mesh. The benchmark builds it from the same commit as the agents.
 type peer struct {
 	cluster *cluster
 	node    overlay.Node

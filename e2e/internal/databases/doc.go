@@ -14,4 +14,7 @@
 //
 // Members keep their data in an emptyDir, so a restarted container has its data and a new pod has none. The manifests
 // have no liveness probes, which fail on a busy machine.
+//
+// The test runs on three clusters, and stops after another step of the guide on each. A new database also needs an
+// entry in newDatabases. The flag -steps 3 follows only the step for workloads, and -cli names another kith.
 package databases

@@ -4,6 +4,13 @@
 // connections in both directions with peers on its own node (near), on the other node (far) and outside the cluster.
 // The applications are the containers' main processes, and the test reaches them with kubectl attach. A node may
 // therefore run in a QEMU guest.
+//
+// A new event is an entry in eventSpecs, and in eventsWithPolicies or eventsWithoutPolicies. Add an event without
+// policies to TestReferenceNetworkEndsConnections too, which asserts what a plain routed network does. An event with
+// Debian's HAProxy, Redis or PostgreSQL is a subtest from loadDebian, which the stage ipvs does not run. To run some
+// subtests, use this command as root:
+//
+//	go -C e2e test -tags e2e -v ./internal/ends -run '/HAProxy|/Redis'
 package ends
 
 import (

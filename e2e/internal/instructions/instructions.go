@@ -5,6 +5,10 @@
 // The guest has no API server, so flannel's packages and kube-router first write their rules on the host, and the guest
 // loads those rules unchanged. Both run in a child process with new PID, mount and network namespaces.
 //
+// On the host, kube-router watches a real API server. Each workload has a pod on both nodes, and a policy that allows
+// one TCP and UDP port in both directions. Before it measures, the benchmark checks that Kith and kube-router deny
+// another port. kube-router lists a node's pods in a random order, so the benchmark measures the pod in the middle.
+//
 // Out of scope: the cost of the agents apart from Kith's flow recorder, which package peers measures.
 package instructions
 

@@ -22,7 +22,7 @@ const (
 
 // measureWatchCost measures the API server's CPU time for sending one pod's events to one additional agent. It starts
 // and stops the same number of pods with and without extraWatchers watches, each on its own connection, and compares
-// the CPU time.
+// the CPU time. The result omits the ordering checks that a real agent makes.
 func (b *bench) measureWatchCost(ctx context.Context) error {
 	without, err := b.serverCPUForPodChurn(ctx)
 	if err != nil {

@@ -1,5 +1,8 @@
 // Package whyservices compares the verdicts of kith why with real TCP connections, for each kind of client and Service.
 // It needs a dual-stack cluster of two nodes. No case has an expected result: only the real connection decides.
+//
+// A new value in cases.go is paired with every other value, and a case that needs more than two particular values goes
+// in listedCases. The flag -cases selects cases, and -cli asks another binary.
 package whyservices
 
 import (

@@ -21,6 +21,11 @@ type NodeIPs struct {
 //
 // A NAT rule is undecided if it may be a port forward too: it applies to t only through an IP that may float, or through
 // a condition that cannot be evaluated, such as an ipset or a mark.
+//
+// A rule for a link-local IP only gives a second address to a server that pods can reach at the node's IP, and policies
+// judge it by that IP. A rule that matches the node's IPs by a CIDR, or in a concatenation with the source IP or the
+// interface, counts as a port forward only if it also requires a local destination. An IP may float if it is in the
+// node's subnets, or is another node's secondary address.
 func (f *Firewalls) FindProxies(t Traffic, ips NodeIPs) (proxies, undecided []Rule) {
 	proxies = f.findTPROXY(t)
 	find := func(pass natPass) []Rule { return f.findNATToNode(t, ips.IsLocal, pass) }

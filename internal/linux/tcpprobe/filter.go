@@ -25,6 +25,8 @@ const (
 // A Filter compares pairs of ports or, for too many connections, pairs of addresses. If those are too many as well, it
 // requires each address and each port to lie in a few ranges. Connections that end together have a pod or a port in
 // common, which keeps at least one of these fields narrow.
+//
+// The caller ignores the other segments that pass.
 type Filter struct {
 	size                    int
 	portPairs, addressPairs keySet

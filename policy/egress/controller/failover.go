@@ -14,7 +14,8 @@ import (
 // The times count rounds of pings, so that they do not pass while this agent is stalled.
 const (
 	// holdDownRounds is how long another gateway's probes must be better before a node switches. It exceeds the six to
-	// eight seconds for which a gateway fails after an outage that was too short for the other gateways to notice.
+	// eight seconds for which a gateway fails after an outage that was too short for the other gateways to notice. A
+	// gateway fails when it has reached no target of one IP family three times in a row.
 	holdDownRounds = 10
 	// responseRounds is how long a gateway's answer overrides its annotation.
 	responseRounds = 5
@@ -79,6 +80,7 @@ func (c *Controller) advanceRound() {
 }
 
 // queryGateways asks the gateways of each object for their current failures, if one of them has reported failed probes.
+// An answer holds up to 45 failing objects. With more, a slow API server can cause a switch.
 func (c *Controller) queryGateways(objects []egress.Object) {
 	reported := map[string]egress.Failures{}
 	for _, n := range listedNodes(objects, c.Nodes()) {

@@ -36,8 +36,9 @@ func isLateReply(s flow.KernelEvent) bool {
 	return isReply && s.Destination.Port() >= firstEphemeralPort
 }
 
-// omitLateCloses removes the denied packets that only close the connection of a finished pod, such as a server's FIN
-// to a Job that has exited. Policies deny them because the pod's identity is gone. parts[i] belongs to events[i].
+// omitLateCloses removes the denied packets that only close the connection of a finished pod, such as a server's FIN to
+// a Job that has exited. Policies deny them because the pod's identity is gone. parts[i] belongs to events[i]. Without
+// CONFIG_NETFILTER_NETLINK_GLUE_CT, it removes only the FIN or RST itself.
 func (b recordBuilder) omitLateCloses(events []flow.KernelEvent, clusters []policy.Cluster) ([]flow.KernelEvent, []policy.Cluster) {
 	kept := 0
 	for i, s := range events {

@@ -16,6 +16,20 @@ import (
 // A reboot clears a node's conntrack table, so CNI DEL on that node cannot find and reset the peers of its pods. Every
 // other node therefore scans its own table for connections to the pods' former IPs, with or without policies. The
 // same applies to a deleted Node, whose machine may have been terminated without any DEL.
+//
+// A scan follows lostScanDelay after each of these events, except for nodes of another CNI plugin:
+//   - A pod's status replaces an IP, or a Node's boot ID changes.
+//   - A Node is deleted, or this agent restarts while it retains a deleted Node's pod CIDR.
+//
+// The Watcher records the connections to the lost IPs, and looks each IP up again after every write:
+//   - The IP of a node, of a local pod, or of a pod whose Node has the IP is treated like any other.
+//   - If the pod's Node is deleted or has another pod CIDR, its connections wait, because the Node may register again.
+//   - If the IP is announced, or is in the status of a pod whose labels wait, they wait, because the pod may be
+//     running.
+//   - The connections of a vacant IP are reset after lostDelay, once the watch of pods is confirmed as of the start of
+//     that time.
+//
+// The record does not depend on the pod CIDR after the scan, so a new Node may reuse the CIDR meanwhile.
 const (
 	// lostScanDelay lets a rebooted node and its returning pods share a scan.
 	lostScanDelay = 15 * time.Second
