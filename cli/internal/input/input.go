@@ -8,13 +8,14 @@ package input
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"os"
 	"regexp"
 	"strings"
-	"unicode/utf16"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Limit is a maximum size in bytes.
@@ -56,36 +57,26 @@ func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
 			}
 		}
 	}
-	data, err := io.ReadAll(io.LimitReader(from, int64(limit)+1))
+	raw := &io.LimitedReader{R: from, N: int64(limit) + 1}
+	data, err := io.ReadAll(transform.NewReader(raw, unicode.BOMOverride(transform.Nop)))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
-	case len(data) > int(limit):
+	case raw.N == 0:
 		return nil, fmt.Errorf("%s exceeds the limit of %d MiB", name, limit>>20)
 	}
-	return normalizeText(data), nil
+	return normalizeLineBreaks(data), nil
 }
 
-// normalizeText converts UTF-16 to UTF-8, replaces CRLF line endings and removes byte order marks. UTF-16 with an odd
-// number of bytes is left undecoded, so that the caller's parser rejects it.
-func normalizeText(data []byte) []byte {
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(data) == 0 || len(data)%2 != 0 || order.Uint16(data) != '\ufeff' {
-			continue
-		}
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		data = []byte(string(utf16.Decode(units)))
-	}
-	// Concatenated files have a byte order mark at the start of each part.
+// normalizeLineBreaks replaces CRLF with LF. It also removes a byte order mark at the start of a line, because
+// concatenated files have one at the start of each part.
+func normalizeLineBreaks(data []byte) []byte {
 	for _, lineBreak := range []string{"\r\n", "\n\ufeff"} {
 		if bytes.Contains(data, []byte(lineBreak)) {
 			data = bytes.ReplaceAll(data, []byte(lineBreak), []byte("\n"))
 		}
 	}
-	return bytes.TrimPrefix(data, []byte("\ufeff"))
+	return data
 }
 
 var shellSafePattern = regexp.MustCompile(`^[\w@%+=:,./-]+$`)

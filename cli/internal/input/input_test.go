@@ -1,6 +1,7 @@
 package input
 
 import (
+	"bytes"
 	"encoding/binary"
 	"os/exec"
 	"regexp"
@@ -71,7 +72,11 @@ func FuzzFlows(f *testing.F) {
 	located := regexp.MustCompile(`^f:[1-9]\d*: `)
 	c := policy.Cluster{Namespaces: []identity.Namespace{{Name: "a"}}}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		records, err := parseFlows("f", normalizeText(data))
+		text, err := Read("f", bytes.NewReader(data), MaxFlows)
+		if err != nil {
+			t.Fatal(err)
+		}
+		records, err := parseFlows("f", text)
 		if err != nil && !located.MatchString(err.Error()) {
 			t.Fatalf("error without a line: %v", err)
 		}
