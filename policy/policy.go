@@ -132,6 +132,14 @@ func (d Direction) String() string {
 	return "ingress"
 }
 
+// Opposite returns the direction that applies at the other end of a connection.
+func (d Direction) Opposite() Direction {
+	if d == Egress {
+		return Ingress
+	}
+	return Egress
+}
+
 // Action is what a rule does with matching traffic. NetworkPolicy rules always Accept.
 type Action uint8
 

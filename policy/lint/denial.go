@@ -23,7 +23,7 @@ type connectionSide struct {
 }
 
 func (s connectionSide) opposite() connectionSide {
-	return connectionSide{1 - s.direction, s.peer, s.subject, s.port}
+	return connectionSide{s.direction.Opposite(), s.peer, s.subject, s.port}
 }
 
 func (s *connectionSide) server() *pod {

@@ -24,7 +24,7 @@ func (r *Result) hideNamespacePolicies(req Request) {
 	}
 	cs.Policies = slices.DeleteFunc(slices.Clone(cs.Policies), func(p policy.Policy) bool {
 		isTarget := cs.namespacePolicies[p.Key()] && slices.Contains(req.Targets, Target{Namespace: p.Namespace})
-		hasOtherDirection := len(req.Directions) == 1 && p.RulesFor(policy.Ingress+policy.Egress-req.Directions[0]) != nil
+		hasOtherDirection := len(req.Directions) == 1 && p.RulesFor(req.Directions[0].Opposite()) != nil
 		switch {
 		case !isTarget, hasOtherDirection:
 			return false

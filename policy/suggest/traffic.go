@@ -75,7 +75,7 @@ func (k trafficKey) subject(d policy.Direction) endpoint {
 }
 
 func (k trafficKey) peer(d policy.Direction) endpoint {
-	return k.subject(policy.Ingress + policy.Egress - d)
+	return k.subject(d.Opposite())
 }
 
 // trafficGroup aggregates the recorded connections with one trafficKey.
