@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/internal/podlabels"
 )
 
 // Object is a namespace, node, pod, workload or Service that a name can refer to.
@@ -43,8 +45,6 @@ func (n Name) Matches(o Object) bool {
 	return n.Kind == o.Kind && Glob(n.Name)(o.Name)
 }
 
-const labelPodTemplateHash = "pod-template-hash"
-
 // workloads returns the controllers of a pod, outermost first. It infers the Deployment of a ReplicaSet, and the
 // CronJob of a Job, from the suffixes that these controllers append to names.
 func (o Object) workloads() []Object {
@@ -53,7 +53,7 @@ func (o Object) workloads() []Object {
 		return nil
 	}
 	workload := func(kind Kind, name string) Object { return Object{Kind: kind, Namespace: o.Namespace, Name: name} }
-	controller, hash := workload(Kind(kind), name), o.Labels[labelPodTemplateHash]
+	controller, hash := workload(Kind(kind), name), o.Labels[podlabels.PodTemplateHash]
 	dash := strings.LastIndexByte(name, '-')
 	suffix := name[dash+1:]
 	const minutesSinceEpochDigits = 8
@@ -72,7 +72,7 @@ func (o Object) workloads() []Object {
 // generateName to 58 characters, and flow records then have no workload, because agents infer it from the pod's name.
 func (n Name) matchesTruncatedPodName(pod Object) bool {
 	const maxPrefix, randomSuffix = 58, 5
-	hash := pod.Labels[labelPodTemplateHash]
+	hash := pod.Labels[podlabels.PodTemplateHash]
 	return (n.Kind == Deployment || n.Kind == Workload) && pod.Controller == "" && hash != "" && len(pod.Name) == maxPrefix+randomSuffix &&
 		strings.HasPrefix(n.Name+"-"+hash+"-", pod.Name[:maxPrefix])
 }

@@ -42,8 +42,8 @@ var packagesByRole = map[role][]string{
 		"cni",
 		"identity",
 		"internal/agentapi", "internal/config/configvalues", "internal/linux/checksum", "internal/names",
-		"internal/nodetask", "internal/peerkeys", "internal/peermessage", "internal/phrase", "internal/problems",
-		"internal/supernet",
+		"internal/nodetask", "internal/peerkeys", "internal/peermessage", "internal/phrase", "internal/podlabels",
+		"internal/problems", "internal/supernet",
 	},
 	controller: {
 		"policy/conntrack/limiter", "policy/egress/controller", "policy/enforce", "policy/flow/observe", "policy/fqdn",

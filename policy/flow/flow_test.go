@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/internal/podlabels"
 )
 
 var testTime = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
@@ -288,11 +290,11 @@ func TestWorkloadIsDerivedFromControllerLabels(t *testing.T) {
 		labels map[string]string
 		want   string
 	}{
-		{"web-6f9c7-abcde", map[string]string{labelPodTemplateHash: "6f9c7"}, "Deployment/web"},
-		{"web-abcde", map[string]string{labelPodTemplateHash: "other"}, ""},
-		{"db-10", map[string]string{labelStatefulSetPodName: "db-10", labelControllerRevisionHash: "db-77"}, "StatefulSet/db"},
-		{"backup-29-xyz", map[string]string{labelJobName: "backup-29"}, "Job/backup-29"},
-		{"kith-x7k2p", map[string]string{labelControllerRevisionHash: "5d8"}, "DaemonSet/kith"},
+		{"web-6f9c7-abcde", map[string]string{podlabels.PodTemplateHash: "6f9c7"}, "Deployment/web"},
+		{"web-abcde", map[string]string{podlabels.PodTemplateHash: "other"}, ""},
+		{"db-10", map[string]string{podlabels.StatefulSetPodName: "db-10", podlabels.ControllerRevisionHash: "db-77"}, "StatefulSet/db"},
+		{"backup-29-xyz", map[string]string{podlabels.JobName: "backup-29"}, "Job/backup-29"},
+		{"kith-x7k2p", map[string]string{podlabels.ControllerRevisionHash: "5d8"}, "DaemonSet/kith"},
 		{"alone", nil, ""},
 	} {
 		if got := InferWorkload(tt.pod, tt.labels); got != tt.want {

@@ -1,26 +1,22 @@
 package flow
 
-import "strings"
+import (
+	"strings"
 
-// Labels that the built-in workload controllers set on their pods.
-const (
-	labelPodTemplateHash        = "pod-template-hash"
-	labelStatefulSetPodName     = "statefulset.kubernetes.io/pod-name"
-	labelJobName                = "batch.kubernetes.io/job-name"
-	labelControllerRevisionHash = "controller-revision-hash" // set on both DaemonSet and StatefulSet pods
+	"github.com/kithnet/kith/internal/podlabels"
 )
 
 // InferWorkload infers a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than its
 // ReplicaSet, and "" if no built-in controller created the pod.
 func InferWorkload(pod string, labels map[string]string) string {
 	trimLastSegment := func(s string) string { return s[:max(strings.LastIndexByte(s, '-'), 0)] }
-	hash, replicated := labels[labelPodTemplateHash]
-	_, revised := labels[labelControllerRevisionHash]
+	hash, replicated := labels[podlabels.PodTemplateHash]
+	_, revised := labels[podlabels.ControllerRevisionHash]
 	switch {
-	case labels[labelStatefulSetPodName] != "":
-		return "StatefulSet/" + trimLastSegment(labels[labelStatefulSetPodName])
-	case labels[labelJobName] != "":
-		return "Job/" + labels[labelJobName]
+	case labels[podlabels.StatefulSetPodName] != "":
+		return "StatefulSet/" + trimLastSegment(labels[podlabels.StatefulSetPodName])
+	case labels[podlabels.JobName] != "":
+		return "Job/" + labels[podlabels.JobName]
 	case replicated:
 		if name, ok := strings.CutSuffix(trimLastSegment(pod), "-"+hash); ok {
 			return "Deployment/" + name

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/kithnet/kith/internal/podlabels"
 )
 
 // maxLabels limits the label keys of one endpoint, so that a pod cannot fill the histories of its peers.
@@ -50,7 +52,7 @@ func PodEndpoint(namespace, pod, workload string, labels map[string]string) Endp
 		case i == maxLabels:
 			e.OmittedLabels = []string{Wildcard}
 			return e
-		case isVolatileLabel(key):
+		case podlabels.IsVolatile(key, podlabels.Version|podlabels.Replica|podlabels.Location):
 			e.OmittedLabels = append(e.OmittedLabels, key)
 		case e.Labels == nil:
 			e.Labels = map[string]string{key: value}
@@ -59,12 +61,4 @@ func PodEndpoint(namespace, pod, workload string, labels map[string]string) Endp
 		}
 	}
 	return e
-}
-
-// isVolatileLabel reports whether a label key identifies a pod's replica, run, version or location.
-func isVolatileLabel(key string) bool {
-	name := key[strings.IndexByte(key, '/')+1:]
-	return strings.HasPrefix(key, "topology.kubernetes.io/") || slices.ContainsFunc(
-		[]string{"hash", "revision", "version", "generation", "chart", "job-name", "controller-uid", "pod-name", "pod-index", "completion-index"},
-		func(word string) bool { return strings.Contains(name, word) })
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/podlabels"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -241,8 +242,8 @@ func (l *linter) shortLabels(p pod) labels.Set {
 		return p.Labels
 	}
 	all := labels.Set(identity.WorkloadLabels(p.Labels))
-	if name := p.workload.Object.Name; len(all) == 0 && p.Labels["job-name"] == name {
-		return labels.Set{"job-name": name}
+	if name := p.workload.Object.Name; len(all) == 0 && p.Labels[podlabels.UnprefixedJobName] == name {
+		return labels.Set{podlabels.UnprefixedJobName: name}
 	}
 	short := maps.Clone(all)
 	maps.DeleteFunc(short, func(key, _ string) bool {

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/podlabels"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -21,8 +22,8 @@ func (cs *clusterSnapshot) withOmittedLabels(p flow.Endpoint) map[string]string 
 		return p.Labels
 	}
 	all := labels.Merge(p.Labels, nil)
-	if p.OmitsLabel(jobLabel) && slices.Contains(p.Summary.OmittedLabels, jobLabel) {
-		all[jobLabel] = "run-00000000" // has the suffix of a CronJob's run, so that no selector uses the value
+	if p.OmitsLabel(podlabels.JobName) && slices.Contains(p.Summary.OmittedLabels, podlabels.JobName) {
+		all[podlabels.JobName] = "run-00000000" // has the suffix of a CronJob's run, so that no selector uses the value
 	}
 	for _, running := range cs.Pods {
 		if running.Namespace != p.Namespace || workloadName(running) != p.Workload {

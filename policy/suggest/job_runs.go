@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/podlabels"
 )
 
 // A run is a pod of a Job, or a pod without a built-in controller. Workflow engines and CI runners start one for each
@@ -43,7 +44,7 @@ func withoutRunLabels(pods []identity.Pod, isLive map[identity.PodKey]bool) []id
 			continue
 		}
 		for key, value := range p.Labels {
-			if key != jobLabel && !slices.Contains(applicationLabels(), key) && (runLabelKey.MatchString(key) || !liveLabels[[2]string{key, value}] && generatedValue.MatchString(value)) {
+			if key != podlabels.JobName && !slices.Contains(applicationLabels(), key) && (runLabelKey.MatchString(key) || !liveLabels[[2]string{key, value}] && generatedValue.MatchString(value)) {
 				perRun[key] = true
 			}
 		}
@@ -68,7 +69,7 @@ func (r *Result) noteUnconfirmedSelectors() {
 			}
 			requirements, _ := w.selector.Requirements()
 			for _, q := range requirements {
-				if len(q.ValuesUnsorted()) > 0 && q.Key() != jobLabel && !slices.Contains(conventionalLabels(), q.Key()) {
+				if len(q.ValuesUnsorted()) > 0 && q.Key() != podlabels.JobName && !slices.Contains(conventionalLabels(), q.Key()) {
 					r.addUndecided("%s is selected by %s, which the next run may not have; check the selector, or give the pods a label such as app", w, &q)
 				}
 			}
@@ -79,7 +80,7 @@ func (r *Result) noteUnconfirmedSelectors() {
 // withoutOtherApplications narrows the selector of runs whose labels other pods have too. A Helm hook often has only
 // its release's labels, and would otherwise merge the whole release into one workload.
 func withoutOtherApplications(selector labels.Selector, pods, others []identity.Pod) labels.Selector {
-	if slices.ContainsFunc(pods, func(p identity.Pod) bool { return p.Labels[jobLabel] == "" && !isRunName(workloadName(p)) }) {
+	if slices.ContainsFunc(pods, func(p identity.Pod) bool { return p.Labels[podlabels.JobName] == "" && !isRunName(workloadName(p)) }) {
 		return selector
 	}
 	count := func(all []identity.Pod, key string) (n int) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/podlabels"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -82,11 +83,11 @@ func (s *scenario) addWorkload(t *testing.T, words []string) {
 		case "DaemonSet":
 			p.Name, p.Labels["controller-revision-hash"] = fmt.Sprintf("%s-x%d", name, i), "77f"
 		case "Job":
-			p.Labels[jobLabel], p.Labels["batch.kubernetes.io/controller-uid"] = name, "u1"
+			p.Labels[podlabels.JobName], p.Labels["batch.kubernetes.io/controller-uid"] = name, "u1"
 		case "CronJob":
 			job := fmt.Sprintf("%s-2839123%d", name, i)
 			p.Name = job + "-abcde"
-			p.Labels[jobLabel] = job
+			p.Labels[podlabels.JobName] = job
 			p.Labels["batch.kubernetes.io/controller-uid"] = fmt.Sprint("u", i)
 		}
 		p.Addresses = kithtest.Addrs(fmt.Sprintf("10.244.%d.%d", len(s.Pods)%3, 2+len(s.Pods)/3))

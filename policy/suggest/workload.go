@@ -12,11 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/podlabels"
 	"github.com/kithnet/kith/policy/flow"
 )
-
-// jobLabel is set on every pod of a Job.
-const jobLabel = "batch.kubernetes.io/job-name"
 
 // workload is a group of pods that one selector can separate from the other pods of their namespace.
 type workload struct {
@@ -226,20 +224,20 @@ func minimalSelector(pods, others []identity.Pod) labels.Selector {
 func jobSelector(pods, others []identity.Pod) labels.Selector {
 	jobs := map[string]bool{}
 	for _, p := range pods {
-		jobs[p.Labels[jobLabel]] = true
+		jobs[p.Labels[podlabels.JobName]] = true
 	}
 	if jobs[""] {
 		return nil
 	}
 	for job := range jobs {
 		if len(jobs) == 1 && !generatedValue.MatchString(job) {
-			return labels.SelectorFromSet(labels.Set{jobLabel: job})
+			return labels.SelectorFromSet(labels.Set{podlabels.JobName: job})
 		}
 	}
-	without := map[string]selection.Operator{jobLabel: selection.Exists}
+	without := map[string]selection.Operator{podlabels.JobName: selection.Exists}
 	for _, p := range others {
 		keys := slices.SortedFunc(maps.Keys(commonStableLabels([]identity.Pod{p})), compareLabelKeys)
-		if p.Labels[jobLabel] != "" && len(keys) > 0 {
+		if p.Labels[podlabels.JobName] != "" && len(keys) > 0 {
 			without[keys[0]] = selection.DoesNotExist
 		}
 	}
@@ -256,27 +254,17 @@ func jobSelector(pods, others []identity.Pod) labels.Selector {
 
 // commonStableLabels returns the labels that all pods share, except those that change during a workload's lifetime.
 func commonStableLabels(pods []identity.Pod) map[string]string {
+	const volatile = podlabels.Version | podlabels.Tooling | podlabels.Location
 	var shared map[string]string
 	for _, p := range pods {
 		if shared == nil {
 			shared = identity.WorkloadLabels(p.Labels)
-			maps.DeleteFunc(shared, func(k, v string) bool { return isVolatileLabel(k) || isRolloutLabel(k, v) })
+			maps.DeleteFunc(shared, func(k, v string) bool { return podlabels.IsVolatile(k, volatile) || isRolloutLabel(k, v) })
 			maps.DeleteFunc(shared, func(k, _ string) bool { return isServiceLBInstanceLabel(p.Labels, k) })
 		}
 		maps.DeleteFunc(shared, func(k, v string) bool { return p.Labels[k] != v })
 	}
 	return shared
-}
-
-// isVolatileLabel reports whether a label key describes a pod's version, deployment tool or location.
-func isVolatileLabel(key string) bool {
-	_, name, found := strings.Cut(key, "/")
-	if !found {
-		name = key
-	}
-	return strings.HasPrefix(key, "topology.kubernetes.io/") || slices.ContainsFunc(
-		[]string{"hash", "revision", "version", "generation", "managed-by", "heritage", "chart", "track"},
-		func(word string) bool { return strings.Contains(name, word) })
 }
 
 // isRolloutLabel reports whether a label tells the releases of a blue-green or canary deployment apart. A selector

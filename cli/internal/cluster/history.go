@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/kinds"
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/podlabels"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/history"
 )
@@ -318,7 +319,7 @@ func knownLabels(e history.Endpoint) map[string]string {
 		return e.Labels
 	}
 	all := labels.Merge(e.Labels, nil)
-	for _, key := range []string{"batch.kubernetes.io/job-name", "job-name"} {
+	for _, key := range []string{podlabels.JobName, podlabels.UnprefixedJobName} {
 		if slices.Contains(e.OmittedLabels, key) {
 			all[key] = job
 		}
