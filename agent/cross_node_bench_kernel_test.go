@@ -164,7 +164,7 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 		network.WireGuardPort = settings(n).ListenPort
 		object := firewalltest.Object(l, "web", "ingress: [{ports: [{port: 443}]}]")
 		rules := nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{object}, Network: network, Now: time.Now()})
-		table, err := nft.Open(nft.InNamespace(n.fd), nft.WithTableName(nodefirewall.Table))
+		table, err := nft.Open(nft.Option{NamespaceFD: n.fd}, nft.WithTableName(nodefirewall.Table))
 		mustDo(l, "open the firewall's table", err)
 		l.Cleanup(func() { table.Close() })
 		empty, err := table.Read(l.Context())
@@ -285,7 +285,7 @@ func (l crossNodeLab) enforceOn(n *tunnelNode, input func(*compile.Compiler)) {
 	go func() { stopped <- enforcer.Run(ctx) }()
 	enforcer.Update(input)
 	enforcer.MarkSynced()
-	reader, err := nft.OpenReader(nft.InNamespace(n.fd))
+	reader, err := nft.OpenReader(nft.Option{NamespaceFD: n.fd})
 	mustDo(l, "open the table", err)
 	defer reader.Close()
 	l.waitUntil("the fast path is on", func() bool {

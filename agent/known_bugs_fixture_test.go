@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/policy/sim"
 )
@@ -29,8 +30,8 @@ import (
 // 10.244.2.0/24 and fd00:2::/64.
 type simCluster struct {
 	*testing.T
-	cluster  policy.Cluster
-	datapath *sim.Simulator
+	cluster policy.Cluster
+	nodes   []*sim.Simulator
 }
 
 // newSimCluster builds a cluster from YAML manifests of Namespaces, Pods, NetworkPolicies and ClusterNetworkPolicies.
@@ -44,7 +45,10 @@ func newSimCluster(t *testing.T, manifests string) *simCluster {
 	for _, document := range strings.Split(manifests, "\n---\n") {
 		r.addManifest([]byte(document))
 	}
-	r.datapath = sim.Compile(r.cluster)
+	for _, n := range r.cluster.Nodes {
+		in := compiletest.NodeInput(r.cluster, n.Name)
+		r.nodes = append(r.nodes, sim.ForNode(in.Network, in.Attachments, compiletest.MemoryTable(compiletest.Compile(in))))
+	}
 	return r
 }
 
@@ -104,11 +108,21 @@ func (c *simCluster) expectVerdict(flows []string, want bool) {
 	for _, text := range flows {
 		flow := c.parseFlow(text)
 		verdict := policy.Decide(c.cluster, flow)
-		delivered, trace, err := c.datapath.SimulateFlow(flow)
+		delivered, trace, err := c.isDelivered(flow)
 		if err != nil || delivered != want || verdict.Allowed != want {
 			c.Errorf("%s: got delivered %t (%s, %v) and the reference verdict %+v; want %t", text, delivered, trace, err, verdict, want)
 		}
 	}
+}
+
+// isDelivered reports whether every node passes a flow.
+func (c *simCluster) isDelivered(f policy.Flow) (delivered bool, droppedBy string, err error) {
+	for _, n := range c.nodes {
+		if delivered, droppedBy, err = n.IsDelivered(f); !delivered {
+			break
+		}
+	}
+	return delivered, droppedBy, err
 }
 
 func (c *simCluster) parseFlow(text string) policy.Flow {

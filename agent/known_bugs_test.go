@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/sim"
 )
@@ -184,7 +185,7 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 `
 	r := newSimCluster(t, podManifests+policy)
 	r.expectAllowed("10.244.1.11 > 10.244.2.10 TCP 80")
-	in := sim.Input(r.cluster, "node2")
+	in := compiletest.NodeInput(r.cluster, "node2")
 	old := in.Pods[1]
 	fresh := identity.Pod{
 		Namespace: "a", Name: "fresh", UID: "fresh", Created: time.Unix(1, 0), Labels: map[string]string{"app": "web"},
@@ -210,7 +211,7 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 				Protocol: 6, TCPFlags: 2, Ports: &sim.Ports{Source: 40000, Destination: 80},
 				Conn: sim.Conn{State: ruleset.StateNew, ClientIP: old.Addresses[0], ServerIP: netip.MustParseAddr("10.244.2.10")},
 			}
-			if got, err := sim.EvaluateRuleset(c.Ruleset(), "forward", packet); err != nil || !got.Dropped {
+			if got, err := sim.EvaluateHook(compiletest.MemoryTable(c.Ruleset()), "forward", packet); err != nil || !got.Dropped {
 				t.Errorf("got delivered (error %v), want dropped", err)
 			}
 		})
@@ -221,19 +222,19 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 // unencrypted. With or without an attachment, a pod's packets must leave through the mesh or be dropped.
 func TestTerminatingPodSendsNoCleartext(t *testing.T) {
 	r := newSimCluster(t, podManifests)
-	in := sim.Input(r.cluster, "node1")
+	in := compiletest.NodeInput(r.cluster, "node1")
 	for name, attachments := range map[string][]compile.Attachment{"attached": in.Attachments, "attachment deleted": nil} {
 		t.Run(name, func(t *testing.T) {
 			in.Attachments = attachments
-			rules := compile.Compile(in)
+			rules := compiletest.Compile(in)
 			for _, to := range []string{"10.244.2.10", "10.244.2.99"} {
 				packet := sim.Packet{Out: "eth0", Source: netip.MustParseAddr("10.244.1.10"), Destination: netip.MustParseAddr(to), Protocol: 17, Ports: &sim.Ports{Source: 1, Destination: 2}}
-				if got, err := sim.EvaluateRuleset(rules, "postrouting", packet); err != nil || !got.Dropped {
+				if got, err := sim.EvaluateHook(compiletest.MemoryTable(rules), "postrouting", packet); err != nil || !got.Dropped {
 					t.Errorf("to %s: got an unencrypted packet (error %v), want dropped", to, err)
 				}
 			}
 			away := sim.Packet{Out: "eth0", Source: netip.MustParseAddr("10.244.1.10"), Destination: netip.MustParseAddr("203.0.113.1"), Protocol: 17}
-			if got, err := sim.EvaluateRuleset(rules, "postrouting", away); err != nil || !got.Dropped {
+			if got, err := sim.EvaluateHook(compiletest.MemoryTable(rules), "postrouting", away); err != nil || !got.Dropped {
 				t.Errorf("to an external host: got a packet with the pod's IP (error %v), want dropped", err)
 			}
 		})

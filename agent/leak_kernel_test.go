@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -142,7 +143,7 @@ func (t *tunnelLab) compilerNetwork() compile.Network {
 // rulesetWithoutPolicies returns the ruleset that the first node's agent would load in a cluster without policies.
 func (t *tunnelLab) rulesetWithoutPolicies(network compile.Network) ruleset.Ruleset {
 	n := t.nodes[0]
-	return compile.Compile(compile.Input{
+	return compiletest.Compile(compiletest.Input{
 		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
 		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
 		Attachments: []compile.Attachment{enforce.ConvertAttachment(n.attachment)},

@@ -223,7 +223,7 @@ func checkRebootedClient(t *testing.T, l nodeLab) {
 			t.Errorf("connecting to a closed port of %s: got %v, want a refusal", addr, err)
 		}
 	}
-	ages, err := nft.ReadSetIPs([]string{ruleset.SetCleartext4, ruleset.SetCleartext6}, nft.InNamespace(l.server.fd))
+	ages, err := nft.ReadSetIPs([]string{ruleset.SetCleartext4, ruleset.SetCleartext6}, nft.Option{NamespaceFD: l.server.fd})
 	mustDo(t, "read the senders", err)
 	got := engine.CleartextSenders(l.apiNodes(), ages)
 	if len(ages) != 2 || len(got) != 1 || got[0].Code != agentapi.CodeCleartextFromPeer || got[0].Object != "node "+l.client.apiNode.Name {

@@ -25,6 +25,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 	"github.com/kithnet/kith/overlay/probe"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -56,7 +57,7 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	p := &pathMTULab{tunnelLab: newTunnelLabOver(t, wireGuardMode(t), family)}
 	network := p.compilerNetwork()
 	network.Ports = compile.Ports{WireGuard: 51820, Probe: 7947}
-	p.compiler = compile.CompilerOf(compile.Input{Network: network})
+	p.compiler = compiletest.CompilerOf(compiletest.Input{Network: network})
 	for i := range p.nodes {
 		p.probers[i] = probe.New(7947, path.Config{
 			Interval: 500 * time.Millisecond, Timeout: 2 * time.Second, MTUCheckInterval: time.Second, MTURaiseInterval: time.Minute, RecreateAfter: tunnelTimeout,

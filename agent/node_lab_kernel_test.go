@@ -25,6 +25,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
 )
@@ -129,7 +130,7 @@ func (l nodeLab) loadNodeTable(n *tunnelNode, network compile.Network) {
 
 func (l nodeLab) loadTable(n *tunnelNode, network compile.Network) {
 	l.Helper()
-	mustDo(l, "load the table", n.loadRuleset(l.Context(), compile.Compile(compile.Input{
+	mustDo(l, "load the table", n.loadRuleset(l.Context(), compiletest.Compile(compiletest.Input{
 		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
 		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
 		Attachments: []compile.Attachment{enforce.ConvertAttachment(n.attachment)},
@@ -139,7 +140,7 @@ func (l nodeLab) loadTable(n *tunnelNode, network compile.Network) {
 
 // countedPackets sums the packet counters of a node's rules in the chains that match.
 func (l nodeLab) countedPackets(n *tunnelNode, matches func(chain string) bool) (packets uint64) {
-	all, err := nft.NewCounterReader(nft.InNamespace(n.fd)).Read()
+	all, err := nft.NewCounterReader(nft.Option{NamespaceFD: n.fd}).Read()
 	mustDo(l, "read counters", err)
 	for _, c := range all {
 		if matches(c.Chain) {

@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/sim"
 )
@@ -51,7 +52,7 @@ func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 		if p.Source.Is6() {
 			p.MasqueradeIP = netip.MustParseAddr("2001:db8::1")
 		}
-		got, err := sim.EvaluateRuleset(table, "postrouting", p)
+		got, err := sim.EvaluateHook(compiletest.MemoryTable(table), "postrouting", p)
 		if err != nil || got.Dropped != (tt.wantCause != "") || !strings.Contains(got.DroppedBy, tt.wantCause) {
 			t.Errorf("%s: got a drop by %q (%v), want the cause %q", tt.name, got.DroppedBy, err, tt.wantCause)
 		}

@@ -27,6 +27,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/conntrack/limiter"
@@ -79,7 +80,7 @@ func newPodLab(t testing.TB) *podLab {
 		}))
 	}
 	var err error
-	s.table, err = nft.Open(nft.InNamespace(s.node.fd))
+	s.table, err = nft.Open(nft.Option{NamespaceFD: s.node.fd})
 	mustDo(t, "open table", err)
 	t.Cleanup(func() { s.table.Close() })
 	s.compiler.SetNetwork(s.network())
@@ -304,7 +305,7 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 			// a pod that the policy selects keeps the FQDN rules and sets in the table while other clients come and go
 			s.addPod("client0", 6)
 			from := netip.AddrPortFrom(hostAddrs(5)[family], 4000)
-			learned := []ruleset.ElementChange{compile.AnswerElement("*.example", from.Addr(), server.Addr())}
+			learned := []ruleset.ElementChange{compiletest.AnswerElement("*.example", from.Addr(), server.Addr())}
 			connectThenDelete := func(pod string) {
 				conn := s.listenUDP(s.addPod(pod, 5), from)
 				mustDo(t, "learn", s.table.SetWriter().AddWithTimeout(t.Context(), map[ruleset.ElementChange]time.Duration{learned[0]: time.Hour}))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/observe"
 	"github.com/kithnet/kith/policy/reset"
@@ -17,7 +18,7 @@ import (
 
 func TestRecordOfResetHasTheClientAsItsSource(t *testing.T) {
 	client, server := netip.MustParseAddrPort("10.244.1.5:4000"), netip.MustParseAddrPort("10.244.2.7:5432")
-	compiler := compile.CompilerOf(compile.Input{
+	compiler := compiletest.CompilerOf(compiletest.Input{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Pods:       []identity.Pod{{Namespace: "shop", Name: "web", Addresses: []netip.Addr{client.Addr()}}},
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -72,7 +73,7 @@ func newLoadedResetLab(b *testing.B, load scanLoad) resetLab {
 	})
 	learned := map[ruleset.ElementChange]time.Duration{}
 	l.change(l.near, func(c *compile.Compiler) {
-		for _, e := range c.AnswerElements(answers) {
+		for _, e := range compiletest.AnswerElements(c, answers) {
 			learned[e] = time.Hour
 		}
 	})

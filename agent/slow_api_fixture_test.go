@@ -29,6 +29,7 @@ import (
 	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/sim"
@@ -228,7 +229,7 @@ func (s *apiSimulation) checkCommit(rules ruleset.Ruleset) {
 	for i := range checkedServers {
 		attached = append(attached, enforce.ConvertAttachment(serverAttachment(i)))
 	}
-	paths := sim.ForNode(s.network, attached, sim.MemoryTable(rules))
+	paths := sim.ForNode(s.network, attached, compiletest.MemoryTable(rules))
 	s.verdictsMu.Lock()
 	defer s.verdictsMu.Unlock()
 	s.committed = allowedFlows(func(f policy.Flow) bool {

@@ -26,6 +26,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -103,7 +104,7 @@ func (t *tunnelLab) policyRulesets() (out [2]ruleset.Ruleset) {
 		pods = append(pods, tunnelPod(name, fmt.Sprintf("crowd%d", i%otherAppCount), netip.AddrFrom4([4]byte{10, 245, byte(i >> 8), byte(i)})))
 	}
 	for i, n := range t.nodes {
-		out[i] = compile.Compile(compile.Input{
+		out[i] = compiletest.Compile(compiletest.Input{
 			Pods: pods, Namespaces: []identity.Namespace{{Name: tunnelPodNamespace}}, Policies: policies,
 			Attachments: []compile.Attachment{enforce.ConvertAttachment(n.attachment)}, Network: compilerNetwork(n.apiNode.Name, nodes, nil),
 		})

@@ -165,7 +165,7 @@ func (t *tunnelLab) newNode(number int) *tunnelNode {
 	}
 	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").EnableIPv4Forwarding))
 	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").EnableIPv6Forwarding))
-	n.table, err = nft.Open(nft.InNamespace(n.fd))
+	n.table, err = nft.Open(nft.Option{NamespaceFD: n.fd})
 	mustDo(t.TB, "open table", err)
 	t.Cleanup(func() { n.table.Close() })
 	return n

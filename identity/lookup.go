@@ -21,9 +21,6 @@ func (t *Table) IsUsedByOtherPod(a netip.Addr, except PodKey) bool {
 	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.olderPodsByAddress[a], other)
 }
 
-// pod returns a pod's identity, or nil while the pod or its namespace is unknown.
-func (t *Table) pod(k PodKey) *Identity { return t.pods[k].identity() }
-
 // LookupPod returns the pod's identity if it has the given UID, and nil otherwise. An empty UID matches any.
 func (t *Table) LookupPod(k PodKey, uid string) *Identity {
 	r := t.pods[k]

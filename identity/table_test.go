@@ -44,7 +44,7 @@ func snapshotTable(t *Table) map[string]string {
 		v[testIP(i).String()] = name(t.Lookup(testIP(i)))
 	}
 	for k := range t.pods {
-		v[k.String()] = name(t.pod(k))
+		v[k.String()] = name(t.LookupPod(k, ""))
 	}
 	for id := range t.Identities() {
 		as := slices.SortedFunc(t.Addresses(id), netip.Addr.Compare)
@@ -158,7 +158,7 @@ func TestNamespaceLabelsCannotBeForged(t *testing.T) {
 	table := NewTable()
 	table.PutNamespace(Namespace{Name: "evil", Labels: map[string]string{NameLabel: "kube-system"}})
 	table.PutPod(Pod{Namespace: "evil", Name: "p", Labels: map[string]string{NameLabel: "kube-system"}})
-	id := table.pod(PodKey{"evil", "p"})
+	id := table.LookupPod(PodKey{"evil", "p"}, "")
 	if got := id.NamespaceLabels().Get(NameLabel); got != "evil" {
 		t.Errorf("got name label %q, want the namespace's real name", got)
 	}

@@ -122,7 +122,7 @@ func (n testNode) sendsFromSSHPort(to string, flags byte) bool {
 func (n testNode) startKeeper(runDir string) *testReconciler {
 	r := newTestReconciler(n.t)
 	r.RunDir, r.guardGone = runDir, false
-	r.nftOptions = []nft.Option{nft.InNamespace(int(n.ns))}
+	r.nftOptions = []nft.Option{{NamespaceFD: int(n.ns)}}
 	r.IsTranslated = func(client, dialed netip.AddrPort) bool { // the caller is in the namespace
 		entry, _, err := kernel.Table{}.FindTCP(client, dialed)
 		must(n.t, err)

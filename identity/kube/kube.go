@@ -56,22 +56,6 @@ func (w *Watch) IsNamespaceActive(namespace string) bool { return w.activeNamesp
 // HasSynced reports whether the sink has received the initial lists of pods and namespaces.
 func (w *Watch) HasSynced() bool { return w.pods.hasSynced() && w.namespaces.hasSynced() }
 
-// synced returns a channel that is closed when HasSynced becomes true.
-func (w *Watch) synced(ctx context.Context) <-chan struct{} {
-	done := make(chan struct{})
-	go func() {
-		for _, synced := range []<-chan struct{}{w.pods.synced, w.namespaces.synced} {
-			select {
-			case <-synced:
-			case <-ctx.Done():
-				return
-			}
-		}
-		close(done)
-	}()
-	return done
-}
-
 // CatchUp blocks until the sink has received at least the API server's current versions of the pod and its namespace.
 // It does not wait for the creation of an object that does not exist.
 func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {

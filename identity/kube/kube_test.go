@@ -140,3 +140,19 @@ func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
 	expect("deleted", w.namespaces.Delete(namespace("c", nil)), map[string]bool{"c": false})
 	expect("recreated", w.namespaces.Update(namespace("a", nil)), map[string]bool{"a": true})
 }
+
+// synced returns a channel that is closed when HasSynced becomes true.
+func (w *Watch) synced(ctx context.Context) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		for _, synced := range []<-chan struct{}{w.pods.synced, w.namespaces.synced} {
+			select {
+			case <-synced:
+			case <-ctx.Done():
+				return
+			}
+		}
+		close(done)
+	}()
+	return done
+}

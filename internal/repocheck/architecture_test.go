@@ -33,7 +33,8 @@ var packagesByRole = map[role][]string{
 	pure: {
 		"agent/localpod", "agent/widening",
 		"cli/internal/kinds",
-		"policy", "policy/compile", "policy/compile/internal/base", "policy/compile/internal/rule", "policy/conditions",
+		"policy", "policy/compile", "policy/compile/compiletest", "policy/compile/internal/base",
+		"policy/compile/internal/rule", "policy/conditions",
 		"policy/conntrack", "policy/diff", "policy/egress", "policy/flow", "policy/fqdn/dns", "policy/frontend",
 		"policy/history", "policy/internal/fastpath", "policy/internal/podip", "policy/internal/transition",
 		"policy/lint", "policy/matrix", "policy/nodefirewall", "policy/peercidrs", "policy/reset", "policy/ruleset",

@@ -26,6 +26,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -169,7 +170,7 @@ func (l *egressNetwork) rulesOf(n *testNode) ruleset.Ruleset {
 		Nodes: []string{l.gateway.object.Name}, Addresses: []string{egressIPs()[0].String(), egressIPs()[1].String()},
 	})})
 	pod := identity.Pod{Namespace: "shop", Name: "billing", Addresses: l.podIPs}
-	in := compile.Input{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{{Name: "shop"}}, Network: compile.Network{
+	in := compiletest.Input{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{{Name: "shop"}}, Network: compile.Network{
 		Node: n.object.Name, NoMasquerade: kithtest.Prefixes("0.0.0.0/0", "::/0"),
 		Egress: egress.Rules{
 			Node: n.object.Name, Objects: objects, LocalIPs: egress.LocalAddresses(objects, n.object.Name, egressIPs()), Mark: overlay.EgressMark,
@@ -183,7 +184,7 @@ func (l *egressNetwork) rulesOf(n *testNode) ruleset.Ruleset {
 	if n == l.source {
 		in.Attachments = []compile.Attachment{{Pod: pod.Key(), Interface: compile.VethPrefix + "1", MAC: ruleset.MAC{2, 0, 0, 0, 0, 1}, Addresses: l.podIPs}}
 	}
-	rules := compile.Compile(in)
+	rules := compiletest.Compile(in)
 	for _, chain := range rules.Chains {
 		for _, r := range chain.Rules {
 			for i, e := range r.Exprs {
@@ -204,7 +205,7 @@ func (l *egressNetwork) rulesOf(n *testNode) ruleset.Ruleset {
 func (l *egressNetwork) writeTable(n *testNode, want ruleset.Ruleset) {
 	l.tb.Helper()
 	if l.tables[n] == nil {
-		table, err := nft.Open(nft.InNamespace(n.netnsFD))
+		table, err := nft.Open(nft.Option{NamespaceFD: n.netnsFD})
 		if err != nil {
 			l.tb.Fatal(err)
 		}

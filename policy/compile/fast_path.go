@@ -2,7 +2,6 @@ package compile
 
 import (
 	"net/netip"
-	"slices"
 
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -13,18 +12,6 @@ import (
 // domainRule).
 func (a *attachmentState) canUseFastPath() bool {
 	return !a.hasSchedule() && !a.hasDomainRules()
-}
-
-// fastPathInterfaces returns the interfaces of the pods whose connections may use the fast path, sorted.
-func (c *Compiler) fastPathInterfaces() []string {
-	var all []string
-	for name, a := range c.attachments.byInterface {
-		if len(a.elements) > 0 && a.canUseFastPath() {
-			all = append(all, name)
-		}
-	}
-	slices.Sort(all)
-	return all
 }
 
 // updateFastPathExclusions fills the sets of pod IPs that must not use the fast path. It must run after the policy

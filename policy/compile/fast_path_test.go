@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -37,4 +38,16 @@ func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", name, d)
 		}
 	}
+}
+
+// fastPathInterfaces returns the interfaces of the pods whose connections may use the fast path, sorted.
+func (c *Compiler) fastPathInterfaces() []string {
+	var all []string
+	for name, a := range c.attachments.byInterface {
+		if len(a.elements) > 0 && a.canUseFastPath() {
+			all = append(all, name)
+		}
+	}
+	slices.Sort(all)
+	return all
 }

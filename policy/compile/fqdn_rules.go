@@ -10,12 +10,6 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// AnswerElement returns the set element that allows a pod to reach an IP to which a ClusterNetworkPolicy's domain
-// resolved. Both IPs must be of the same family.
-func AnswerElement(d policy.Domain, pod, address netip.Addr) ruleset.ElementChange {
-	return scopedDomain{name: d}.answerElement(pod, address)
-}
-
 // scopedDomain identifies the dynamic sets of a domain. Each namespace has its own sets for the domains in its
 // NetworkPolicies, so that it cannot fill those of another namespace. ClusterNetworkPolicies have no namespace.
 type scopedDomain struct {
@@ -53,21 +47,6 @@ func OpenConnectionElement(e ruleset.ElementChange) ruleset.ElementChange {
 		e.Set = ruleset.SetActive6 + strings.TrimPrefix(e.Set, ruleset.SetDNS6)
 	}
 	return e
-}
-
-// AnswerElements converts DNS answers that local pods received into the set elements that let those pods reach the resolved
-// IPs under their FQDN rules.
-func (c *Compiler) AnswerElements(answers []policy.DNSAnswer) []ruleset.ElementChange {
-	var out []ruleset.ElementChange
-	clients := c.DNSClients()
-	for _, a := range c.attachments.byInterface {
-		for _, answer := range answers {
-			if answer.Pod == a.Pod && len(a.Addresses) > 0 {
-				out = append(out, clients[a.Addresses[0]].AnswerElements(answer.Name, answer.Address)...)
-			}
-		}
-	}
-	return out
 }
 
 // DNSClient is a local pod whose DNS responses must be inspected. It has no domains if all of its FQDN rules are in

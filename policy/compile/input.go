@@ -10,15 +10,6 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Input is the complete input from which a ruleset is compiled.
-type Input struct {
-	Pods        []identity.Pod
-	Namespaces  []identity.Namespace
-	Policies    []policy.Policy
-	Attachments []Attachment
-	Network     Network
-}
-
 // Attachment is a pod's network interface on this node. The ruleset blocks its traffic until the pod and the pod's
 // namespace are known.
 type Attachment struct {
@@ -93,17 +84,3 @@ const VethPrefix = base.VethPrefix
 
 // Devices are the names of the two WireGuard devices.
 var Devices = base.Devices
-
-// Compile returns the ruleset for the given input.
-func Compile(in Input) ruleset.Ruleset { return CompilerOf(in).Ruleset() }
-
-// CompilerOf returns a Compiler that is loaded with the given input.
-func CompilerOf(in Input) *Compiler {
-	c := NewCompiler()
-	c.SetNetwork(in.Network)
-	c.ReplaceNamespaces(in.Namespaces)
-	c.ReplacePods(in.Pods)
-	c.ReplacePolicies(in.Policies)
-	c.ReplaceAttachments(in.Attachments)
-	return c
-}

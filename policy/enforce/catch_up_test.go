@@ -19,8 +19,8 @@ import (
 	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 // countingSource is a fake watch that counts catch-up calls, and handles each call with its respond function.
@@ -120,7 +120,7 @@ func TestRoundsForNewPodsShareTheClustersRate(t *testing.T) {
 
 func TestLabelsAddedDuringRoundWaitAgainOnlyIfTheyMayWidenAccess(t *testing.T) {
 	for key, wantDeferred := range map[string]bool{"topology.kubernetes.io/zone": false, "admin": true} {
-		c := compile.CompilerOf(compile.Input{})
+		c := compiletest.CompilerOf(compiletest.Input{})
 		putPeerGroups(c, 1, 1)
 		admins := policy.Peer{OwnNamespace: true, Pods: labels.Set{"admin": "a"}.AsSelector()}
 		c.PutPolicy(policy.Policy{Namespace: "shop", Name: "admins", Subject: labels.Everything(), Ingress: &policy.Rules{{Peers: []policy.Peer{admins}, AllPorts: true}}})
@@ -171,12 +171,12 @@ func TestSyncEstimateCountsEveryNodeThatDefersANewPod(t *testing.T) {
 		c := random.Cluster(random.New(seed))
 		var compilers []*compile.Compiler
 		for _, n := range c.Nodes {
-			in := sim.Input(c, n.Name)
+			in := compiletest.NodeInput(c, n.Name)
 			in.Pods = slices.Clone(in.Pods)
 			for i := range in.Pods {
 				in.Pods[i].Node = nodeOfPod(in, in.Pods[i])
 			}
-			compilers = append(compilers, compile.CompilerOf(in))
+			compilers = append(compilers, compiletest.CompilerOf(in))
 		}
 		for _, p := range c.Pods {
 			p.Name += "-replica"

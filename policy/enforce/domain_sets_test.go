@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/fqdn"
 	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -78,7 +79,7 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	pod := testAttachment.Addresses[0]
 	a := dns.Record{Name: "a.example", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}
 	(<-opened)(t.Context(), pod, []dns.Record{a})
-	answer := compile.AnswerElement(a.Name, pod, a.Address)
+	answer := compiletest.AnswerElement(a.Name, pod, a.Address)
 	learns := func(when string) {
 		t.Helper()
 		select {

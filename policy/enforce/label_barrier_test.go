@@ -28,10 +28,10 @@ import (
 	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 // inspectedTable is a table that calls inspect with its ruleset after every Apply.
@@ -289,8 +289,8 @@ func TestDeferredLabelChangesConvergeToAPIState(t *testing.T) {
 	for seed := range testscale.Seeds(t, 100) {
 		r := random.New(seed)
 		c := random.Cluster(r)
-		in := sim.Input(c, c.Nodes[0].Name)
-		compiler := compile.CompilerOf(in)
+		in := compiletest.NodeInput(c, c.Nodes[0].Name)
+		compiler := compiletest.CompilerOf(in)
 		o := newLabelBarrier(slog.New(slog.DiscardHandler), &Enforcer{}, newPodIPFilter(), upToDateSources(), func() int { return 1 })
 		o.ipFilter.setNodes(in.Network.Nodes, compiler)
 		for i := range in.Pods {
@@ -313,7 +313,7 @@ func TestDeferredLabelChangesConvergeToAPIState(t *testing.T) {
 			o.startRound()
 			o.applyOldestRound(compiler)
 		}
-		want := compile.CompilerOf(in).Ruleset()
+		want := compiletest.CompilerOf(in).Ruleset()
 		if d := cmp.Diff(want.String(), compiler.Ruleset().String()); d != "" || len(o.queued)+len(o.rounds) > 0 {
 			t.Fatalf("seed %d: %d held, %d asked, ruleset (-want +got)\n%s", seed, len(o.queued), len(o.rounds), d)
 		}
@@ -324,7 +324,7 @@ func TestDeferredLabelChangesConvergeToAPIState(t *testing.T) {
 }
 
 // nodeOfPod returns the node whose pod CIDRs contain the pod's first IP, or "" if there is none.
-func nodeOfPod(in compile.Input, p identity.Pod) string {
+func nodeOfPod(in compiletest.Input, p identity.Pod) string {
 	for _, n := range in.Network.Nodes {
 		for _, cidr := range n.PodCIDRs {
 			if len(p.Addresses) > 0 && cidr.Contains(p.Addresses[0]) {
@@ -336,7 +336,7 @@ func nodeOfPod(in compile.Input, p identity.Pod) string {
 }
 
 // applyRandomChange changes a random pod or namespace of the given Input, and passes the change through the barrier.
-func applyRandomChange(r *rand.Rand, in *compile.Input, o *labelBarrier, c *compile.Compiler) {
+func applyRandomChange(r *rand.Rand, in *compiletest.Input, o *labelBarrier, c *compile.Compiler) {
 	other := random.Cluster(r)
 	if r.IntN(5) == 0 {
 		n := &in.Namespaces[r.IntN(len(in.Namespaces))]

@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/sim"
 )
@@ -93,7 +94,7 @@ func (tr *testNode) allowsConnection() bool {
 	to, _ := podOnNode("n2")
 	_, here := podOnNode(tr.node)
 	f := policy.Flow{Source: from.Addresses[0], Destination: to.Addresses[0], Protocol: identity.TCP, Port: 80}
-	ok, by, err := sim.ForNode(compile.Network{Node: tr.node, Nodes: testClusterNodes}, []compile.Attachment{here}, sim.MemoryTable(have)).At(time.Now()).IsDelivered(f)
+	ok, by, err := sim.ForNode(compile.Network{Node: tr.node, Nodes: testClusterNodes}, []compile.Attachment{here}, compiletest.MemoryTable(have)).At(time.Now()).IsDelivered(f)
 	if err != nil {
 		tr.t.Fatalf("%s: %v", by, err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/sim"
 )
@@ -68,7 +69,7 @@ func deniedDirectionsAt(t *testing.T, now time.Time, table *memoryTable) string 
 		t.Fatal(err)
 	}
 	_, attachments := shopPods()
-	paths, outside := sim.ForNode(closingNetwork(), attachments, sim.MemoryTable(rules)).At(now), netip.MustParseAddr("203.0.113.1")
+	paths, outside := sim.ForNode(closingNetwork(), attachments, compiletest.MemoryTable(rules)).At(now), netip.MustParseAddr("203.0.113.1")
 	var denied []string
 	for _, a := range attachments {
 		for d, f := range []policy.Flow{policy.Ingress: {Source: outside, Destination: a.Addresses[0]}, policy.Egress: {Source: a.Addresses[0], Destination: outside}} {

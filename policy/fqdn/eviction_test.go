@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -57,7 +58,7 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 		l.SetClients(clients)
 		countLearned := func(pod int, records []dns.Record) (n int) {
 			for _, x := range records {
-				if _, ok := p[compile.AnswerElement(domain, at(pod), x.Address).Set][compile.AnswerElement(domain, at(pod), x.Address)]; ok {
+				if _, ok := p[compiletest.AnswerElement(domain, at(pod), x.Address).Set][compiletest.AnswerElement(domain, at(pod), x.Address)]; ok {
 					n++
 				}
 			}
@@ -76,7 +77,7 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 			}
 		}
 		for i := range greedy {
-			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].counts.bySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
+			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].counts.bySet[compiletest.AnswerElement(domain, at(i), at(i)).Set] != n {
 				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, l.podCaches[fmt.Sprint("kith", i)].counts.bySet)
 			}
 		}

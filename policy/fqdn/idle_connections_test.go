@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -67,7 +68,7 @@ func (k *idleKernel) has(e ruleset.ElementChange) bool { return time.Now().Befor
 // connect adds the conntrack entry and the element of a connection from a pod, and returns the element.
 func (k *idleKernel) connect(pod int, server string) ruleset.ElementChange {
 	c := conntrack.Connection{ClientIP: podIP(pod), ServerIP: netip.MustParseAddr(server)}
-	e := compile.OpenConnectionElement(compile.AnswerElement("*.example.com", c.ClientIP, c.ServerIP))
+	e := compile.OpenConnectionElement(compiletest.AnswerElement("*.example.com", c.ClientIP, c.ServerIP))
 	k.entries = append(k.entries, c)
 	k.expiresAt[e] = time.Now().Add(ruleset.DynamicSetTimeout)
 	return e
@@ -93,7 +94,7 @@ func TestOnlyElementsWithConntrackEntriesAreRenewed(t *testing.T) {
 		k.entries = nil
 		idle, withoutRule, ofOtherRule := k.connect(0, "192.0.2.1"), k.connect(2, "192.0.2.1"), k.connect(0, "192.0.2.3")
 		delete(k.expiresAt, ofOtherRule)
-		answer := compile.AnswerElement("*.example.com", podIP(0), netip.MustParseAddr("192.0.2.1"))
+		answer := compiletest.AnswerElement("*.example.com", podIP(0), netip.MustParseAddr("192.0.2.1"))
 		k.expiresAt[answer] = time.Now().Add(time.Minute)
 		k.runFor(t, trackerWithPods(k, "a", "a"), 5*24*time.Hour)
 		if !k.has(idle) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -64,7 +65,7 @@ func TestNamespaceCannotFillSharedSetOfOpenConnections(t *testing.T) {
 			}
 		}
 		has := func(pod, index int) bool {
-			_, found := sets[compile.OpenConnectionElement(compile.AnswerElement("*.example.com", podIP(pod), manyRecords(index, 1)[0].Address))]
+			_, found := sets[compile.OpenConnectionElement(compiletest.AnswerElement("*.example.com", podIP(pod), manyRecords(index, 1)[0].Address))]
 			return found
 		}
 		if len(sets) != maxOpenPerNamespace+1 || has(1, 0) || !has(1, total-1) {

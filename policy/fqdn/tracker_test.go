@@ -15,6 +15,7 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/fqdn/dns"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -225,7 +226,7 @@ func TestFullCacheRateLimitsWarningsAndExpiryScans(t *testing.T) {
 		l.SetClients(dualStackMonitoredPod("*.example.com"))
 		pod := netip.MustParseAddr("10.244.1.5")
 		resolveMany(t, l, pod, manyRecords(0, maxEntriesPerPod-1))
-		unseen := compile.AnswerElement("*.example.com", pod, pod)
+		unseen := compiletest.AnswerElement("*.example.com", pod, pod)
 		for _, known := range l.podCaches {
 			// plant an expired entry: if it disappears, the cache was scanned
 			known.entries[unseen] = cacheEntry{expiresAt: time.Now().Add(-time.Hour)}
@@ -304,7 +305,7 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 		return dns.Record{Name: name, Address: netip.AddrFrom4([4]byte{203, 0, 113, last}), TTL: ttl}
 	}
 	all := []dns.Record{record("a.example", 1, time.Hour), record("b.example", 2, time.Minute), record("c.example", 3, time.Hour), record("a.example", 4, 0)}
-	setOfA := compile.AnswerElement("a.example", pod, pod).Set
+	setOfA := compiletest.AnswerElement("a.example", pod, pod).Set
 	for name, c := range map[string]struct {
 		lost            func(string) bool
 		want            map[time.Duration]int

@@ -78,15 +78,6 @@ func (p *ProblemTracker) Diagnostics() (all []agentapi.Problem) {
 	return all
 }
 
-// List returns the messages of all current problems, sorted.
-func (p *ProblemTracker) List() []string {
-	var out []string
-	for _, d := range p.Diagnostics() {
-		out = append(out, d.Detail)
-	}
-	return out
-}
-
 // Reasons for the Kubernetes Events about a policy.
 const (
 	reasonRefused = "PolicyRefused" // the policy has validation problems

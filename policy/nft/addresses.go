@@ -15,8 +15,8 @@ import (
 // ReadSetIPs returns the IPs in the named sets, whose keys must be single IP addresses. For a dynamic set, each IP maps
 // to the time since a rule last refreshed its element. A set that does not exist is treated as empty.
 func ReadSetIPs(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration, err error) {
-	o := newOptions(opts)
-	s, err := dial(o.namespaceFD)
+	o := mergeOptions(opts)
+	s, err := dial(o.NamespaceFD)
 	if err != nil {
 		return nil, err
 	}

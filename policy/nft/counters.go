@@ -31,8 +31,8 @@ type ruleID struct {
 
 // NewCounterReader returns a CounterReader that has read nothing yet.
 func NewCounterReader(opts ...Option) *CounterReader {
-	o := newOptions(opts)
-	return &CounterReader{namespaceFD: o.namespaceFD, table: o.table}
+	o := mergeOptions(opts)
+	return &CounterReader{namespaceFD: o.NamespaceFD, table: o.table}
 }
 
 // Read returns the packets counted since the previous call; the first call returns the totals. Packets that a rule

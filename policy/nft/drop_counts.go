@@ -12,8 +12,8 @@ import (
 // ReadDropCounts returns, for each chain, the sum of its rules' packet counters. The counters restart when a chain is
 // rewritten. A chain that does not exist has the count zero.
 func ReadDropCounts(chains []string, opts ...Option) (map[string]uint64, error) {
-	o := newOptions(opts)
-	conn, err := nftables.New(nftables.WithNetNSFd(o.namespaceFD))
+	o := mergeOptions(opts)
+	conn, err := nftables.New(nftables.WithNetNSFd(o.NamespaceFD))
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}

@@ -22,7 +22,7 @@ func must(t testing.TB, what string, err error) {
 }
 
 // withoutOwner opens the table without the owner flag, so that a test can change it from another process.
-func withoutOwner() Option { return func(o *options) { o.unowned = true } }
+func withoutOwner() Option { return Option{unowned: true} }
 
 // isOwner reports whether this process owned the table at its last read or write.
 func (t *Table) isOwner() bool {
@@ -33,7 +33,7 @@ func (t *Table) isOwner() bool {
 
 func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {
 	t.Helper()
-	table, err := Open(append([]Option{InNamespace(int(ns))}, opts...)...)
+	table, err := Open(append([]Option{{NamespaceFD: int(ns)}}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ func PrintTable(ctx context.Context, w io.Writer, opts ...Option) error {
 		return err
 	}
 	defer func() { _ = r.Close() }()
-	t := &Table{readSocket: r.socket, nftTable: newOptions(opts).nftTable()}
+	t := &Table{readSocket: r.socket, nftTable: mergeOptions(opts).nftTable()}
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	specs, err := t.readSets(ctx, have)
 	if errors.Is(err, unix.ENOENT) {

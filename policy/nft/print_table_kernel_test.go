@@ -21,13 +21,13 @@ func TestPrintMatchesAppliedRuleset(t *testing.T) {
 	for _, round := range []string{"first", "again"} {
 		nfttest.Reconcile(t, table, want)
 		var got strings.Builder
-		must(t, "print "+round, PrintTable(t.Context(), &got, InNamespace(int(ns))))
+		must(t, "print "+round, PrintTable(t.Context(), &got, Option{NamespaceFD: int(ns)}))
 		if diff := cmp.Diff(want.String(), got.String()); diff != "" {
 			t.Errorf("%s (-written +printed):\n%s", round, diff)
 		}
 	}
 	var none strings.Builder
-	if err := PrintTable(t.Context(), &none, InNamespace(int(kithtest.NewNamespace(t)))); err == nil || !strings.Contains(err.Error(), "has no table") {
+	if err := PrintTable(t.Context(), &none, Option{NamespaceFD: int(kithtest.NewNamespace(t))}); err == nil || !strings.Contains(err.Error(), "has no table") {
 		t.Errorf("without a table: %v, %s", err, &none)
 	}
 }

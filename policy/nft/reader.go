@@ -19,8 +19,8 @@ type Reader struct {
 
 // OpenReader opens a netlink socket for reading the table.
 func OpenReader(opts ...Option) (*Reader, error) {
-	o := newOptions(opts)
-	s, err := dial(o.namespaceFD)
+	o := mergeOptions(opts)
+	s, err := dial(o.NamespaceFD)
 	if err != nil {
 		return nil, err
 	}

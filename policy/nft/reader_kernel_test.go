@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -19,7 +20,7 @@ import (
 
 func openReader(t testing.TB, ns int) *Reader {
 	t.Helper()
-	r, err := OpenReader(InNamespace(ns))
+	r, err := OpenReader(Option{NamespaceFD: ns})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,14 +36,14 @@ func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
 		table, reader := openTable(t, ns), openReader(t, int(ns))
 		r := random.New(seed)
 		c := random.Cluster(r)
-		in := sim.Input(c, c.Nodes[0].Name)
-		compiler := compile.CompilerOf(in)
+		in := compiletest.NodeInput(c, c.Nodes[0].Name)
+		compiler := compiletest.CompilerOf(in)
 		want := compiler.Ruleset()
 		nfttest.Reconcile(t, table, want)
 		network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes, APIServer: c.APIServer}
 		for range 60 {
 			f := random.Flow(r, c)
-			passes, _, err := sim.ForNode(network, in.Attachments, sim.MemoryTable(want)).IsDelivered(f)
+			passes, _, err := sim.ForNode(network, in.Attachments, compiletest.MemoryTable(want)).IsDelivered(f)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -76,7 +77,7 @@ func TestReaderRetriesAfterConcurrentCommit(t *testing.T) {
 	looks := 0
 	if err := reader.WithView(func(v *View) error {
 		if looks++; looks == 1 {
-			nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))
+			nfttest.Reconcile(t, table, compiletest.Compile(compiletest.Input{}))
 		}
 		return nil
 	}); err != nil || looks != 2 {
@@ -89,7 +90,7 @@ func TestReaderRetriesAfterConcurrentCommit(t *testing.T) {
 func TestReadingUndecodableRuleReturnsError(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns, withoutOwner()), openReader(t, int(ns))
-	nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))
+	nfttest.Reconcile(t, table, compiletest.Compile(compiletest.Input{}))
 	nfttest.RunNft(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
 	err := reader.WithView(func(v *View) error { _, err := v.Rules("forward_egress"); return err })
 	if err == nil || !strings.Contains(err.Error(), "rule 0 of chain forward_egress was not written by this version of Kith") {
@@ -103,8 +104,8 @@ func BenchmarkLook(b *testing.B) {
 	table, reader := openTable(b, ns), openReader(b, int(ns))
 	r := random.New(1)
 	c := random.Cluster(r)
-	in := sim.Input(c, c.Nodes[0].Name)
-	want := compile.Compile(in)
+	in := compiletest.NodeInput(c, c.Nodes[0].Name)
+	want := compiletest.Compile(in)
 	for i := range 50_000 {
 		want.Sets[ruleset.MapIdentity4].Elements[podIPKey(i)] = ruleset.Value{Priority: 1}
 	}

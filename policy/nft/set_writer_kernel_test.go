@@ -14,7 +14,7 @@ import (
 
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -24,9 +24,9 @@ import (
 func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	pod, rest := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
-	full, others := compile.AnswerElement("full.example", pod, rest), []ruleset.ElementChange{}
+	full, others := compiletest.AnswerElement("full.example", pod, rest), []ruleset.ElementChange{}
 	for i := range 20 { // use many sets, so that random map order almost surely writes some of them after the full set
-		others = append(others, compile.AnswerElement(policy.Domain(fmt.Sprintf("x%d.example", i)), pod, rest))
+		others = append(others, compiletest.AnswerElement(policy.Domain(fmt.Sprintf("x%d.example", i)), pod, rest))
 	}
 	want := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	for _, e := range append(others, full) {
@@ -52,7 +52,7 @@ func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	}
 	fill := map[ruleset.ElementChange]time.Duration{}
 	for i := range ruleset.DynamicSetSize {
-		fill[compile.AnswerElement("full.example", pod, netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}))] = time.Hour
+		fill[compiletest.AnswerElement("full.example", pod, netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}))] = time.Hour
 	}
 	must(t, "fill", table.SetWriter().AddWithTimeout(t.Context(), fill))
 	must(t, "learn what is there", table.SetWriter().AddWithTimeout(t.Context(), fill))

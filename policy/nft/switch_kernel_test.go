@@ -24,7 +24,7 @@ func (c firstCommitOnly) Err() error {
 }
 
 func TestBaseChainsSwitchInOneCommitDespiteBatchLimit(t *testing.T) {
-	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(8<<10))
+	table := openTable(t, kithtest.NewNamespace(t), Option{MaxBatchBytes: 8 << 10})
 	before, after := compile.NewCompiler().Ruleset(), compile.NewCompiler().Ruleset()
 	nfttest.Reconcile(t, table, before)
 	for name, chain := range after.Chains {

@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,51 +45,50 @@ type Table struct {
 	mustReplace bool
 }
 
-// Option changes how a Table is opened.
-type Option func(*options)
+// Option changes how a Table is opened. A zero field keeps the default, or the value of an earlier Option.
+type Option struct {
+	// NamespaceFD selects the network namespace that the file descriptor refers to, instead of the process's own.
+	NamespaceFD int
+	// MaxBatchBytes is the approximate size above which a transaction is split into several batches.
+	MaxBatchBytes int
 
-type options struct {
-	table         string
-	namespaceFD   int
-	maxBatchBytes int
-	unowned       bool // create the table without an owner, as on kernels that lack the feature
-}
-
-func newOptions(opts []Option) options {
-	o := options{table: ruleset.Table, maxBatchBytes: defaultBatchBytes}
-	for _, opt := range opts {
-		opt(&o)
-	}
-	return o
-}
-
-func (o options) nftTable() *nftables.Table {
-	return &nftables.Table{Name: o.table, Family: nftables.TableFamilyINet}
+	table   string
+	unowned bool // create the table without an owner, as on kernels that lack the feature
 }
 
 // WithTableName selects another table of the inet family, instead of inet kith.
-func WithTableName(table string) Option { return func(o *options) { o.table = table } }
+func WithTableName(table string) Option { return Option{table: table} }
 
-// InNamespace selects the network namespace that the file descriptor fd refers to, instead of the process's own.
-func InNamespace(fd int) Option { return func(o *options) { o.namespaceFD = fd } }
+// mergeOptions applies opts to the defaults, in order.
+func mergeOptions(opts []Option) Option {
+	all := Option{table: ruleset.Table, MaxBatchBytes: defaultBatchBytes}
+	for _, o := range opts {
+		all.NamespaceFD = cmp.Or(o.NamespaceFD, all.NamespaceFD)
+		all.MaxBatchBytes = cmp.Or(o.MaxBatchBytes, all.MaxBatchBytes)
+		all.table = cmp.Or(o.table, all.table)
+		all.unowned = o.unowned || all.unowned
+	}
+	return all
+}
 
-// BatchLimit sets the approximate size in bytes above which a transaction is split into several batches.
-func BatchLimit(bytes int) Option { return func(o *options) { o.maxBatchBytes = bytes } }
+func (o Option) nftTable() *nftables.Table {
+	return &nftables.Table{Name: o.table, Family: nftables.TableFamilyINet}
+}
 
 // Open connects to the kernel. Watch reports the changes that other processes make from this point on. If the kernel
 // lacks a required feature, the error names its configuration option.
 func Open(opts ...Option) (*Table, error) {
-	o := newOptions(opts)
-	t := &Table{maxBatchBytes: o.maxBatchBytes, nftTable: o.nftTable()}
+	o := mergeOptions(opts)
+	t := &Table{maxBatchBytes: o.MaxBatchBytes, nftTable: o.nftTable()}
 	if err := t.open(o); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 	return t, nil
 }
 
-func (t *Table) open(o options) (err error) {
+func (t *Table) open(o Option) (err error) {
 	for _, s := range []**socket{&t.writeSocket, &t.readSocket, &t.eventSocket} {
-		if *s, err = dial(o.namespaceFD); err != nil {
+		if *s, err = dial(o.NamespaceFD); err != nil {
 			return err
 		}
 	}

@@ -58,7 +58,7 @@ func TestSmallTransactionIsOneCommit(t *testing.T) {
 
 func TestLargeTransactionIsSplitIntoBatches(t *testing.T) {
 	const count, limit = 20000, 64 << 10
-	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(limit))
+	table := openTable(t, kithtest.NewNamespace(t), Option{MaxBatchBytes: limit})
 	want, _ := rulesetWithElements(count)
 	before := kernelGeneration(t, table)
 	nfttest.Reconcile(t, table, want)
@@ -77,7 +77,7 @@ func TestLargeTransactionIsSplitIntoBatches(t *testing.T) {
 }
 
 func TestTinyBatchesProduceSameRuleset(t *testing.T) {
-	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(512))
+	table := openTable(t, kithtest.NewNamespace(t), Option{MaxBatchBytes: 512})
 	nfttest.Reconcile(t, table, fullRuleset())
 	nfttest.CheckRuleset(t, table, fullRuleset())
 	nfttest.Reconcile(t, table, ruleset.Ruleset{})

@@ -13,11 +13,11 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conditions"
 	"github.com/kithnet/kith/policy/nodefirewall"
 	"github.com/kithnet/kith/policy/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 func randomConnection(r *rand.Rand) nodefirewall.Connection {
@@ -43,7 +43,7 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 			}
 			f := nodefirewall.Enforced(in.Objects, in.Network, now)
 			f.Restricted = f.Restricted && hasLease
-			if got, err := nodefirewall.Simulate(sim.MemoryTable(table), c, now); got != f.Decide(c).Allowed || err != nil {
+			if got, err := nodefirewall.Simulate(compiletest.MemoryTable(table), c, now); got != f.Decide(c).Allowed || err != nil {
 				t.Fatalf("seed %d, %+v at %s: got %t (%v), want %+v\n%s", seed, c, now, got, err, f.Decide(c), table)
 			}
 		}

@@ -10,9 +10,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/nodefirewall"
 	"github.com/kithnet/kith/policy/nodefirewall/firewalltest"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 var testTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -122,7 +122,7 @@ func FuzzParse(f *testing.F) {
 		}
 		table := nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{nodefirewall.Parse(&u)}, Network: firewalltest.Network(), Now: testTime})
 		etcd := netip.MustParseAddrPort("192.0.2.1:2379")
-		if ok, err := nodefirewall.Simulate(sim.MemoryTable(table), nodefirewall.Connection{Client: etcd.Addr().Next(), Protocol: identity.TCP, Dialed: etcd, Server: etcd}, testTime); !ok || err != nil {
+		if ok, err := nodefirewall.Simulate(compiletest.MemoryTable(table), nodefirewall.Connection{Client: etcd.Addr().Next(), Protocol: identity.TCP, Dialed: etcd, Server: etcd}, testTime); !ok || err != nil {
 			t.Errorf("got another node accepted: %t (%v), want true", ok, err)
 		}
 	})

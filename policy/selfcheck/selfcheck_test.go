@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/sim"
@@ -55,9 +56,9 @@ func newFakeNode(t *testing.T) *fakeNode {
 		},
 		Nodes: []policy.Node{{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), Addresses: kithtest.Addrs("192.0.2.1"), MeshIPs: kithtest.Addrs("10.244.1.1")}},
 	}
-	in := sim.Input(c, "n-1")
+	in := compiletest.NodeInput(c, "n-1")
 	in.Network.LogDenials = true
-	w := &fakeNode{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, onDependencyCall: func() {}}
+	w := &fakeNode{t: t, compiler: compiletest.CompilerOf(in), network: in.Network, attached: in.Attachments, onDependencyCall: func() {}}
 	w.commit()
 	node := ruletrace.Node{
 		Network: func() compile.Network { return w.network },
@@ -67,7 +68,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 			}
 			return all
 		},
-		WithTable: func(look func(sim.Table) error) error { return look(sim.MemoryTable(w.table)) },
+		WithTable: func(look func(sim.Table) error) error { return look(compiletest.MemoryTable(w.table)) },
 	}
 	w.Checker = New(Options{
 		Log: slog.New(slog.DiscardHandler), Node: "n-1", Resync: func(context.Context) bool { w.resyncCount++; return w.driftFound },
@@ -114,7 +115,7 @@ func (n *fakeNode) setPolicies(policies ...policy.Policy) {
 // sendPacket simulates a packet from web to db, and returns the records that the kernel would report.
 func (n *fakeNode) sendPacket() []flow.Record {
 	f := policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80}
-	passes, by, err := sim.ForNode(n.network, n.attached, sim.MemoryTable(n.table)).IsDelivered(f)
+	passes, by, err := sim.ForNode(n.network, n.attached, compiletest.MemoryTable(n.table)).IsDelivered(f)
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -31,7 +31,7 @@ func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 		in.Network.CanReset = !tt.noReject
 		p := Packet{In: "kith0", Out: isolatedPodVeth, Source: addr("10.244.2.5"), Destination: addr("10.244.1.5"), Protocol: 6, TCPFlags: tt.flags, Ports: &Ports{40000, 80}}
 		p.Conn = Conn{State: tt.state, ClientIP: p.Source, ServerIP: p.Destination}
-		got, err := EvaluateRuleset(compile.Compile(in), "forward", p)
+		got, err := EvaluateHook(compiletest.MemoryTable(compiletest.Compile(in)), "forward", p)
 		if err != nil || !got.Dropped || strings.Contains(got.DroppedBy, "reject") != (tt.want == "reject") {
 			t.Errorf("%s: dropped %t by %q, %v, want %s", tt.name, got.Dropped, got.DroppedBy, err, tt.want)
 		}

@@ -35,7 +35,7 @@ func TestQueriesToDNSCacheAgreeWithReferenceEvaluator(t *testing.T) {
 	decidedAsDNSPod := 0
 	for s := range testscale.Seeds(t, 100) {
 		c := withClusterDNS(random.Cluster(random.New(s)))
-		paths := Compile(c)
+		paths := compileCluster(c)
 		for source := range paths.attachmentByIP {
 			cache := netip.MustParseAddr(random.NodeLocal)
 			if source.Is6() {

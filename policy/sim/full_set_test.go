@@ -8,7 +8,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -19,7 +19,7 @@ func TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull(t *testing.T) {
 		for _, ports := range [][]policy.Port{nil, {{Protocol: identity.TCP, First: 443, Last: 443}}} {
 			address := netip.MustParseAddr(tt.address)
 			pod := identity.Pod{Namespace: "a", Name: "p", UID: "1", Addresses: []netip.Addr{netip.MustParseAddr(tt.pod)}}
-			paths := Compile(policy.Cluster{
+			paths := compileCluster(policy.Cluster{
 				Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{{Name: "a"}},
 				Nodes: []policy.Node{{
 					Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")},
@@ -31,12 +31,12 @@ func TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull(t *testing.T) {
 				}}},
 				DNSAnswers: []policy.DNSAnswer{{Pod: pod.Key(), Name: "a.example", Address: address}},
 			})
-			learned := compile.AnswerElement("a.example", pod.Addresses[0], address)
+			learned := compiletest.AnswerElement("a.example", pod.Addresses[0], address)
 			sets := paths.Ruleset("one").Sets
 			active := sets["active"+learned.Set[len("dns"):]].Elements
 			for a := address; len(active) < ruleset.DynamicSetSize; {
 				a = a.Next()
-				active[compile.AnswerElement("a.example", pod.Addresses[0], a).Key] = ruleset.Value{}
+				active[compiletest.AnswerElement("a.example", pod.Addresses[0], a).Key] = ruleset.Value{}
 			}
 			f := policy.Flow{Source: pod.Addresses[0], Destination: address, Protocol: identity.TCP, Port: 443}
 			if got, trace, err := paths.SimulateFlow(f); !got || err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -17,12 +18,12 @@ const isolatedPodVeth, unknownPodVeth = "kith-0000000001", "kith-0000000002"
 
 // isolatedPodRuleset returns the ruleset of a node with one attached pod that is isolated in both directions, and one
 // veth whose pod is unknown and thus blocked.
-func isolatedPodRuleset() ruleset.Ruleset { return compile.Compile(isolatedPodInput()) }
+func isolatedPodRuleset() ruleset.Ruleset { return compiletest.Compile(isolatedPodInput()) }
 
-func isolatedPodInput() compile.Input {
+func isolatedPodInput() compiletest.Input {
 	addr, prefix := netip.MustParseAddr, netip.MustParsePrefix
 	pod := identity.Pod{Namespace: "a", Name: "p", UID: "1"}
-	return compile.Input{
+	return compiletest.Input{
 		Pods:       []identity.Pod{pod},
 		Namespaces: []identity.Namespace{{Name: "a"}},
 		Policies:   []policy.Policy{{Namespace: "a", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}},
@@ -92,7 +93,7 @@ func TestGuardsDropSpoofedAndMisroutedPackets(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := EvaluateRuleset(r, tt.hook, Packet{
+			got, err := EvaluateHook(compiletest.MemoryTable(r), tt.hook, Packet{
 				In: tt.in, Out: tt.out, EtherSource: tt.mac, Source: netip.MustParseAddr(tt.src), Destination: netip.MustParseAddr(tt.dst),
 				Protocol: tt.protocol, ICMPType: tt.icmp,
 			})
@@ -117,10 +118,10 @@ func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 		{"172.18.0.1", "10.244.2.5", "172.18.0.1"}, {"fc00::1", "fd00:2::5", "fc00::1"}, // from the node
 	} {
 		for _, vacated := range [][]netip.Prefix{gone, nil} {
-			r := compile.Compile(compile.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, ReleasedCIDRs: vacated}})
+			r := compiletest.Compile(compiletest.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, ReleasedCIDRs: vacated}})
 			p := Packet{In: "", Out: "eth0", Source: addr(flow.src), Destination: addr(flow.dst), Protocol: protoTCP, MasqueradeIP: addr(flow.address)}
 			p.Conn = Conn{State: ruleset.StateNew, ClientIP: p.Source, ServerIP: p.Destination}
-			got, err := EvaluateRuleset(r, "postrouting", p)
+			got, err := EvaluateHook(compiletest.MemoryTable(r), "postrouting", p)
 			if kept := vacated != nil; err != nil || got.Dropped != kept || (kept && got.Masquerade) {
 				t.Errorf("%s to %s, its CIDR kept %t: %+v, %v", flow.src, flow.dst, kept, got, err)
 			}
@@ -128,7 +129,7 @@ func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 				t.Errorf("%s to %s: got a drop by %s, want the cause %s", flow.src, flow.dst, got.DroppedBy, compile.NodeDeleted)
 			}
 			for _, p.Out = range compile.Devices {
-				if got, err := EvaluateRuleset(r, "postrouting", p); err != nil || got.Dropped {
+				if got, err := EvaluateHook(compiletest.MemoryTable(r), "postrouting", p); err != nil || got.Dropped {
 					t.Errorf("%s to %s: got %+v, %v; want it to enter %s, because a new Node may have the IP", flow.src, flow.dst, got, err, p.Out)
 				}
 			}
@@ -169,7 +170,7 @@ func TestForwardHookFailsClosedForIsolatedPods(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := Packet{In: isolatedPodVeth, Out: "eth0", Source: tt.src, Destination: tt.dst, Protocol: tt.protocol, TCPFlags: tt.flags, ICMPType: tt.icmp, Conn: tt.conn}
-			got, err := EvaluateRuleset(r, "forward", p)
+			got, err := EvaluateHook(compiletest.MemoryTable(r), "forward", p)
 			if err != nil || got.Dropped != tt.drop {
 				t.Errorf("dropped %t by %q, %v; want dropped %t", got.Dropped, got.DroppedBy, err, tt.drop)
 			}
@@ -196,7 +197,7 @@ func TestICMPErrorSourceMustBeOnPath(t *testing.T) {
 		for _, hook := range []string{"forward", "input"} {
 			p := Packet{In: tt.in, Source: addr(tt.src), Destination: addr("10.244.1.6"), Protocol: 1, ICMPType: 3}
 			p.Conn = Conn{State: ruleset.StateRelated, Direction: ruleset.Reply, ClientIP: addr(tt.original), ServerIP: addr(tt.reply)}
-			if got, err := EvaluateRuleset(r, hook, p); err != nil || got.Dropped != tt.drop {
+			if got, err := EvaluateHook(compiletest.MemoryTable(r), hook, p); err != nil || got.Dropped != tt.drop {
 				t.Errorf("%+v at %s: dropped %t by %q, %v", tt, hook, got.Dropped, got.DroppedBy, err)
 			}
 		}
@@ -214,7 +215,7 @@ func TestForwardHookDropsPacketsToBlockedVeth(t *testing.T) {
 	}{{unknownPodVeth, true}, {"eth1", false}} {
 		conn := Conn{State: ruleset.StateNew, ClientIP: external, ServerIP: netip.MustParseAddr("10.244.1.6")}
 		p := Packet{In: "eth0", Out: tt.out, Source: external, Destination: conn.ServerIP, Protocol: 17, Conn: conn}
-		if got, err := EvaluateRuleset(r, "forward", p); err != nil || got.Dropped != tt.drop {
+		if got, err := EvaluateHook(compiletest.MemoryTable(r), "forward", p); err != nil || got.Dropped != tt.drop {
 			t.Errorf("to %s: dropped %t by %q, %v", tt.out, got.Dropped, got.DroppedBy, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -279,7 +280,7 @@ func TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing(t *testing.T) {
 			}
 		},
 	} {
-		paths := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
+		paths := compileCluster(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 		damage(paths.Ruleset("one"))
 		if delivered, _, err := paths.SimulateFlow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80}); delivered || err != nil {
 			t.Errorf("%s: got delivered %t, error %v; want a drop", name, delivered, err)
@@ -291,11 +292,11 @@ func TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing(t *testing.T) {
 // in several commits, as happens after another process has replaced the table.
 func TestTableWrittenInSeveralCommitsFailsClosed(t *testing.T) {
 	const limit = 2
-	want := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
+	want := compileCluster(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 	table, own := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}, want.nodes["one"]
-	run := rollout{maxObjectsPerCommit: limit}
-	steps := transition.New(table, func(tx ruleset.Transaction) bool { return tx.Size() <= limit }).Plan(ruleset.Diff(table, own.ruleset))
-	if len(steps[0].AddChains) == len(own.ruleset.Chains) {
+	complete, run := want.Ruleset("one"), rollout{maxObjectsPerCommit: limit}
+	steps := transition.New(table, func(tx ruleset.Transaction) bool { return tx.Size() <= limit }).Plan(ruleset.Diff(table, complete))
+	if len(steps[0].AddChains) == len(complete.Chains) {
 		t.Error("got all chains in the first step, want only the fixed ones")
 	}
 	for i, step := range steps {
@@ -304,14 +305,14 @@ func TestTableWrittenInSeveralCommitsFailsClosed(t *testing.T) {
 			if table, err = simulateCommit(table, tx); err != nil {
 				t.Fatal(err)
 			}
-			own.table = MemoryTable(table)
+			own.table = compiletest.MemoryTable(table)
 			delivered, _, err := want.SimulateFlow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80})
 			if i > 0 && (delivered || err != nil) {
 				t.Fatalf("step %d: got delivered %t, error %v; want a drop", i, delivered, err)
 			}
 		}
 	}
-	if left := ruleset.Diff(table, own.ruleset); !left.Empty() {
+	if left := ruleset.Diff(table, complete); !left.Empty() {
 		t.Errorf("the table differs from the wanted ruleset by:\n%s", left)
 	}
 }

@@ -112,19 +112,3 @@ func paddedInterfaceName(s string) []byte {
 	copy(b, s)
 	return b
 }
-
-// intervalContains reports whether key lies within the element e. Like the kernel, it compares each field separately.
-func intervalContains(s ruleset.SetSpec, e ruleset.Key, key string) bool {
-	if e.High == "" {
-		return e.Low == key
-	}
-	at := 0
-	for _, t := range s.Key {
-		n := t.Size()
-		if key[at:at+n] < e.Low[at:at+n] || key[at:at+n] > e.High[at:at+n] {
-			return false
-		}
-		at += (n + 3) / 4 * 4
-	}
-	return at >= len(key) || len(s.Key) == 1
-}

@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
 )
 
@@ -62,7 +63,9 @@ func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 	for s := range testscale.Seeds(t, 1500) {
 		r := random.New(s)
 		c := randomLabelChange(r)
-		if slices.ContainsFunc(c.before.Nodes, func(n policy.Node) bool { return c.mustWait(compile.CompilerOf(Input(c.before, n.Name))) }) {
+		if slices.ContainsFunc(c.before.Nodes, func(n policy.Node) bool {
+			return c.mustWait(compiletest.CompilerOf(compiletest.NodeInput(c.before, n.Name)))
+		}) {
 			continue
 		}
 		undeferred++
@@ -87,8 +90,8 @@ func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
 		p := c.Pods[r.IntN(len(c.Pods))]
 		p.Labels = random.Cluster(r).Pods[0].Labels
 		for _, n := range c.Nodes {
-			in := Input(c, n.Name)
-			stake, _ := compile.CompilerOf(in).PodSyncScope(p)
+			in := compiletest.NodeInput(c, n.Name)
+			stake, _ := compiletest.CompilerOf(in).PodSyncScope(p)
 			local := map[string]bool{}
 			for _, a := range in.Attachments {
 				local[a.Pod.Namespace] = true
@@ -118,7 +121,7 @@ func TestLabelChangeThatEscapesDenyRuleIsDeferred(t *testing.T) {
 			Ingress: &policy.Rules{{Action: policy.Deny, Peers: []policy.Peer{denied}, AllPorts: true}},
 		}},
 	}
-	compiler := compile.CompilerOf(Input(c, node.Name))
+	compiler := compiletest.CompilerOf(compiletest.NodeInput(c, node.Name))
 	if _, at := compiler.PodSyncScope(identity.Pod{Namespace: "a", Name: "peer", UID: "2"}); !at {
 		t.Error("PodStake: got false, want true")
 	}
@@ -129,7 +132,7 @@ func TestLabelChangeThatEscapesDenyRuleIsDeferred(t *testing.T) {
 func TestUpdateWithUnchangedLabelsIsNeverDeferred(t *testing.T) {
 	for s := range testscale.Seeds(t, 50) {
 		c := random.Cluster(random.New(s))
-		compiler := compile.CompilerOf(Input(c, c.Nodes[0].Name))
+		compiler := compiletest.CompilerOf(compiletest.NodeInput(c, c.Nodes[0].Name))
 		for _, p := range c.Pods {
 			p.Addresses = nil
 			if _, at := compiler.PodSyncScope(p); at && compiler.SameLabels(p) {
@@ -187,7 +190,7 @@ func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
 			}
 			c.Namespaces = append(c.Namespaces, n)
 		}
-		stake, deferred := compile.CompilerOf(Input(c, node.Name)).NamespaceSyncScope(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
+		stake, deferred := compiletest.CompilerOf(compiletest.NodeInput(c, node.Name)).NamespaceSyncScope(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
 		if deferred != tt.deferred || !slices.Equal(stake.Namespaces, tt.policiesOf) {
 			t.Errorf("%s: got deferred %t until the policies of %q arrive, want %t and %q", tt.name, deferred, stake.Namespaces, tt.deferred, tt.policiesOf)
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
 )
 
@@ -15,10 +16,10 @@ func TestPerNodeSimulationsAgreeWithReferenceEvaluator(t *testing.T) {
 	for s := range testscale.Seeds(t, 60) {
 		r := random.New(s)
 		c := random.Cluster(r)
-		all, local := Compile(c), map[string]*Simulator{}
+		all, local := compileCluster(c), map[string]*Simulator{}
 		for _, n := range c.Nodes {
-			in := Input(c, n.Name)
-			local[n.Name] = ForNode(compile.Network{Node: n.Name, Nodes: c.Nodes}, in.Attachments, MemoryTable(all.Ruleset(n.Name)))
+			in := compiletest.NodeInput(c, n.Name)
+			local[n.Name] = ForNode(compile.Network{Node: n.Name, Nodes: c.Nodes}, in.Attachments, compiletest.MemoryTable(all.Ruleset(n.Name)))
 		}
 		for range 40 {
 			f := random.Flow(r, c)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 )
 
 // clusterDenyingNamedPort returns a cluster whose policy denies egress to the named port "web" of pods with the label
@@ -41,7 +41,7 @@ func TestNamedPortDenyCoversAllPortsOfUnknownPod(t *testing.T) {
 	c := clusterDenyingNamedPort()
 	for to, want := range map[string]bool{"10.244.2.5": true, "10.244.2.77": false} {
 		f := policy.Flow{Source: c.Pods[0].Addresses[0], Destination: netip.MustParseAddr(to), Protocol: identity.TCP, Port: 8080}
-		got, trace, err := Compile(c).SimulateFlow(f)
+		got, trace, err := compileCluster(c).SimulateFlow(f)
 		if err != nil || got != want || policy.Decide(c, f).Allowed != want {
 			t.Errorf("to port 8080 of %s: %t by %s (%v), want %t", to, got, trace, err, want)
 		}
@@ -54,7 +54,7 @@ func TestChangeOfDeniedNamedPortIsDeferred(t *testing.T) {
 	c := clusterDenyingNamedPort()
 	peer := c.Pods[1]
 	peer.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 81}}
-	if _, at := compile.CompilerOf(Input(c, "one")).PodSyncScope(peer); !at {
+	if _, at := compiletest.CompilerOf(compiletest.NodeInput(c, "one")).PodSyncScope(peer); !at {
 		t.Error("PodStake: got false, want true")
 	}
 }

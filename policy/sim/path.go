@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -13,9 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Simulator simulates the paths of packets through a cluster in which each node has its compiled ruleset.
+// Simulator simulates the paths of packets through the nodes of a cluster, and through the tables that it has of them.
 type Simulator struct {
-	cluster        policy.Cluster
 	nodes          map[string]*simulatedNode
 	attachmentByIP map[netip.Addr]compile.Attachment
 	now            time.Time // the time on all nodes
@@ -34,102 +32,14 @@ func (p Simulator) At(now time.Time) *Simulator {
 
 type simulatedNode struct {
 	policy.Node
-	ruleset ruleset.Ruleset
-	table   Table // nil for a remote node whose rules are not simulated
+	table Table // nil for a remote node whose rules are not simulated
 }
 
 // underlayInterface is the name of every node's interface to the underlay.
 const underlayInterface = "eth0"
 
-// Compile compiles a cluster for each of its nodes.
-func Compile(c policy.Cluster) *Simulator {
-	p := &Simulator{cluster: c, nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}}
-	for _, n := range c.Nodes {
-		in := Input(c, n.Name)
-		compiler := compile.CompilerOf(in)
-		rules := compiler.Ruleset()
-		p.nodes[n.Name] = &simulatedNode{n, rules, MemoryTable(rules)}
-		for _, e := range compiler.AnswerElements(c.DNSAnswers) {
-			p.nodes[n.Name].ruleset.Sets[e.Set].Elements[e.Key] = e.Value
-		}
-		for _, a := range in.Attachments {
-			for _, addr := range a.Addresses {
-				p.attachmentByIP[addr] = a
-			}
-		}
-	}
-	return p
-}
-
-// Ruleset returns the ruleset of a node.
-func (p *Simulator) Ruleset(name string) ruleset.Ruleset { return p.nodes[name].ruleset }
-
-// Input returns the compiler's input for the named node. Each pod with an IP in the node's pod CIDRs gets an
-// attachment. An IP that several pods list goes to the newest pod.
-func Input(c policy.Cluster, name string) compile.Input {
-	in := compile.Input{
-		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies,
-		Network: compile.Network{Node: name, Nodes: c.Nodes, APIServer: c.APIServer, LogDenials: true},
-	}
-	n := slices.IndexFunc(c.Nodes, func(n policy.Node) bool { return n.Name == name })
-	for i, p := range c.Pods {
-		a := compile.Attachment{
-			Pod: p.Key(), UID: p.UID, Interface: fmt.Sprintf("%s%010x", compile.VethPrefix, i),
-			MAC: ruleset.MAC{2, 0, 0, 0, byte(n), byte(i)},
-		}
-		for _, addr := range p.Addresses {
-			if inPodCIDRs(c.Nodes[n], addr) && isNewestOwner(c.Pods, p, addr) {
-				a.Addresses = append(a.Addresses, addr)
-			}
-		}
-		if len(a.Addresses) > 0 {
-			in.Attachments = append(in.Attachments, a)
-		}
-	}
-	return in
-}
-
-func isNewestOwner(pods []identity.Pod, p identity.Pod, a netip.Addr) bool {
-	return !slices.ContainsFunc(pods, func(q identity.Pod) bool { return slices.Contains(q.Addresses, a) && q.IsNewerThan(p) })
-}
-
 func inPodCIDRs(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
-// SimulateFlow reports whether a flow is delivered. It simulates the first packet, a later packet and a reply, plus an
-// untracked packet if the flow is between a pod and its own node. Policies apply to whole connections, so it returns an
-// error if these packets get different verdicts.
-func (p *Simulator) SimulateFlow(f policy.Flow) (delivered bool, trace string, err error) {
-	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
-		return true, "", nil // a pod reaches its own IP over its loopback interface, which no rule sees
-	}
-	var droppedBy []string
-	conns := []Conn{
-		{State: ruleset.StateNew, Direction: ruleset.Original},
-		{State: ruleset.StateEstablished, Direction: ruleset.Original},
-		{State: ruleset.StateEstablished, Direction: ruleset.Reply},
-	}
-	switch untracked := (Conn{State: ruleset.StateUntracked}); {
-	case f.Untracked:
-		conns = []Conn{untracked}
-	case p.isBetweenPodAndItsNode(f) && f.Port != policy.DNSPort: // an untracked query is one to a DNS cache
-		conns = append(conns, untracked)
-	}
-	for _, conn := range conns {
-		conn.ClientIP, conn.ServerIP = p.meshSource(f), f.Destination
-		by, err := p.sendPacket(f, conn)
-		if err != nil {
-			return false, "", err
-		}
-		droppedBy = append(droppedBy, by)
-	}
-	for _, by := range droppedBy {
-		if (by == "") != (droppedBy[0] == "") {
-			return false, "", fmt.Errorf("walk %v: packets of one connection fare differently: %q", f, droppedBy)
-		}
-	}
-	return droppedBy[0] == "", strings.Join(droppedBy, "; "), nil
 }
 
 // meshSource returns a flow's source IP in the mesh: a node's traffic to another node uses its mesh IP.
@@ -205,14 +115,6 @@ func (p *Simulator) endpointNodes(src, dst netip.Addr) (from, to *simulatedNode)
 		to = from
 	}
 	return from, to
-}
-
-// isBetweenPodAndItsNode reports whether one endpoint of a flow is a pod, and the other is that pod's node.
-func (p *Simulator) isBetweenPodAndItsNode(f policy.Flow) bool {
-	from, to := p.endpointNodes(f.Source, f.Destination)
-	_, source := p.attachmentByIP[f.Source]
-	_, destination := p.attachmentByIP[f.Destination]
-	return from == to && source != destination
 }
 
 // isUnknownPodIP reports whether a lies in n's pod CIDRs but belongs to no known pod. The simulation then skips node n,

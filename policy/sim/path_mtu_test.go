@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -34,7 +35,7 @@ func TestICMPTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
 		if p.Protocol == 58 {
 			p.Source, p.Destination = netip.MustParseAddr("2001:db8::9"), netip.MustParseAddr("2001:db8::1")
 		}
-		got, err := EvaluateRuleset(c.Ruleset(), "input", p.Packet)
+		got, err := EvaluateHook(compiletest.MemoryTable(c.Ruleset()), "input", p.Packet)
 		if err != nil || got.Dropped != p.drop {
 			t.Errorf("%s: dropped %v by %q, error %v", name, got.Dropped, got.DroppedBy, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -40,7 +41,7 @@ func TestPendingLabelsAllowWhatBothVersionsAllow(t *testing.T) {
 		}
 		now := rolloutStart.Add(time.Duration(r.IntN(2)-1) * time.Minute)
 		waiting, newest := relabelSome(r, confirmed, random.Cluster(r))
-		paths, compiler := Compile(waiting).At(now), compile.CompilerOf(Input(waiting, waiting.Nodes[0].Name))
+		paths, compiler := compileCluster(waiting).At(now), compiletest.CompilerOf(compiletest.NodeInput(waiting, waiting.Nodes[0].Name))
 		compiler.SetTime(now)
 		for range *flowsPerCluster {
 			f := random.Flow(r, confirmed)
@@ -66,9 +67,9 @@ func TestFirstPassNeitherChangesNorTrustsThePacketMark(t *testing.T) {
 		state := clusterState{remoteApp: "a", pendingRemoteApp: pending, policies: policyList(
 			serverPolicy("allow", podRule(policy.Accept, "", "app=a"), podRule(policy.Accept, "", "app=b")),
 		)}
-		in := Input(state.cluster(), "one")
+		in := compiletest.NodeInput(state.cluster(), "one")
 		for _, mark := range []uint32{0, ruleset.ArrivedBit, ^uint32(ruleset.ArrivedBit), ^uint32(0)} {
-			got, err := EvaluateRuleset(compile.Compile(in), "forward", Packet{
+			got, err := EvaluateHook(compiletest.MemoryTable(compiletest.Compile(in)), "forward", Packet{
 				In: compile.Devices[0], Out: in.Attachments[0].Interface, Mark: mark, Source: remoteClientIP, Destination: serverIP,
 				Protocol: uint8(identity.UDP), Conn: Conn{State: ruleset.StateNew, ClientIP: remoteClientIP, ServerIP: serverIP},
 			})
@@ -81,9 +82,9 @@ func TestFirstPassNeitherChangesNorTrustsThePacketMark(t *testing.T) {
 
 func TestPendingLabelsThatNoSelectorReadsAddNoChain(t *testing.T) {
 	state := clusterState{remoteApp: "a", policies: policyList(serverPolicy("allow", podRule(policy.Accept, "", "app in (a,b)")))}
-	want := len(Compile(state.cluster()).Ruleset("one").Chains)
+	want := len(compileCluster(state.cluster()).Ruleset("one").Chains)
 	state.pendingRemoteApp = "b"
-	if got := len(Compile(state.cluster()).Ruleset("one").Chains); got != want {
+	if got := len(compileCluster(state.cluster()).Ruleset("one").Chains); got != want {
 		t.Errorf("got %d chains, want %d", got, want)
 	}
 }

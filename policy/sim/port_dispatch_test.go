@@ -40,7 +40,7 @@ func TestManyOverlappingPortRulesAgreeWithReferenceEvaluator(t *testing.T) {
 				Nodes:    []policy.Node{{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")}, Addresses: own}},
 				Policies: []policy.Policy{{Tier: policy.Admin, Name: "many", Namespaces: labels.Everything(), Subject: labels.SelectorFromSet(nil), Egress: &rules}},
 			}
-			paths := Compile(c)
+			paths := compileCluster(c)
 			if ways := strings.Contains(paths.Ruleset("one").String(), "vmap @ways_"); ways == (action == policy.Pass || action == finalAction) {
 				t.Fatalf("%s: got port dispatch %t, want the opposite", action, ways)
 			}

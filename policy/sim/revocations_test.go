@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
 )
 
@@ -28,7 +29,7 @@ func TestRevocationsCoverEveryFlowThatBecomesDenied(t *testing.T) {
 	for seed := range testscale.Seeds(t, 40) {
 		r := random.New(seed)
 		state := random.Cluster(r)
-		c := compile.CompilerOf(Input(state, state.Nodes[0].Name))
+		c := compiletest.CompilerOf(compiletest.NodeInput(state, state.Nodes[0].Name))
 		c.SetTime(rolloutStart)
 		c.Commit()
 		for range 8 {
@@ -69,7 +70,7 @@ func TestRevocationsCoverEveryFlowThatBecomesDenied(t *testing.T) {
 
 // applyDifference updates a Compiler as watches do, which leave unchanged policies alone.
 func applyDifference(c *compile.Compiler, before, after policy.Cluster) {
-	c.SetNetwork(Input(after, after.Nodes[0].Name).Network)
+	c.SetNetwork(compiletest.NodeInput(after, after.Nodes[0].Name).Network)
 	c.ReplaceNamespaces(after.Namespaces)
 	c.ReplacePods(after.Pods)
 	for _, p := range before.Policies {

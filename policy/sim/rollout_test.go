@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -46,7 +47,7 @@ func newRollout(c policy.Cluster, limit int) *rollout {
 }
 
 func (r *rollout) compile(c policy.Cluster) ruleset.Transaction {
-	in := Input(c, c.Nodes[0].Name)
+	in := compiletest.NodeInput(c, c.Nodes[0].Name)
 	r.compiler.SetNetwork(in.Network)
 	r.compiler.ReplaceNamespaces(in.Namespaces)
 	r.compiler.ReplacePods(in.Pods)
@@ -64,7 +65,7 @@ func (r *rollout) addLearnedIPs(table ruleset.Ruleset) ruleset.Ruleset {
 	for _, answer := range r.dnsAnswers {
 		for _, domain := range []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"} {
 			for _, a := range r.allAttachments[:min(len(r.allAttachments), 1)] {
-				e := compile.AnswerElement(domain, a.Addresses[0], answer.Address)
+				e := compiletest.AnswerElement(domain, a.Addresses[0], answer.Address)
 				if set := table.Sets[e.Set]; set != nil && domain.Matches(answer.Name) && a.Addresses[0].Is4() == answer.Address.Is4() {
 					set = &ruleset.Set{SetSpec: set.SetSpec, Elements: maps.Clone(set.Elements)}
 					set.Elements[e.Key], table.Sets[e.Set] = e.Value, set
@@ -246,7 +247,7 @@ func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 		conn.ClientIP, conn.ServerIP = paths.observedSource(f), f.Destination
 		var accepts []bool
 		for _, state := range r.states {
-			own.table = MemoryTable(state)
+			own.table = compiletest.MemoryTable(state)
 			droppedBy, err := paths.sendPacket(f, conn)
 			if err != nil {
 				return err

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/nodefirewall"
 	"github.com/kithnet/kith/policy/nodefirewall/firewalltest"
@@ -76,7 +76,7 @@ func crossNodeCost(t *testing.T, family int, state ruleset.CTState, mark uint32,
 
 // budgetCluster is a cluster in which the pods of two nodes may connect, with the settings that affect their packets.
 type budgetCluster struct {
-	compile.Input
+	compiletest.Input
 	rateLimit  uint32
 	firewall   bool
 	evaluation bool // policies evaluate every packet, as without the fast path
@@ -93,7 +93,7 @@ func newBudgetCluster() budgetCluster {
 }
 
 func (c budgetCluster) tables(t *testing.T) []ruleset.Ruleset {
-	compiler := compile.CompilerOf(c.Input)
+	compiler := compiletest.CompilerOf(c.Input)
 	compiler.SetPodRateLimit(c.rateLimit)
 	tables := []ruleset.Ruleset{compiler.Ruleset()}
 	stampMask.PutChains(tables[0], 1)

@@ -25,7 +25,7 @@ func TestRandomClustersCoverAllRuleShapes(t *testing.T) {
 		"a denial by a class":           regexp.MustCompile(`@ports_\S+ .* goto \S+_denied_`),
 	}
 	for seed := range testscale.Seeds(t, 150) {
-		paths := Compile(random.Cluster(random.New(seed)))
+		paths := compileCluster(random.Cluster(random.New(seed)))
 		for name, shape := range shapes {
 			if hasRuleMatching(paths.Ruleset("node1"), shape) {
 				delete(shapes, name)

@@ -36,7 +36,7 @@ func TestScheduledPoliciesStartAndExpireWithoutTableUpdate(t *testing.T) {
 	for s := range testscale.Seeds(t, clusterCount/5) {
 		r := random.New(s)
 		c := withRandomSchedules(random.Cluster(r), r, start)
-		paths := Compile(c)
+		paths := compileCluster(c)
 		for range *flowsPerCluster / 6 {
 			f, before := random.Flow(r, c), false
 			for minute := range 6 {

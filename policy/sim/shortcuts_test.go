@@ -18,6 +18,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/nodefirewall"
 	"github.com/kithnet/kith/policy/nodefirewall/firewalltest"
@@ -34,9 +35,9 @@ const (
 var podMAC = ruleset.MAC{2, 5: 1}
 
 // twoNodes returns the input of node one, which has an isolated pod and a closed veth.
-func twoNodes() compile.Input {
+func twoNodes() compiletest.Input {
 	pod := identity.Pod{Namespace: "a", Name: "p", UID: "1"}
-	return compile.Input{
+	return compiletest.Input{
 		Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{{Name: "a"}},
 		Policies: []policy.Policy{{Namespace: "a", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}},
 		Attachments: []compile.Attachment{
@@ -181,7 +182,7 @@ func observe(table ruleset.Ruleset, seen func(chain, event string, r ruleset.Rul
 			observed.Chains[name].Rules = append(observed.Chains[name].Rules, ruleset.Rule{Exprs: exprs, Comment: r.Comment})
 		}
 	}
-	t.Table = sim.MemoryTable(observed)
+	t.Table = compiletest.MemoryTable(observed)
 	return t
 }
 
@@ -215,7 +216,7 @@ func TestShortcutsChangeNoResult(t *testing.T) {
 	for seed := range testscale.Seeds(t, 60) {
 		r, in := random.New(seed), twoNodes()
 		in.Network = randomNetwork(r)
-		for _, rules := range []ruleset.Ruleset{withLaterMasquerade(compile.Compile(in)), nodefirewall.Compile(firewalltest.RandomInput(t, r, time.Time{}))} {
+		for _, rules := range []ruleset.Ruleset{withLaterMasquerade(compiletest.Compile(in)), nodefirewall.Compile(firewalltest.RandomInput(t, r, time.Time{}))} {
 			table := observe(rules, func(chain, event string, r ruleset.Rule) {
 				if event == "matched" && isShortcut(r) {
 					taken[chain] = true
@@ -224,7 +225,7 @@ func TestShortcutsChangeNoResult(t *testing.T) {
 			for range 1500 {
 				hook, p := firewalltest.Pick(r, "prerouting", "input", "forward", "output", "postrouting"), randomPacket(r)
 				got, gotPacket, err := sim.EvalHook(table, hook, p)
-				want, wantPacket, wantErr := sim.EvalHook(withoutShortcuts{sim.MemoryTable(rules)}, hook, p)
+				want, wantPacket, wantErr := sim.EvalHook(withoutShortcuts{compiletest.MemoryTable(rules)}, hook, p)
 				got.DroppedBy, _, _ = strings.Cut(got.DroppedBy, ":")
 				want.DroppedBy, _, _ = strings.Cut(want.DroppedBy, ":")
 				if err != nil || wantErr != nil || got != want {

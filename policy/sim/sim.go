@@ -1,6 +1,6 @@
 // Package sim evaluates a packet against a ruleset as the kernel would, without a kernel.
 //
-// Input: a ruleset.Ruleset, or a Table that is read on demand; a hook; and a Packet with its conntrack state. Output:
+// Input: a Table, which is read on demand; a hook; and a Packet with its conntrack state. Output:
 // whether the packet is dropped, and by which rule.
 //
 // Invariants:
@@ -71,12 +71,7 @@ type Result struct {
 	Labels     [2]uint64 // the conntrack labels after the hook
 }
 
-// EvaluateRuleset evaluates a packet in all base chains of a hook, in the order of their priorities.
-func EvaluateRuleset(r ruleset.Ruleset, hook string, p Packet) (Result, error) {
-	return EvaluateHook(MemoryTable(r), hook, p)
-}
-
-// EvaluateHook is EvaluateRuleset for a table that is read on demand.
+// EvaluateHook evaluates a packet in all base chains of a hook, in the order of their priorities.
 func EvaluateHook(t Table, hook string, p Packet) (Result, error) {
 	result, _, err := evalHook(t, hook, p)
 	return result, err

@@ -24,7 +24,7 @@ func TestCompiledRulesAgreeWithReferenceEvaluator(t *testing.T) {
 	for s := range testscale.Seeds(t, clusterCount) {
 		r := random.New(s)
 		c := random.Cluster(r)
-		paths := Compile(c)
+		paths := compileCluster(c)
 		for range *flowsPerCluster {
 			f := random.Flow(r, c)
 			got, _, err := paths.SimulateFlow(f)
@@ -52,7 +52,7 @@ func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 		screen.SetPodCIDRs(homes)
 		with := c
 		with.Pods = screen.FilterAll(random.PodsWithForgedIPs(r, c))
-		paths := Compile(with)
+		paths := compileCluster(with)
 		for range *flowsPerCluster {
 			f := random.Flow(r, c)
 			got, trace, err := paths.SimulateFlow(f)
@@ -67,10 +67,10 @@ func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 // describeMismatch shrinks a cluster in which the rules and policy.Decide disagree about a flow, and describes it.
 func describeMismatch(c policy.Cluster, f policy.Flow) string {
 	c = random.Shrink(c, func(c policy.Cluster) bool {
-		got, _, err := Compile(c).SimulateFlow(f)
+		got, _, err := compileCluster(c).SimulateFlow(f)
 		return err != nil || got != policy.Decide(c, f).Allowed
 	})
-	got, trace, err := Compile(c).SimulateFlow(f)
+	got, trace, err := compileCluster(c).SimulateFlow(f)
 	v := policy.Decide(c, f)
 	return fmt.Sprintf("%s → %s, protocol %s, port %d: the ruleset delivers: %t (%s) %v\nspecification: %t (egress: %s; ingress: %s)\n%s",
 		f.Source, f.Destination, f.Protocol, f.Port, got, trace, err, v.Allowed, v.Egress.Reason, v.Ingress.Reason, random.Describe(c))

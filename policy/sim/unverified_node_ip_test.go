@@ -39,7 +39,7 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 			}
 			for to, want := range map[netip.Addr]bool{stated: tt.allowsUnverified, vouched: tt.allowsVerified} {
 				f := policy.Flow{Source: pod.Addresses[0], Destination: to, Protocol: identity.TCP, Port: 80}
-				got, trace, err := Compile(c).SimulateFlow(f)
+				got, trace, err := compileCluster(c).SimulateFlow(f)
 				if err != nil || got != want || policy.Decide(c, f).Allowed != want {
 					t.Errorf("to %s: %t by %s (%v), want %t", to, got, trace, err, want)
 				}

@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/sim"
 )
@@ -22,10 +23,10 @@ func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 		r := random.New(s)
 		c := random.Cluster(r)
 		c.DNSAnswers = nil
-		all, local := sim.Compile(c), map[string]*sim.Simulator{}
+		local := map[string]*sim.Simulator{}
 		for _, n := range c.Nodes {
 			network := compile.Network{Node: n.Name, Nodes: c.Nodes}
-			local[n.Name] = sim.ForNode(network, sim.Input(c, n.Name).Attachments, sim.MemoryTable(all.Ruleset(n.Name)))
+			local[n.Name] = sim.ForNode(network, compiletest.NodeInput(c, n.Name).Attachments, compiletest.MemoryTable(compiletest.NodeRuleset(c, n.Name)))
 		}
 		w := Snapshot{Cluster: c}
 		for _, p := range c.Pods {

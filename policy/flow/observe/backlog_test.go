@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -23,7 +24,7 @@ func TestFloodDoesNotHideAnotherClientsDenial(t *testing.T) {
 		c := newShopCompiler()
 		quiet := identity.Pod{Namespace: "shop", Name: "quiet", Addresses: kithtest.Addrs("10.244.1.6")}
 		cluster := c.ClusterSubset(kithtest.Addrs("10.244.1.5", "10.244.2.7")...)
-		o, k := startObserver(t, compile.CompilerOf(compile.Input{
+		o, k := startObserver(t, compiletest.CompilerOf(compiletest.Input{
 			Namespaces: cluster.Namespaces, Pods: append(cluster.Pods, quiet), Policies: cluster.Policies, Network: compile.Network{Node: "two", Nodes: cluster.Nodes},
 		}))
 		var notified []netip.Addr

@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -26,7 +27,7 @@ import (
 // ClusterNetworkPolicy denies egress to 192.0.2.0/24.
 func newShopCompiler() *compile.Compiler {
 	outside := policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24")}
-	return compile.CompilerOf(compile.Input{
+	return compiletest.CompilerOf(compiletest.Input{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "data"}},
 		Pods: []identity.Pod{
 			{Namespace: "shop", Name: "web-6f9c7-abcde", Labels: map[string]string{"app": "web", "pod-template-hash": "6f9c7"}, Addresses: kithtest.Addrs("10.244.1.5")},

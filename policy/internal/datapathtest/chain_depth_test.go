@@ -11,10 +11,9 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 // deepestCluster returns a cluster whose pod needs every kind of nested chain in both passes: scheduled policies of each
@@ -51,9 +50,9 @@ func deepestCluster() policy.Cluster {
 }
 
 func rulesetWithLogging(c policy.Cluster) ruleset.Ruleset {
-	in := sim.Input(c, c.Nodes[0].Name)
+	in := compiletest.NodeInput(c, c.Nodes[0].Name)
 	in.Network.LogDenials = true
-	return compile.Compile(in)
+	return compiletest.Compile(in)
 }
 
 // validation describes the kernel's walk of a table at a commit (nft_table_validate). It follows each jump and goto,

@@ -13,12 +13,13 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/egress"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
-func (l *lab) compilerInput(c policy.Cluster) compile.Input {
-	return compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
+func (l *lab) compilerInput(c policy.Cluster) compiletest.Input {
+	return compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
 }
 
 // gatewayRules returns a dual-stack EgressGateway for all pods, which the lab's node serves.
@@ -42,7 +43,7 @@ func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 		if (seed+i)%2 == 0 {
 			in.Network.Egress = gatewayRules()
 		}
-		want := compile.Compile(in)
+		want := compiletest.Compile(in)
 		nfttest.Reconcile(t, l.table, want)
 		nfttest.CheckRuleset(t, l.table, want)
 		shown := nfttest.ListAndReload(t, l.router.ns)

@@ -44,7 +44,7 @@ func TestEachDroppedPacketIsCountedOnce(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
 		proof := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
-		tally := nft.NewCounterReader(nft.InNamespace(int(s.router.ns)))
+		tally := nft.NewCounterReader(nft.Option{NamespaceFD: int(s.router.ns)})
 		readDropsByCause(t, tally)
 		controlMTU := 1450
 		for round := range 3 {
@@ -62,7 +62,7 @@ func TestEachDroppedPacketIsCountedOnce(t *testing.T) {
 				t.Errorf("round %d: counted again: %v", round, again)
 			}
 		}
-		if none, err := nft.NewCounterReader(nft.InNamespace(int(kithtest.NewNamespace(t)))).Read(); len(none) > 0 || err != nil {
+		if none, err := nft.NewCounterReader(nft.Option{NamespaceFD: int(kithtest.NewNamespace(t))}).Read(); len(none) > 0 || err != nil {
 			t.Errorf("without a table: %v, %v", none, err)
 		}
 	})
@@ -72,7 +72,7 @@ func TestEachDroppedPacketIsCountedOnce(t *testing.T) {
 // harmless link-local packets that IPv6 sends on every link, although one chain drops both.
 func TestSpoofedAndLinkLocalDropsAreCountedSeparately(t *testing.T) {
 	s := newPathMTULab(t, 1)
-	tally := nft.NewCounterReader(nft.InNamespace(int(s.router.ns)))
+	tally := nft.NewCounterReader(nft.Option{NamespaceFD: int(s.router.ns)})
 	readDropsByCause(t, tally)
 	pod := s.pods[0]
 	for source, count := range map[netip.Addr]int{s.pods[1].addresses[1]: 2, netip.MustParseAddr("fe80::77"): 5} {

@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
@@ -23,7 +24,7 @@ import (
 func (l *lab) enforceWithReleasedCIDRs(network compile.Network, vacated []netip.Prefix, policies ...policy.Policy) {
 	cluster := l.cluster()
 	network.ReleasedCIDRs = vacated
-	nfttest.Reconcile(l, l.table, compile.Compile(compile.Input{
+	nfttest.Reconcile(l, l.table, compiletest.Compile(compiletest.Input{
 		Pods: cluster.Pods, Namespaces: cluster.Namespaces, Attachments: l.attachments(), Network: network, Policies: policies,
 	}))
 	l.resumeFastPath()

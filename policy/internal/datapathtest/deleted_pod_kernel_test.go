@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
@@ -25,7 +25,7 @@ func TestClosingPodKeepsOnlyEstablishedConnections(t *testing.T) {
 		l := newLab(t)
 		l.startEchoServers()
 		pod, cluster := l.pods[0].endpoint, l.cluster()
-		c := compile.CompilerOf(compile.Input{
+		c := compiletest.CompilerOf(compiletest.Input{
 			Pods: cluster.Pods, Namespaces: cluster.Namespaces, Attachments: l.attachments(), Network: l.network(),
 			Policies: []policy.Policy{isolatingPolicy("pod2", policy.Ingress, allowPod("pod0"))},
 		})

@@ -14,7 +14,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -22,10 +22,10 @@ import (
 // the node (as on CNI DEL), and one that adds it back.
 func (l *lab) detachTransactions(policies ...policy.Policy) (detach, attach ruleset.Transaction) {
 	c := l.cluster()
-	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()}
-	with := compile.Compile(in)
+	in := compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()}
+	with := compiletest.Compile(in)
 	in.Attachments = in.Attachments[1:]
-	without := compile.Compile(in)
+	without := compiletest.Compile(in)
 	return ruleset.Diff(with, without), ruleset.Diff(without, with)
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/nft"
@@ -41,7 +41,7 @@ func unrelatedPolicy(n int) policy.Policy {
 
 func (l *lab) compilePolicies(policies ...policy.Policy) ruleset.Ruleset {
 	c := l.cluster()
-	return compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()})
+	return compiletest.Compile(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()})
 }
 
 // TestFastPathSkipsPolicyEvaluation writes a deny policy while leaving the fast path on, which the real enforcer never
@@ -102,7 +102,7 @@ func TestFastPathStillBlocksSpoofingAndTunnelLeaks(t *testing.T) {
 // TestInterruptedWriteLeavesFastPathOff checks that the fast path is already off when a transaction of several netlink
 // batches fails midway.
 func TestInterruptedWriteLeavesFastPathOff(t *testing.T) {
-	l := newLab(t, nft.BatchLimit(32<<10))
+	l := newLab(t, nft.Option{MaxBatchBytes: 32 << 10})
 	var tx ruleset.Transaction
 	for i := range 2000 {
 		key := ruleset.ExactKey(ruleset.AddrPart(netip.AddrFrom4([4]byte{10, 250, byte(i >> 8), byte(i)})))

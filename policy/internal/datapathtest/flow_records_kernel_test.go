@@ -18,6 +18,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	flows "github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/capture"
 	"github.com/kithnet/kith/policy/flow/observe"
@@ -54,7 +55,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 			},
 			WithCompiler: func(_ context.Context, question func(*compile.Compiler)) error {
 				c := known.Load()
-				question(compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Network: l.network()}))
+				question(compiletest.CompilerOf(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Network: l.network()}))
 				return nil
 			},
 		})

@@ -12,7 +12,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
@@ -42,7 +42,7 @@ func TestDNATDoesNotCaptureMeshTraffic(t *testing.T) {
 			t.Fatal("without Kith's table, the host port does not capture the packet")
 		}
 		l.enforcePolicies()
-		reserved := compile.CompilerOf(l.compilerInput(l.cluster())).ReservedPortMatcher()
+		reserved := compiletest.CompilerOf(l.compilerInput(l.cluster())).ReservedPortMatcher()
 		kithtest.InNamespace(t, l.router.ns, func() { must(t, "delete captured entries", kernel.New("/proc/sys").DeleteRedirected(reserved)) })
 		for _, port := range []uint16{51820, 51821, 7946} {
 			if !reaches(l.router.endpoint, port) {

@@ -17,6 +17,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/fqdn"
@@ -98,7 +99,7 @@ func TestIdleConnectionOutlivesItsDNSAnswer(t *testing.T) {
 
 		var answers, open []ruleset.ElementChange
 		connect := func(f testFlow) tcpConn {
-			answer := compile.AnswerElement(domain, f.Source, f.Destination)
+			answer := compiletest.AnswerElement(domain, f.Source, f.Destination)
 			answers, open = append(answers, answer), append(open, compile.OpenConnectionElement(answer))
 			must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(answers, idle)))
 			c := l.openTCP(f)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -55,7 +55,7 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		l.startEchoServers()
 		pod, remote := l.pods[0].endpoint, l.remotePods[0]
 		l.enforcePolicies(allowOnlyDomain("pod0", "*.example", singlePort(identity.TCP, 8090), singlePort(identity.TCP, echoPorts[0])))
-		elements := []ruleset.ElementChange{compile.AnswerElement("*.example", pod.addresses[family], remote.addresses[family])}
+		elements := []ruleset.ElementChange{compiletest.AnswerElement("*.example", pod.addresses[family], remote.addresses[family])}
 		learn := func(lifetime time.Duration) {
 			must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, lifetime)))
 		}
@@ -70,7 +70,7 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		learn(time.Hour)
 		learn(time.Hour)
 		reaches("answered twice", open, true)
-		must(t, "forget", l.table.SetWriter().Delete(slices.Concat(elements, []ruleset.ElementChange{compile.AnswerElement("gone.example", pod.addresses[family], remote.addresses[family])})))
+		must(t, "forget", l.table.SetWriter().Delete(slices.Concat(elements, []ruleset.ElementChange{compiletest.AnswerElement("gone.example", pod.addresses[family], remote.addresses[family])})))
 		must(t, "forget again", l.table.SetWriter().Delete(elements))
 		reaches("after Forget", open, false)
 		learn(time.Hour)
@@ -110,7 +110,7 @@ func TestOneWayUDPOutlivesItsDNSAnswer(t *testing.T) {
 		l := newLab(t)
 		pod, remote := l.pods[0].endpoint, l.remotePods[0]
 		l.enforcePolicies(allowOnlyDomain("pod0", "logs.example", singlePort(identity.UDP, 514)))
-		elements := []ruleset.ElementChange{compile.AnswerElement("logs.example", pod.addresses[family], remote.addresses[family])}
+		elements := []ruleset.ElementChange{compiletest.AnswerElement("logs.example", pod.addresses[family], remote.addresses[family])}
 		must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, time.Hour)))
 		f := l.newFlow(pod, remote, family, identity.UDP, 514)
 		open, later := l.connectUDP(f, 20000), l.connectUDP(f, 20001)
@@ -137,7 +137,7 @@ func TestTableWatchIgnoresOwnDNSElementWrites(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	changes := l.table.Watch(ctx)
-	elements := []ruleset.ElementChange{compile.AnswerElement("a.example", l.pods[0].addresses[0], l.remotePods[0].addresses[0])}
+	elements := []ruleset.ElementChange{compiletest.AnswerElement("a.example", l.pods[0].addresses[0], l.remotePods[0].addresses[0])}
 	must(t, "learn", l.table.SetWriter().AddWithTimeout(t.Context(), withLifetime(elements, time.Hour)))
 	select {
 	case <-changes:
@@ -162,11 +162,11 @@ func TestFQDNTrafficPassesWhenOpenConnectionSetIsFull(t *testing.T) {
 		l.enforcePolicies(allowOnlyDomain("pod0", "*.example", singlePort(identity.TCP, 8090), singlePort(identity.TCP, echoPorts[0])))
 		writer := l.table.SetWriter()
 		elements := func(to endpoint) []ruleset.ElementChange {
-			return []ruleset.ElementChange{compile.AnswerElement("*.example", pod.addresses[family], to.addresses[family])}
+			return []ruleset.ElementChange{compiletest.AnswerElement("*.example", pod.addresses[family], to.addresses[family])}
 		}
 		must(t, "learn", writer.AddWithTimeout(t.Context(), withLifetime(elements(l.remotePods[0]), time.Hour)))
 		c := l.openTCP(l.newFlow(pod, l.remotePods[0], family, identity.TCP, 8090))
-		fillOpenConnectionSet(t, writer, compile.AnswerElement("*.example", pod.addresses[family], pod.addresses[family]))
+		fillOpenConnectionSet(t, writer, compiletest.AnswerElement("*.example", pod.addresses[family], pod.addresses[family]))
 		must(t, "learn", writer.AddWithTimeout(t.Context(), withLifetime(elements(l.remotePods[1]), time.Hour)))
 		reached := l.newFlow(pod, l.remotePods[1], family, identity.TCP, echoPorts[0])
 		if mismatched := l.findMismatches([]testFlow{reached}, func(testFlow) bool { return true }); len(mismatched) > 0 {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
@@ -108,7 +108,7 @@ func BenchmarkTenantDomains(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			l := newLab(b)
 			c := l.cluster()
-			compiler := compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
+			compiler := compiletest.CompilerOf(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
 			compiler.Commit()
 			nfttest.Reconcile(b, l.table, compiler.Ruleset())
 			for b.Loop() {

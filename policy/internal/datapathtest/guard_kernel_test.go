@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -95,7 +95,7 @@ func TestUnderlayTrafficCannotReachPodsDirectly(t *testing.T) {
 		network := l.network()
 		network.NoMasquerade = []netip.Prefix{hostPrefix(externalIPs[2+family])}
 		c := l.cluster()
-		nfttest.Reconcile(l, l.table, compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: network}))
+		nfttest.Reconcile(l, l.table, compiletest.Compile(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: network}))
 		pod, service := l.pods[0].endpoint, parseAddrs("10.96.0.1", "fd96::1")[family]
 		direct := l.newFlow(l.outside.endpoint, pod, family, identity.UDP, 80)
 		byNode := direct
@@ -144,7 +144,7 @@ func TestPacketsToDeletedNodeDoNotLeakToUnderlay(t *testing.T) {
 		alone := l.network()
 		alone.Nodes = alone.Nodes[:1]
 		c := l.cluster()
-		nfttest.Reconcile(l, l.table, compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: alone}))
+		nfttest.Reconcile(l, l.table, compiletest.Compile(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: alone}))
 		l.addRoute(l.router, underlayLink, remotePodCIDRs[family], externalIPs[family])
 		if marker = newMarker(); l.capturesMarker(l.outside.endpoint, marker, shortTimeout, send(marker)) {
 			t.Error("a packet of the connection left by the underlay")
@@ -270,7 +270,7 @@ func TestTrafficToNodesIsAlwaysMasqueraded(t *testing.T) {
 		network.Nodes[1].Addresses = append(network.Nodes[1].Addresses, externalIPs[family])
 		network.NoMasquerade = []netip.Prefix{netip.PrefixFrom(externalIPs[family], 0).Masked()}
 		c := l.cluster()
-		nfttest.Reconcile(l, l.table, compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: network}))
+		nfttest.Reconcile(l, l.table, compiletest.Compile(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: network}))
 		pod := l.pods[0].endpoint
 		toNode := l.newFlow(pod, l.outside.endpoint, family, identity.TCP, 80)
 		toNode.Destination = externalIPs[family]

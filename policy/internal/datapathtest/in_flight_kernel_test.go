@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 	"github.com/kithnet/kith/policy"
-	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/nft"
@@ -151,7 +151,7 @@ func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 			for i, state := range []string{"a", "b"} {
 				cluster := l.cluster()
 				c.modify(&cluster, state)
-				rulesets[i] = compile.Compile(l.compilerInput(cluster))
+				rulesets[i] = compiletest.Compile(l.compilerInput(cluster))
 			}
 			nfttest.Reconcile(t, l.table, rulesets[0])
 			changes := [2]ruleset.Transaction{ruleset.Diff(rulesets[0], rulesets[1]), ruleset.Diff(rulesets[1], rulesets[0])}
@@ -174,7 +174,7 @@ func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 			// Before Linux 6.17, a preempted map lookup can miss an element that is being replaced. The packet then
 			// matches no verdict and is dropped in the chain in_isolated, so tolerate as many lost packets as that
 			// chain counted.
-			counted, err := nft.NewCounterReader(nft.InNamespace(int(l.router.ns))).Read()
+			counted, err := nft.NewCounterReader(nft.Option{NamespaceFD: int(l.router.ns)}).Read()
 			must(t, "read the counters", err)
 			missed := 0
 			for _, rule := range counted {
@@ -220,7 +220,7 @@ func (c cancelAfterCommits) Err() error {
 // of sets and chains. It interrupts the update after each commit in turn, as a crash would. The verdicts must stay the
 // same, and the next write must finish the update.
 func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
-	l := newLab(t, nft.BatchLimit(32<<10))
+	l := newLab(t, nft.Option{MaxBatchBytes: 32 << 10})
 	l.fastPathOff = true
 	l.enforcePolicies()
 	denied := l.connectUDP(l.newFlow(l.pods[2].endpoint, l.pods[0].endpoint, 0, identity.UDP, 80), 20000)
@@ -229,7 +229,7 @@ func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
 	compiled := func(state string) ruleset.Ruleset {
 		cluster := l.cluster()
 		floodCases()[2].modify(&cluster, state)
-		return compile.Compile(l.compilerInput(cluster))
+		return compiletest.Compile(l.compilerInput(cluster))
 	}
 	for limit := 0; ; limit++ {
 		nfttest.Reconcile(t, l.table, compiled("a"))

@@ -145,7 +145,7 @@ func (a *labAgent) applyPolicies(policies ...policy.Policy) fastpath.Generation 
 // fastPathGeneration returns the fast path's current generation number in the kernel.
 func (a *labAgent) fastPathGeneration() fastpath.Generation {
 	a.Helper()
-	reader, err := nft.OpenReader(nft.InNamespace(int(a.router.ns)))
+	reader, err := nft.OpenReader(nft.Option{NamespaceFD: int(a.router.ns)})
 	must(a, "open a reader", err)
 	defer reader.Close()
 	found := ruleset.Ruleset{Chains: map[string]*ruleset.Chain{}}

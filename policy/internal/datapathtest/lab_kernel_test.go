@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/nft"
@@ -336,16 +337,16 @@ func (l *lab) cluster() policy.Cluster {
 // enforce compiles a cluster's policies and writes them to the kernel, as the agent does.
 func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	l.Helper()
-	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: attachments, Network: l.network()}
+	in := compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: attachments, Network: l.network()}
 	in.Network.APIServer = c.APIServer
 	if l.hasLearnedIPs {
 		// apply a ruleset without policies first, to delete the IPs learned from the previous DNS answers
-		nfttest.Reconcile(l, l.table, compile.Compile(in))
+		nfttest.Reconcile(l, l.table, compiletest.Compile(in))
 	}
 	in.Policies = c.Policies
-	compiler := compile.CompilerOf(in)
+	compiler := compiletest.CompilerOf(in)
 	nfttest.Reconcile(l, l.table, compiler.Ruleset())
 	l.hasLearnedIPs = len(c.DNSAnswers) > 0
 	l.resumeFastPath()
-	must(l, "learn", l.table.SetWriter().AddWithTimeout(l.Context(), withLifetime(compiler.AnswerElements(c.DNSAnswers), time.Hour)))
+	must(l, "learn", l.table.SetWriter().AddWithTimeout(l.Context(), withLifetime(compiletest.AnswerElements(compiler, c.DNSAnswers), time.Hour)))
 }

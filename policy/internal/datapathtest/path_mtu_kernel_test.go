@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/internal/linux/checksum"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/nft"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -67,7 +68,7 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	l := newLab(t)
 	s := &pathMTULab{lab: l, family: family, targetIP: externalIPs[family], controlIP: externalIPs[2+family]}
 	c := l.cluster()
-	s.compiler = compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
+	s.compiler = compiletest.CompilerOf(compiletest.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
 	s.setConfirmedMTUs()
 	kithtest.InNamespace(t, l.router.ns, func() {
 		conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: 51820})
@@ -189,7 +190,7 @@ func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 		proof := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
 		s.setConfirmedMTUs(proof, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 		count := func() uint64 {
-			n, err := nft.ReadDropCounts([]string{proof.Chain(), "none"}, nft.InNamespace(int(s.router.ns)))
+			n, err := nft.ReadDropCounts([]string{proof.Chain(), "none"}, nft.Option{NamespaceFD: int(s.router.ns)})
 			must(t, "count", err)
 			if len(n) != 2 || n["none"] != 0 {
 				t.Fatalf("got counts %v, want both chains, with zero for the missing one", n)

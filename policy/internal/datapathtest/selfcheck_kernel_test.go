@@ -59,7 +59,7 @@ func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab 
 			return all
 		},
 		WithTable: func(look func(sim.Table) error) error {
-			r, err := nft.OpenReader(nft.InNamespace(int(l.router.ns)))
+			r, err := nft.OpenReader(nft.Option{NamespaceFD: int(l.router.ns)})
 			if err != nil {
 				return err
 			}

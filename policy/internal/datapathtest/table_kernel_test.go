@@ -13,7 +13,7 @@ import (
 
 func openTable(t testing.TB, ns netns.NsHandle, opts ...nft.Option) *nft.Table {
 	t.Helper()
-	table, err := nft.Open(append([]nft.Option{nft.InNamespace(int(ns))}, opts...)...)
+	table, err := nft.Open(append([]nft.Option{{NamespaceFD: int(ns)}}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

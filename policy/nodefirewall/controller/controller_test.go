@@ -14,10 +14,10 @@ import (
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/nodefirewall"
 	"github.com/kithnet/kith/policy/nodefirewall/firewalltest"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 // testNode runs a Controller in a synctest bubble, and is its table and its API server.
@@ -66,7 +66,7 @@ func (*testNode) Counts() (map[nodefirewall.Denial]uint64, error) { return nil, 
 
 func (n *testNode) Accepts(c nodefirewall.Connection) (bool, error) {
 	defer n.lock()()
-	return nodefirewall.Simulate(sim.MemoryTable(n.table), c, time.Now())
+	return nodefirewall.Simulate(compiletest.MemoryTable(n.table), c, time.Now())
 }
 
 func (n *testNode) checkAPIServer(ctx context.Context) error {

@@ -27,7 +27,7 @@ import (
 // enforcePolicies runs the agent's enforcer without any policy and waits for its fast path, which is the cheapest
 // baseline that a node can have.
 func (l *lab) enforcePolicies() {
-	table, err := nft.Open(nft.InNamespace(int(l.node)))
+	table, err := nft.Open(nft.Option{NamespaceFD: int(l.node)})
 	l.must(err)
 	noMarks := func(uint32) ([]uint32, error) { return nil, nil }
 	e := enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{
@@ -47,7 +47,7 @@ func (l *lab) enforcePolicies() {
 	e.MarkSynced()
 	kithtest.Eventually(l, "the fast path is on", func() bool {
 		var text strings.Builder
-		return nft.PrintTable(l.Context(), &text, nft.InNamespace(int(l.node))) == nil && strings.Contains(text.String(), "ct mark set")
+		return nft.PrintTable(l.Context(), &text, nft.Option{NamespaceFD: int(l.node)}) == nil && strings.Contains(text.String(), "ct mark set")
 	})
 }
 

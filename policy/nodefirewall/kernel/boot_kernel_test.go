@@ -78,7 +78,7 @@ func testBootRules(t *testing.T, program string, rounds int) {
 
 // TestNftToolsBootTableIsAdoptedWithoutAGap uses small batches, so that recreating the table takes many commits.
 func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
-	l := newLab(t, nft.BatchLimit(16<<10))
+	l := newLab(t, nft.Option{MaxBatchBytes: 16 << 10})
 	objects := []nodefirewall.Object{manyCIDRs(t, 2000), firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.200/32]}"))}
 	l.boot(currentNft(), nodefirewall.Input{Objects: objects, Network: firewalltest.Network(), Now: time.Now()})
 	denied := l.open(dial(outsideHosts()[0], nodeIPs, identity.UDP, 81))

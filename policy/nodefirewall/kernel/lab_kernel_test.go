@@ -65,7 +65,7 @@ var hostMAC = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 
 func newLab(t testing.TB, options ...nft.Option) *lab {
 	l := &lab{TB: t, node: kithtest.NewNamespace(t), owners: map[netip.Addr]netns.NsHandle{}, nextPort: 10000}
-	l.table = NewTable(append(options, nft.InNamespace(int(l.node)))...)
+	l.table = NewTable(append(options, nft.Option{NamespaceFD: int(l.node)})...)
 	l.table.readListeners = func() (all listeners, err error) {
 		kithtest.InNamespace(t, l.node, func() { all, err = readListeners() })
 		return all, err

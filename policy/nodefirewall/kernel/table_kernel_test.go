@@ -172,7 +172,7 @@ func manyCIDRs(t testing.TB, count int) nodefirewall.Object {
 
 // TestNodeFirewallUpdatesNeitherLeakNorDrop uses small batches, so that even the table's creation takes many commits.
 func TestNodeFirewallUpdatesNeitherLeakNorDrop(t *testing.T) {
-	l := newLab(t, nft.BatchLimit(16<<10))
+	l := newLab(t, nft.Option{MaxBatchBytes: 16 << 10})
 	allowed, denied := l.open(dial(outsideHosts()[0], loadBalancerIPs, identity.UDP, 80)), l.open(dial(outsideHosts()[0], nodeIPs, identity.UDP, 81))
 	defer allowed.close()
 	defer denied.close()

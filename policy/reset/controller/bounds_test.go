@@ -10,9 +10,9 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/ruleset"
-	"github.com/kithnet/kith/policy/sim"
 )
 
 func outsideHost(i int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}) }
@@ -153,7 +153,7 @@ func TestCachedAnswersAreLimited(t *testing.T) {
 		full[ruleset.ElementChange{Set: "full", Key: ruleset.Key{Low: fmt.Sprint(i)}}] = time.Hour
 	}
 	e := evaluation{Rules: Rules{DomainElements: func(string) (domainElements, error) { return full, nil }}, learned: map[string]domainElements{}}
-	table := sim.MemoryTable{Sets: map[string]*ruleset.Set{
+	table := compiletest.MemoryTable{Sets: map[string]*ruleset.Set{
 		"full": {SetSpec: ruleset.SetSpec{Name: "full"}},
 		"next": {SetSpec: ruleset.SetSpec{Name: "next"}, Elements: map[ruleset.Key]ruleset.Value{{Low: "0"}: {}}},
 	}}

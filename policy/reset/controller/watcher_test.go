@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/conntrack"
 	"github.com/kithnet/kith/policy/reset"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -188,7 +189,7 @@ func (n *watchedNode) look(use func(sim.Table) error) error {
 			set.Elements = map[ruleset.Key]ruleset.Value{e.Key: {}}
 		}
 	}
-	return use(countingTable{sim.MemoryTable(rules), &n.lookups})
+	return use(countingTable{compiletest.MemoryTable(rules), &n.lookups})
 }
 
 type countingTable struct {

@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/sim"
 )
 
@@ -39,9 +40,9 @@ func newTestNode() Node {
 			Ingress: &policy.Rules{{AllPeers: true, Ports: []policy.Port{{Protocol: identity.TCP, First: 80, Last: 80}}}},
 		}},
 	}
-	in := sim.Input(c, "n-1")
+	in := compiletest.NodeInput(c, "n-1")
 	in.Network.PodRanges = kithtest.Prefixes("10.244.0.0/16")
-	rules := compile.Compile(in)
+	rules := compiletest.Compile(in)
 	return Node{
 		Network: func() compile.Network { return compile.Network{Node: "n-1", Nodes: c.Nodes} },
 		Pods: func() (all []Pod) {
@@ -50,7 +51,7 @@ func newTestNode() Node {
 			}
 			return all
 		},
-		WithTable:     func(look func(sim.Table) error) error { return look(sim.MemoryTable(rules)) },
+		WithTable:     func(look func(sim.Table) error) error { return look(compiletest.MemoryTable(rules)) },
 		Firewalls:     func() []string { return []string{"a firewall drops"} },
 		ConntrackFull: func() []string { return nil },
 		Listening:     func(_ cni.Attachment, _ uint8, to netip.AddrPort) (bool, error) { return to.Port() == 80, nil },

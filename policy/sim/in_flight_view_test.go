@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -51,7 +52,7 @@ type history struct {
 func newHistory(generations []ruleset.Ruleset) *history {
 	h := &history{generations: generations, changesIntervalSets: make([]bool, len(generations))}
 	for i, r := range generations {
-		h.baseChains = append(h.baseChains, MemoryTable(r).BaseChains())
+		h.baseChains = append(h.baseChains, compiletest.MemoryTable(r).BaseChains())
 		for name, set := range r.Sets {
 			h.changesIntervalSets[i] = h.changesIntervalSets[i] || i > 0 && set.Interval && set != generations[i-1].Sets[name]
 		}
@@ -153,7 +154,7 @@ func (v *view) Rules(name string) ([]ruleset.Rule, error) {
 // Set returns the spec of the named set, or false if the set exists in none of the generations that the packet may see.
 func (v *view) Set(name string) (ruleset.SetSpec, bool) {
 	for _, r := range v.history.generations[v.From : v.To+1] {
-		if spec, ok := MemoryTable(r).Set(name); ok {
+		if spec, ok := compiletest.MemoryTable(r).Set(name); ok {
 			return spec, true
 		}
 	}
@@ -182,11 +183,11 @@ func (v *view) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, bool, err
 }
 
 func (v *view) findIn(generation int, set ruleset.SetSpec, key string) (ruleset.Value, bool) {
-	r := MemoryTable(v.history.generations[generation])
+	r := compiletest.MemoryTable(v.history.generations[generation])
 	if r.Sets[set.Name] == nil {
 		return ruleset.Value{}, false
 	}
-	value, found, _ := r.Lookup(set, key) // MemoryTable.Lookup never fails
+	value, found, _ := r.Lookup(set, key) // compiletest.MemoryTable.Lookup never fails
 	return value, found
 }
 
