@@ -307,9 +307,8 @@ func markRules() []Rule {
 // compare about 30 rules in each of a packet's four lookups. The shortcut would also skip the rules of the lanes'
 // tables, so it cannot be used with them.
 //
-// The rule has its own priority, because rules of equal priority apply in the order in which they were added. Older
-// agents ignore To, but must be able to delete the rule after a rollback. From distinguishes it from the other rules
-// for them. The priority is not 69, because they would derive the target 69, and the kernel refuses a jump to itself.
+// The rule has its own priority, because rules of equal priority apply in the order in which they were added. The rule
+// outlives the agent, and the next one derives the jump's target from the priority, so the value must not change.
 func (b *meshBuilder) podShortcut(family Family) []Rule {
 	like := netip.IPv4Unspecified()
 	if family == IPv6 {

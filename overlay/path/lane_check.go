@@ -36,9 +36,8 @@ type LaneHealth struct {
 // Stalled reports whether the lane is stalled in either direction.
 func (h LaneHealth) Stalled() bool { return h.SendStalled || h.ReceiveStalled }
 
-// laneProbeFlag is set in the number of each probe of a lane check. The number's lowest bit is then the lane. The flag
-// is part of the number because agents that predate lane checks echo any number, but reject other changes to the
-// packet.
+// laneProbeFlag is set in the number of each probe of a lane check. The number's lowest bit is then the lane. Both are
+// part of the wire format. A response echoes the number, and thus identifies the lane that the probe took.
 const laneProbeFlag = 1 << 63
 
 // Lane returns the lane on which p must be sent, or false if p follows the route.

@@ -69,7 +69,7 @@ func (pending *pendingRequest) observeLateResponse(m *message) {
 // is rejected gets both an error and a reply: the earlier response if the request is a copy, and otherwise a refusal.
 //
 // A refusal carries a sequence number that this node accepts as new, so that the peer's clock need not be correct. It
-// is encoded as a decline whose sequence number differs from the request's, which older agents ignore.
+// is encoded as a decline whose sequence number differs from the request's.
 func (a *Negotiator) Handle(b []byte, peer Peer, now time.Time) ([]byte, error) {
 	reply, rejection := a.accept(b, peer, now)
 	if !errors.Is(rejection, errReplay) && !errors.Is(rejection, errBusy) {

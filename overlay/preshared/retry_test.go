@@ -79,8 +79,8 @@ func TestNodeWhoseClockIsBehindReplacesLostKey(t *testing.T) {
 	}
 }
 
-// TestRefusalIsFinalAndIsNoDecline also checks the encoding for older agents. They reject unknown kinds as malformed,
-// and would give up their key for a decline with the request's sequence number.
+// TestRefusalIsFinalAndIsNoDecline also checks the wire format. A refusal has the kind of a decline, but not the
+// request's sequence number, which would make the peer give up its key.
 func TestRefusalIsFinalAndIsNoDecline(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	request := a.mustRequest(t, b, 0, testTime)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// packetKind is the type of a packet. Agents that predate lane checks know only the first two.
+// packetKind is the type of a packet. The values are part of the wire format.
 type packetKind byte
 
 const (
@@ -15,8 +15,8 @@ const (
 	// The responses to a lane check, by the lane (WireGuard device) that carries them.
 	kindResponseOnLane0 packetKind = 3
 	kindResponseOnLane1 packetKind = 4
-	// kindUnprotectedRequest checks a lane that has no preshared key yet. An older agent must ignore that probe. It
-	// would conclude that the sender routes traffic on the lane, and has therefore lost the other lane's key.
+	// kindUnprotectedRequest checks a lane that has no preshared key yet. An agent that cannot check lanes must ignore
+	// that probe. It would conclude that the sender routes traffic on the lane, and has lost the other lane's key.
 	kindUnprotectedRequest packetKind = 5
 	// The two halves of a message.
 	kindMessageHead packetKind = 6

@@ -2,8 +2,8 @@ package probe
 
 import "time"
 
-// responseLength returns the length of a response. An agent that has not synced adds one byte to the header. Agents of
-// all versions accept that response, so the path still counts as working. An agent whose last write of the rules failed
+// responseLength returns the length of a response. An agent that has not synced adds one byte to the header. The path
+// still counts as working. An agent whose last write of the rules failed
 // counts as not synced.
 func (p *Prober) responseLength() int {
 	if p.IsSynced != nil && !p.IsSynced() {

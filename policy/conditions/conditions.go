@@ -20,15 +20,15 @@ import (
 	"github.com/kithnet/kith/internal/phrase"
 )
 
-// Report is what a node's kernel enforces. A part is empty if the agent predates that kind.
+// Report is what a node's kernel enforces.
 type Report struct {
 	Policies string // the digest of the ClusterNetworkPolicies
 	Gateways string // empty without EgressGateways
 	Firewall string // empty if the node has no firewall
 }
 
-// String encodes r as POLICIES[+GATEWAYS][~FIREWALL]. All parts are in one value, so that an older agent erases the
-// parts that it does not know when it replaces a newer agent.
+// String encodes r as POLICIES[+GATEWAYS][~FIREWALL]. Other agents and programs read that value from the Node's
+// annotation, so the separators must not change.
 func (r Report) String() string {
 	value := r.Policies
 	if r.Gateways != "" {
