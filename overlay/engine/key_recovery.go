@@ -28,9 +28,10 @@ const (
 	// probeRecoveryWait is how long after a handshake the probes may still report the peer as unresponsive.
 	probeRecoveryWait = 5 * time.Second
 	// A trial normally starts when the peer's handshake initiations arrive. But WireGuard sends no initiation for five
-	// seconds after each handshake response, so a peer that keeps responding may never initiate. Current agents force
-	// an initiation by recreating their WireGuard peer. For older agents, a trial also starts without any initiation
-	// once there has been no handshake for unpromptedTrialsAfter, and repeats every unpromptedTrialInterval.
+	// seconds after each handshake response, so a peer that keeps responding may never initiate. The peer forces
+	// an initiation by recreating its WireGuard peer. Both nodes infer initiations from byte counters, and can miss
+	// them. A trial therefore also starts without any initiation once there has been no handshake for
+	// unpromptedTrialsAfter, and repeats every unpromptedTrialInterval.
 	unpromptedTrialsAfter   = rotation.RejectAfterTime + keyFailureTimeout
 	unpromptedTrialInterval = 10 * time.Second
 )

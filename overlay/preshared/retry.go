@@ -9,7 +9,7 @@ import (
 // An unanswered request is repeated unchanged, and the peer repeats its response. A retry therefore derives no key, and
 // the response to any copy counts. Only a new request invalidates the previous one. It is sent in two cases:
 //   - The peer has refused the request.
-//   - The request has expired. Older agents neither refuse a request nor repeat a lost response.
+//   - The request has expired. The peer reads the sequence number as the sending time, so it must stay recent.
 
 const (
 	// responseTimeout is how long a request waits before it is first repeated. Later copies wait twice as long.

@@ -11,9 +11,9 @@ func directDigestMutants() []mutant {
 			pkg: pkg, test: "TestUnconfirmedNodeIsNotCountedAsEnforcing", wantOutput: "with the earlier digest again",
 		},
 		{
-			name: "an older writer gets no digests", file: file,
+			name: "a writer that annotates gets no digests", file: file,
 			right: `writerAnnotation != "" && !isMarker(writerAnnotation)`, wrong: `writerAnnotation != "" && !isMarker(writerAnnotation) && false`,
-			pkg: pkg, test: "TestConditionsStayCorrectWhileTheModeChanges", wantOutput: "older writer",
+			pkg: pkg, test: "TestConditionsStayCorrectWhileTheModeChanges", wantOutput: "writer annotates",
 		},
 		{
 			name: "an isolated agent keeps overwriting conditions", file: "policy/conditions/conditions.go",

@@ -7,11 +7,10 @@
 // authenticates the sender.
 //
 // Invariants:
-//   - A node counts as enforcing a digest only after it has reported that digest. A marker never equals a digest, so
-//     older agents do not miscount either.
-//   - If the writer's annotation is a digest, the writer may be an older agent that reads only annotations. All agents
-//     then put their digests in annotations.
-//   - An older agent replaces the marker with its digest, so a rollback needs no cleanup.
+//   - A node counts as enforcing a digest only after it has reported that digest. A marker never equals a digest.
+//   - If the writer's annotation is a digest, all agents put their digests in annotations. While the agents disagree
+//     on the mode, as during a rollout, a writer that annotates thus needs no tunnel to get the reports.
+//   - An agent that leaves direct mode replaces the marker with its digest, so a change of mode needs no cleanup.
 //
 // Out of scope: computing digests and conditions.
 package exchange
