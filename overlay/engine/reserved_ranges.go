@@ -161,6 +161,8 @@ const (
 	// refusalRereadFactor multiplies that limit while a pod CIDR stays refused. The agent may not watch kubeadm's
 	// ConfigMap, so no event tells that an administrator has corrected the range.
 	refusalRereadFactor = 10
+	// maxDenials is the number of consecutive denied reads, about a minute of them, at which the result counts as final.
+	maxDenials = 6
 )
 
 // Run reads the cluster's ranges periodically, and when a Node has a pod CIDR outside kubeadm's range, until ctx is
@@ -173,6 +175,7 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 	afterDenial := task.Backoff{Initial: 2 * time.Second, Max: clusterRangesInterval}
 	nodesChanged := nodes.Changed()
 	var localRead time.Time
+	denials := 0
 	for {
 		known := nodes.List() // before the read, so that the range is not older than these Nodes
 		cluster, err := task.Retry(ctx, b.log, "cluster's address ranges", func() (overlay.ClusterAddresses, error) { return read(ctx) })
@@ -186,13 +189,15 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		pause := clusterRangesInterval
 		if cluster.Incomplete { // a starting API server denies requests until it has loaded the roles
 			cluster, pause = b.withKnownRanges(cluster), afterDenial.Next()
+			denials++
 		} else {
 			afterDenial.Reset()
+			denials = 0
 		}
 		inUse := dropUnusedPodRange(cluster, b.node, nodes.List())
 		changed := b.SetCluster(inUse)
-		// The pause is this long after a complete read, or after about a minute of denials.
-		isFirstResult := pause >= time.Minute && !b.hasRead.Swap(true)
+		isFinal := !cluster.Incomplete || denials >= maxDenials
+		isFirstResult := isFinal && !b.hasRead.Swap(true)
 		if changed || isFirstResult {
 			nodes.Touch()
 		}
