@@ -9,14 +9,13 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/cni/conflist/conflisttest"
 )
 
 // The formats follow Multus's source: its thin plugin embeds the default network, and its thick plugin names the file.
 func TestCleanupWarnsAboutConfigurationsThatStillCallKith(t *testing.T) {
 	dir := t.TempDir()
-	if err := conflist.Write(dir, cni.DefaultSocket); err != nil {
-		t.Fatal(err)
-	}
+	conflisttest.Write(t, dir, cni.DefaultSocket)
 	own, err := os.ReadFile(filepath.Join(dir, conflist.FileName))
 	if err != nil {
 		t.Fatal(err)

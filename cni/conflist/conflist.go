@@ -95,15 +95,9 @@ func render(socket string, versions []string) ([]byte, error) {
 	return append(data, '\n'), nil
 }
 
-// Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there are
-// kept. The list offers every CNI version; a Reconciler offers only those that the node's runtime can use.
-func Write(dir, socket string) error {
-	_, _, err := updateList(dir, socket, allVersions(), nil)
-	return err
-}
-
-// updateList is like Write, but if the existing file is missing or invalid, it merges Kith's entry into fallback
-// instead. It returns the file's new content and whether the file was rewritten.
+// updateList writes Kith's entry into the list in the runtime's directory, and keeps the plugins that other programs
+// have chained there. If the existing file is missing or invalid, it merges Kith's entry into fallback instead. It
+// returns the file's new content and whether the file was rewritten.
 func updateList(dir, socket string, versions []string, fallback []byte) (data []byte, changed bool, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, false, fmt.Errorf("create CNI configuration directory: %w", err)

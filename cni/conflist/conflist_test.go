@@ -92,24 +92,24 @@ func TestWriteIsIdempotentAndKeepsOtherFiles(t *testing.T) {
 	if err := os.WriteFile(path, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Write(dir, cni.DefaultSocket); err != nil {
+	if err := writeList(dir); err != nil {
 		t.Fatal(err)
 	}
 	first, err := os.Stat(path)
 	if err != nil || first.Mode().Perm() != 0o644 {
 		t.Errorf("got file %v and error %v, want mode 0644", first, err)
 	}
-	if err := Write(dir, cni.DefaultSocket); err != nil {
+	if err := writeList(dir); err != nil {
 		t.Fatal(err)
 	}
 	if second, err := os.Stat(path); err != nil || !os.SameFile(first, second) {
-		t.Error("Write replaced an up-to-date file")
+		t.Error("updateList replaced an up-to-date file")
 	}
 	if diff := cmp.Diff([]string{FileName, "10-other.conflist"}, dirEntryNames(t, dir)); diff != "" {
 		t.Error(diff)
 	}
 	if data, _ := os.ReadFile(other); string(data) != "theirs" {
-		t.Error("Write changed another plugin's file")
+		t.Error("updateList changed another plugin's file")
 	}
 }
 
@@ -164,4 +164,10 @@ func TestInstallReplacesOnlyOutdatedKithBinaries(t *testing.T) {
 	if err := Install(filepath.Join(src, "none"), dir, "none"); err == nil {
 		t.Error("Install of a missing binary succeeded")
 	}
+}
+
+// writeList writes a list that offers every CNI version.
+func writeList(dir string) error {
+	_, _, err := updateList(dir, cni.DefaultSocket, allVersions(), nil)
+	return err
 }

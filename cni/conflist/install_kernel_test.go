@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/kithnet/kith/cni"
 )
 
 // withCapabilities calls do as root with only the capabilities in the mask, as in a container.
@@ -39,7 +37,7 @@ func TestInstallInOtherUsersDirectoryNeedsDACOverride(t *testing.T) {
 		os.Chown(installed, 999, 0), os.Chown(dir, 999, 0), os.Chmod(dir, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	install := func() error { return errors.Join(Install(binary, dir, "kith-cni"), Write(dir, cni.DefaultSocket)) }
+	install := func() error { return errors.Join(Install(binary, dir, "kith-cni"), writeList(dir)) }
 	if err := withCapabilities(0, install); err == nil || !strings.Contains(err.Error(), "DAC_OVERRIDE") {
 		t.Errorf("without capabilities: got %v, want an error that names DAC_OVERRIDE", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/containernetworking/cni/libcni"
 
 	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/cni/conflist/conflisttest"
 	"github.com/kithnet/kith/internal/kithtest"
 )
 
@@ -42,7 +43,7 @@ func TestChainedPluginIsKeptWhenAgentRewritesConflist(t *testing.T) {
 	if status() == nil {
 		t.Fatal("the chained plugin accepts CNI 1.1.0")
 	}
-	must(t, conflist.Write(filepath.Dir(file), filepath.Join(n.dir, "run", "agent.sock")))
+	conflisttest.Write(t, filepath.Dir(file), filepath.Join(n.dir, "run", "agent.sock"))
 	must(t, status())
 	pod := n.addPod(t, "aaa", kithtest.Sandbox(t))
 	if got := runInNetns(t, pod.NetNS, "cat", "/proc/sys/net/ipv4/conf/eth0/log_martians"); got != "1\n" {

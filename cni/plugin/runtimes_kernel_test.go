@@ -18,6 +18,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/cni/conflist/conflisttest"
 )
 
 // newNodeWithDelegates returns a node with the real portmap and bandwidth plugins, whose runtime uses the agent's
@@ -29,9 +30,7 @@ func newNodeWithDelegates(t *testing.T) (n *testNode, file string) {
 	for name, plugin := range map[string]string{cni.Portmap: "portmap", cni.Bandwidth: "bandwidth"} {
 		runCommand(t, "go", "build", "-o", filepath.Join(bin, name), "github.com/containernetworking/plugins/plugins/meta/"+plugin)
 	}
-	if err := conflist.Write(dir, socket); err != nil {
-		t.Fatal(err)
-	}
+	conflisttest.Write(t, dir, socket)
 	n.confList = agentConfList(t, socket)
 	n.confList.DisableCheck = false
 	return n, filepath.Join(dir, conflist.FileName)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/cni/conflist/conflisttest"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/pending"
 	"github.com/kithnet/kith/cni/repair"
@@ -122,9 +123,7 @@ func serveTestAgent(dir string) error {
 func agentConfList(t *testing.T, socket string) *libcni.NetworkConfigList {
 	t.Helper()
 	dir := t.TempDir()
-	if err := conflist.Write(dir, socket); err != nil {
-		t.Fatal(err)
-	}
+	conflisttest.Write(t, dir, socket)
 	list, err := libcni.NetworkConfFromFile(filepath.Join(dir, conflist.FileName))
 	if err != nil {
 		t.Fatal(err)
