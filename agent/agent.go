@@ -176,9 +176,7 @@ func (a *agent) prepareWatches(api apiClients) (err error) {
 		return err
 	}
 	a.podRange.sources, a.mesh.diskCache.PodRange = a.mesh.cached.PodRangeSources, a.podRange.currentSources
-	if err := a.pods.prepareWatch(api.typed); err != nil {
-		return err
-	}
+	a.pods.prepareWatch(api.typed)
 	if a.egress, err = newEgressComponent(a.environment, api); err != nil {
 		return err
 	}

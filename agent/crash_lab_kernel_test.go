@@ -61,7 +61,7 @@ func startCrashAgent(t *testing.T, stateDir string, killer *agentKiller) crashAg
 	env.cfg.StateDir, env.cfg.RunDir = stateDir, stateDir
 	pods, err := newPodComponent(env, "/proc/sys")
 	mustDo(t, "open the IPAM journal", err)
-	mustDo(t, "prepare the watch", pods.prepareWatch(fake.NewClientset()))
+	pods.prepareWatch(fake.NewClientset())
 	mustDo(t, "enable forwarding", pods.links.EnableIPv4Forwarding())
 	table, err := nft.Open()
 	mustDo(t, "open the table", err)

@@ -124,9 +124,7 @@ func (mc *meshComponent) discardClonedState() error {
 // the Nodes and keys from its disk cache.
 func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error) {
 	mc.client = client
-	if mc.nodeWatch, err = overlaykube.New(client, mc.node, mc.log); err != nil {
-		return err
-	}
+	mc.nodeWatch = overlaykube.New(client, mc.node, mc.log)
 	mc.nodeWatch.UseLabels(overlay.SiteLabel)
 	if !mc.cfg.HoldSigningKeys {
 		mc.claims.DisablePinning()

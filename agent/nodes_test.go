@@ -72,10 +72,7 @@ func newAgentWatching(ctx context.Context, t *testing.T, api *modelAPIServer, no
 	}
 	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://model.invalid", Transport: api, QPS: -1})
 	log := slog.New(slog.DiscardHandler)
-	live, err := overlaykube.New(client, "n1", log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	live := overlaykube.New(client, "n1", log)
 	store, err := ipam.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -79,14 +79,11 @@ func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 
 // prepareWatch prepares the watch of this node's pods. It also keeps IPAM from allocating an IP that another pod still
 // lists in its status, that belongs to a veth without a record, or to which a host port still leads.
-func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
-	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
-		return err
-	}
+func (pc *podComponent) prepareWatch(client kubernetes.Interface) {
+	pc.podWatch = localpodkube.New(client, pc.node, pc.changed.Notify)
 	pc.ipam.SetExcludedIPsFunc(func(pod cni.Pod) []netip.Addr {
 		return slices.Concat(pc.podWatch.AddressesOfOthers(pod), pc.recovery.ReservedIPs(), pc.hostPortTargets(pod))
 	})
-	return nil
 }
 
 // tasks returns the component's long-lived tasks, by name. The veth repairers are not included: serveSocket starts

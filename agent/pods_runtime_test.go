@@ -21,10 +21,7 @@ func TestAddOfCRIOFindsHostPortsOfPodSpecDespiteSilentWatch(t *testing.T) {
 			Namespace: "ns", Name: "static", UID: "2", Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "3"},
 		}})
 	pc := newTestAgent().pods
-	var err error
-	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil { // is not run
-		t.Fatal(err)
-	}
+	pc.podWatch = localpodkube.New(client, pc.node, pc.changed.Notify) // is not run
 	for _, tt := range []struct {
 		runtime, name, uid, want string
 		wantErr                  error

@@ -37,10 +37,7 @@ func (s *apiSimulation) startAgentWithResets() (nodeServer *modelAPIServer) {
 	s.policy.wireResets()
 	nodeServer = newPromptAPIServer(s.release)
 	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://model.invalid", Transport: nodeServer, QPS: -1})
-	nodes, err := overlaykube.New(client, "n1", s.policy.log)
-	if err != nil {
-		s.Fatal(err)
-	}
+	nodes := overlaykube.New(client, "n1", s.policy.log)
 	var running sync.WaitGroup
 	s.Cleanup(running.Wait)
 	running.Go(func() { _ = nodes.Run(s.monitor.WithContext(s.Context())) })

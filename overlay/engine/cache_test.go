@@ -41,10 +41,7 @@ func TestNodesUseCacheUntilInformerSyncs(t *testing.T) {
 			return true, nil, errors.New("away")
 		}
 	})
-	live, err := overlaykube.New(client, "n1", slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	live := overlaykube.New(client, "n1", slog.New(slog.DiscardHandler))
 	known := NewNodes(live, testNodes, func() overlay.Bounds { return overlay.Bounds{Self: "n1"} }, NewClaims(slog.New(slog.DiscardHandler), 7946))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -99,10 +96,7 @@ func (k fixedKeys) Changed() <-chan struct{} { return nil }
 func newCacheFromDisk(t *testing.T, n *laneTestNode) *Cache {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	live, err := overlaykube.New(fake.NewClientset(), n.node.Name, log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	live := overlaykube.New(fake.NewClientset(), n.node.Name, log)
 	claims := NewClaims(log, 7946)
 	cached := LoadCache(log, n.stateDir, claims)
 	nodes := NewNodes(live, cached.Nodes, func() overlay.Bounds { return overlay.Bounds{Self: n.node.Name} }, claims)
@@ -252,10 +246,7 @@ func TestPodCIDRCoveringAdvertisedIPIsRejectedAtFirstStart(t *testing.T) {
 		Annotations: map[string]string{claim.SigningKeyAnnotation: older.SigningKey, claim.Annotation: older.Claim},
 	}})
 	log := slog.New(slog.DiscardHandler)
-	live, err := overlaykube.New(client, "n1", log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	live := overlaykube.New(client, "n1", log)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	done := make(chan error)
 	go func() { done <- live.Run(ctx) }()

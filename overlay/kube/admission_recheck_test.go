@@ -11,10 +11,7 @@ import (
 )
 
 func TestAdmissionIsCheckedOftenOnlyWhileThereIsAProblem(t *testing.T) {
-	nodes, err := New(fake.NewClientset(), "n1", slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	nodes := New(fake.NewClientset(), "n1", slog.New(slog.DiscardHandler))
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()

@@ -36,10 +36,7 @@ func TestPermissionToAnnotateOtherNodeIsReported(t *testing.T) {
 		return true, &corev1.Node{}, apiErr
 	})
 	var log bytes.Buffer
-	nodes, err := New(client, "n1", slog.New(slog.NewTextHandler(&log, nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	nodes := New(client, "n1", slog.New(slog.NewTextHandler(&log, nil)))
 	c := &AdmissionCheck{nodes: nodes}
 	for _, name := range []string{"n1", "n2"} {
 		if err := c.tryAnnotateOtherNode(t.Context()); err == nil || len(c.Problems()) > 0 {
@@ -79,10 +76,7 @@ func TestAdmissionPoliciesThatApplyJustAfterStartAreNotReported(t *testing.T) {
 					_, _ = client.Tracker().Add(policies[name]), client.Tracker().Add(bindings[name])
 				}
 			})
-			nodes, err := New(client, "n1", slog.New(slog.DiscardHandler))
-			if err != nil {
-				t.Fatal(err)
-			}
+			nodes := New(client, "n1", slog.New(slog.DiscardHandler))
 			c := &AdmissionCheck{nodes: nodes, shippedPolicies: shipped}
 			// The test ends before a recheck could clear a false report.
 			ctx, cancel := context.WithTimeout(t.Context(), minRecheckInterval-time.Second)

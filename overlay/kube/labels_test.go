@@ -15,10 +15,7 @@ import (
 // newCachedNodes returns a Nodes whose cache holds count Node objects and which uses only the site label. It also
 // returns a function that delivers a Node update as the informer would.
 func newCachedNodes(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
-	n, err := New(fake.NewClientset(), "self", slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := New(fake.NewClientset(), "self", slog.New(slog.DiscardHandler))
 	n.UseLabels(overlay.SiteLabel)
 	store := n.informer.GetStore()
 	update := func(node *corev1.Node) {

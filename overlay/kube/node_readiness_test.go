@@ -103,10 +103,7 @@ func TestNodeNetworkIsMarkedAvailableOnlyWhenAgentIsReady(t *testing.T) {
 // TestMarkReadyKeepsConcurrentlyAddedTaints checks that the patch fails if a taint was added after the Node was read.
 func TestMarkReadyKeepsConcurrentlyAddedTaints(t *testing.T) {
 	client := fake.NewClientset(taintedNode())
-	n, err := New(client, "a", slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := New(client, "a", slog.New(slog.DiscardHandler))
 	old := taintedNode()
 	old.Spec.Taints = old.Spec.Taints[:1]
 	client.PrependReactor("get", "nodes", func(ktesting.Action) (bool, runtime.Object, error) { return true, old, nil })

@@ -57,10 +57,10 @@ type Nodes struct {
 }
 
 // New returns a Node watcher that does nothing until Run is called. self is the local node's name.
-func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
+func New(client kubernetes.Interface, self string, log *slog.Logger) *Nodes {
 	n := &Nodes{client: client, self: self, log: log}
 	n.informer = apiwatch.NewInformer(client.CoreV1().Nodes(), apiwatch.Options{Name: apiwatch.Nodes, Transform: n.stripNode}, n.handleChange)
-	return n, nil
+	return n
 }
 
 // handleChange notifies the subscribers that a change concerns. before is nil for a new Node, and after for a deleted one.

@@ -87,10 +87,7 @@ type watchedNodes struct {
 
 func startNodes(t *testing.T, client *fake.Clientset) watchedNodes {
 	t.Helper()
-	n, err := New(client, "a", slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := New(client, "a", slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {

@@ -8,10 +8,7 @@ import (
 )
 
 func TestRuntimeOfLocalNodeIsFollowed(t *testing.T) {
-	n, err := New(fake.NewClientset(), "a", slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := New(fake.NewClientset(), "a", slog.New(slog.DiscardHandler))
 	changed := n.RuntimeChanged()
 	cached := map[string]any{}
 	for _, step := range []struct {

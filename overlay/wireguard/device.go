@@ -99,8 +99,8 @@ type Device struct {
 	lanes     [claim.Lanes]*lane
 	watch     *linkwatch.Watcher
 	ruleConn  *rawnetlink.Conn
-	pathMTUs  *pathMTUReader // a pointer, so that Device stays comparable
-	peerCount atomic.Int32   // the length of the last result of Peers
+	pathMTUs  pathMTUReader
+	peerCount atomic.Int32 // the length of the last result of Peers
 }
 
 // sharedState holds the netlink clients and settings that both WireGuard devices use.
@@ -132,7 +132,7 @@ func Open(o Options) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{pathMTUs: &pathMTUReader{}, sharedState: sharedState{keys: o.Keys, mode: mode, sysctls: sysctls(cmp.Or(o.ProcSys, "/proc/sys")), timeout: callTimeout}}
+	d := &Device{sharedState: sharedState{keys: o.Keys, mode: mode, sysctls: sysctls(cmp.Or(o.ProcSys, "/proc/sys")), timeout: callTimeout}}
 	for i, name := range o.Names {
 		d.lanes[i] = &lane{sharedState: &d.sharedState, name: name, configuredEndpoints: make(map[claim.Key]netip.AddrPort)}
 	}

@@ -26,7 +26,7 @@ const maxConflicts = 10
 // RouteCheck finds routes and rules that take precedence over Kith's, by looking up pod IPs in a snapshot of them. The
 // lookups simulate an unmarked packet from the node's mesh IP, and a packet for each rule of other software.
 type RouteCheck struct {
-	nodeIPs            *func() []netip.Addr // a pointer, so that RouteCheck stays comparable
+	nodeIPs            func() []netip.Addr // may be nil
 	rtnetlink          *netlink.Handle
 	ruleConn           *rawnetlink.Conn
 	watch              *linkwatch.Watcher
@@ -59,7 +59,7 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 
 // SetNodeIPs sets the function that returns the local node's IPs, from which the node replies to pods and connects to
 // Services. Call it before Conflicts.
-func (c *RouteCheck) SetNodeIPs(nodeIPs func() []netip.Addr) { c.nodeIPs = &nodeIPs }
+func (c *RouteCheck) SetNodeIPs(nodeIPs func() []netip.Addr) { c.nodeIPs = nodeIPs }
 
 // Run watches routes and rules until ctx is canceled.
 func (c *RouteCheck) Run(ctx context.Context) error { return c.watch.Run(ctx, c.mayConflict) }
@@ -165,7 +165,7 @@ type samplePacket struct {
 func (c *RouteCheck) samplePackets(fib netwalk.FIB, meshIP netip.Addr, local []netip.Prefix) (ordinary, selected []samplePacket) {
 	own := []netip.Addr{meshIP}
 	if c.nodeIPs != nil {
-		own = append(own, (*c.nodeIPs)()...)
+		own = append(own, c.nodeIPs()...)
 	}
 	ordinary = []samplePacket{{RoutedPacket: netwalk.RoutedPacket{Source: meshIP, Protocol: unix.IPPROTO_TCP}}}
 	for _, r := range fib.Rules {

@@ -41,11 +41,11 @@ type cacheEntry struct {
 }
 
 // New prepares a watch that calls changed after each change.
-func New(client kubernetes.Interface, node string, changed func()) (*Watch, error) {
+func New(client kubernetes.Interface, node string, changed func()) *Watch {
 	options := apiwatch.Options{
 		Name: "pods/local", FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(), Transform: toCacheEntry, Auxiliary: true,
 	}
-	return &Watch{client, apiwatch.NewInformer(client.CoreV1().Pods(metav1.NamespaceAll), options, func(_, _ any) { changed() })}, nil
+	return &Watch{client, apiwatch.NewInformer(client.CoreV1().Pods(metav1.NamespaceAll), options, func(_, _ any) { changed() })}
 }
 
 // Run watches until ctx ends.

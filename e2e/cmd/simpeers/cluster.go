@@ -47,10 +47,7 @@ func (c *cluster) connect(ctx context.Context, kubeconfig string) error {
 	if c.client, err = kubernetes.NewForConfig(rest); err != nil {
 		return err
 	}
-	watch, err := kube.New(c.client, "", c.log)
-	if err != nil {
-		return err
-	}
+	watch := kube.New(c.client, "", c.log)
 	c.nodes = &sharedWatch{Nodes: watch}
 	c.gossipKeys = kube.NewGossipKeys(c.log, c.client, "kith-system", nil, func(map[string]claim.Acceptance) {})
 	startTasks(ctx, watch.Run, c.nodes.updateViews, c.gossipKeys.Run)

@@ -152,10 +152,7 @@ func (p *peer) Publish(ctx context.Context, next overlay.Publication) error {
 		return nil
 	}
 	p.published = next
-	writer, err := kube.New(p.cluster.client, p.node.Name, p.log)
-	if err != nil {
-		return err
-	}
+	writer := kube.New(p.cluster.client, p.node.Name, p.log)
 	return writer.Publish(ctx, next)
 }
 
