@@ -131,33 +131,6 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	}
 }
 
-// TestOlderAgentCanDeletePodShortcut deletes the rule as an agent does after a rollback, without its destination. The
-// kernel deletes the first rule that has the given attributes.
-func TestOlderAgentCanDeletePodShortcut(t *testing.T) {
-	l := newNodeLab(t)
-	var plan overlay.Plan
-	want := l.server.mesh
-	want.Rules = slices.DeleteFunc(slices.Clone(want.Rules), func(r overlay.Rule) bool {
-		if !r.To.IsValid() {
-			return false
-		}
-		r.To = netip.Prefix{}
-		plan.Steps = append(plan.Steps, overlay.RemoveRule{Rule: r})
-		return true
-	})
-	var have overlay.Mesh
-	mustDo(t, "delete the shortcuts", l.server.do(func() (err error) {
-		if err = l.server.device.Apply(t.Context(), plan); err == nil {
-			have, err = l.server.device.Read(t.Context())
-		}
-		return err
-	}))
-	missing := slices.ContainsFunc(want.Rules, func(r overlay.Rule) bool { return !slices.Contains(have.Rules, r) })
-	if len(plan.Steps) != 2 || missing || len(have.Rules) != len(want.Rules) {
-		t.Errorf("after %d deletions, got the rules %v, want one deletion per IP family and %v", len(plan.Steps), have.Rules, want.Rules)
-	}
-}
-
 // TestRouteLookupWithoutProtocolUsesTunnel sends from a raw socket. Like IPVS, a raw socket looks up its route without
 // a protocol or ports, and the packet must still be encrypted.
 //

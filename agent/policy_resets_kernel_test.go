@@ -15,7 +15,7 @@ import (
 
 func TestPeersOfDeletedPodAreReset(t *testing.T) {
 	for name, prepare := range map[string]func(resetLab){
-		"the peer's node has an older agent": func(l resetLab) { l.far.isOff.Store(true) },
+		"the peer's node ignores notices": func(l resetLab) { l.far.isOff.Store(true) },
 		"the peer's node drops probes": func(l resetLab) {
 			l.allowOnly(l.far, echoPort)
 			// Without its identity, the pod is denied. It is not orphaned, so only the notice can end the connections.

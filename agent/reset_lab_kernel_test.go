@@ -44,7 +44,7 @@ type resetNode struct {
 	enforcer *enforce.Enforcer
 	sender   *resetcontroller.Sender
 	watcher  *resetcontroller.Watcher
-	isOff    atomic.Bool // the node ignores denials and notices, as an older agent does
+	isOff    atomic.Bool // the node ignores denials and notices
 }
 
 func newResetLab(t testing.TB) resetLab {

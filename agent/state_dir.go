@@ -82,7 +82,7 @@ func (e *environment) recordActiveStateDir() {
 
 // checkStateDir returns an error if stateDir has changed, and the node's state has not moved with it. The agent would
 // otherwise generate keys that its peers reject, and block the interfaces of all running pods. previous is empty if the
-// node has no record, as after an upgrade from v0.2.0. A state that is lost from an unchanged directory is no error.
+// node has no record. A state that is lost from an unchanged directory is no error.
 func checkStateDir(previous, configured string, leftovers kernelLeftovers) error {
 	if previous == configured {
 		return nil

@@ -91,7 +91,7 @@ func guardScript(g Guard, lifetime time.Duration) string {
 		}
 		fmt.Fprintf(&exemptSources, "\t\t%s saddr %s accept\n", header, cidr.Masked())
 	}
-	// Agents of every release take a guard without peers for an expired one, so there is always a placeholder.
+	// An agent takes a guard without peers for an expired one, so there is always a placeholder.
 	peers := append(slices.Clone(g.Nodes.Addresses), netip.IPv4Unspecified())
 	return script + fmt.Sprintf(peerChains, lifetime.Seconds(), &exemptSources) + g.Pods.chains(lifetime) + "}\n" +
 		addAddresses("peers", peers) + addAddresses("same_site", g.Nodes.SameSite) +

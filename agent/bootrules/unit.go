@@ -23,8 +23,8 @@ const (
 
 // unitFormat takes the paths of the saved rules, the conflist, the plugin, the plugin's arguments, UnitLink and UnitPath.
 //
-// The unit removes itself with the shell, because an earlier release's cleanup deletes the plugin but does not know the
-// unit. A missing conflist or plugin reveals a node that was reset while its agent could not delete the rules.
+// The unit removes itself with the shell, because the plugin may have been deleted. A missing conflist or plugin
+// reveals a node that was reset while its agent could not delete the rules.
 // RequiresMountsFor would make an ordering cycle if one of the paths is on a network disk.
 const unitFormat = `# Written by Kith, which overwrites changes. To remove this unit, set bootProtection to false.
 [Unit]

@@ -173,7 +173,7 @@ func (p Publisher) write(ctx context.Context, current *coordinationv1.Lease, rep
 	copied := copyForeignKeys(merged.Labels, current.Labels) + copyForeignKeys(merged.Annotations, current.Annotations)
 	written, err := leases.Update(ctx, merged, metav1.UpdateOptions{})
 	if copied > 0 && apierrors.IsForbidden(err) {
-		// The admission policy limits other software's metadata, and that of older releases forbids it.
+		// The admission policy limits other software's metadata.
 		return leases.Update(ctx, lease, metav1.UpdateOptions{})
 	}
 	return written, err

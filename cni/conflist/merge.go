@@ -90,8 +90,8 @@ func pluginEntries(list jsonObject) []any {
 }
 
 // replaceKithEntry returns the plugin chain with Kith's old entry replaced by ours, or with ours first if there was
-// none. It also removes two kinds of entries: kith-portmap and kith-bandwidth, which the first release listed
-// separately, and entries without a type, which make a runtime reject the whole list.
+// none. It also removes two kinds of entries: kith-portmap and kith-bandwidth, which a list on disk may still
+// name, and entries without a type, which make a runtime reject the whole list.
 func replaceKithEntry(chain []any, ours any) []any {
 	var others []any
 	position := 0

@@ -19,7 +19,7 @@ import (
 
 // netnsDir is the only directory of network namespaces that the agent's container shares with the node. If a pod's
 // namespace is elsewhere, the plugin bind-mounts it into this directory. A mount is used instead of passing a file
-// descriptor, because a mount survives an agent restart and works with older agents.
+// descriptor, because a mount survives an agent restart.
 const netnsDir = "/run/netns"
 
 // addAttachment sends ADD to the agent, with a network namespace path that the agent can open.

@@ -18,7 +18,7 @@ const (
 
 // networkSetUpSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both
 // the mesh and the policy table are configured. It inspects kernel state instead of a marker file, because kernel state
-// is reset by a reboot, and is also present if the agent is of an older release.
+// is reset by a reboot.
 func networkSetUpSinceBoot() bool {
 	interfaces, err := net.Interfaces()
 	if err != nil {

@@ -210,7 +210,7 @@ func TestMissingAddressStaysPublished(t *testing.T) {
 }
 
 // TestMissingAddressStaysVerifiedForOneMinute checks that a host that takes over a node's IP, as with DHCP, does not
-// keep the node's access in policies and node firewalls. Agents of all versions derive that access from Addresses.
+// keep the node's access in policies and node firewalls. Agents derive that access from Addresses.
 func TestMissingAddressStaysVerifiedForOneMinute(t *testing.T) {
 	ips := kithtest.Addrs("10.50.0.1", "192.0.2.1", "10.50.0.2")
 	for _, mode := range []string{"", overlay.FromOtherSites, overlay.FromAllNodes} {

@@ -202,7 +202,7 @@ func TestRotationDuringOutageMovesTrafficToUnusedKey(t *testing.T) {
 }
 
 // TestNodesAheadOfMajorityRegainPresharedKey lets two isolated nodes rotate two and three times. They stay one
-// generation apart, because a majority of older agents does not follow, and blocks further rotations.
+// generation apart, because the majority does not follow, and blocks further rotations.
 func TestNodesAheadOfMajorityRegainPresharedKey(t *testing.T) {
 	forSeeds(t, 1, []topology{"nnnnn"}, func(s *simulation) {
 		s.startAfterRotations(implausibleGeneration, s.nodes)

@@ -112,7 +112,7 @@ func ToMeshNode(node *corev1.Node) overlay.Node {
 			out.ExternalIPs = append(out.ExternalIPs, addr.Unmap())
 		}
 	}
-	// After a rollback, the node's agent does not update this annotation, so only the Node's status can end an entry.
+	// The annotation is stale while the node's agent is down, so an entry counts only while the Node still has the IP.
 	lost, _ := overlay.ParseAddresses(node.Annotations[overlay.LostAddressesAnnotation])
 	out.LostIPs = out.FilterKnownIPs(lost)
 	return out

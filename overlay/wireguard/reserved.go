@@ -73,8 +73,7 @@ func isInLocalPodNetwork(addr netip.Addr) bool {
 	})
 }
 
-// isPodVeth reports whether the interface is the host end of a pod's veth pair. Every Kith release names those
-// interfaces with the prefix "kith-".
+// isPodVeth reports whether the interface is the host end of a pod's veth pair.
 func isPodVeth(index int) bool { return strings.HasPrefix(interfaceName(index), "kith-") }
 func isMeshDevice(index int) bool {
 	return slices.Contains([]string{"kith0", "kith1"}, interfaceName(index))

@@ -25,7 +25,7 @@ func pause(nodes int) time.Duration { return min(time.Duration(nodes)*pausePerNo
 const (
 	maxStretch   = 10
 	pausePerWork = 15
-	// maxPauseAfterWork is less than the three seconds that an older agent waits for a negotiation's response.
+	// maxPauseAfterWork is less than the three seconds after which a peer repeats its request for a preshared key.
 	maxPauseAfterWork = 2 * time.Second
 	maxBurstPause     = time.Second
 )
