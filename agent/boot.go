@@ -17,13 +17,13 @@ import (
 // wireBootRules connects the rules for the next boot to the firewall and the mesh, which must be wired already.
 func (a *agent) wireBootRules() *bootrules.Reconciler {
 	firewall := a.firewall.controller
-	keeper := &bootrules.Reconciler{
+	reconciler := &bootrules.Reconciler{
 		Log: a.log, Enabled: a.cfg.BootProtection, Dir: installrecord.Dir, RunDir: a.cfg.RunDir,
 		Firewall: firewall.BootScript, Guard: a.bootGuard, IsTranslated: isTranslated,
 	}
-	firewall.CompileBootScript, firewall.WasInUse = keeper.Enabled, keeper.FirewallWasInUse
-	keeper.FinishBootLoad()
-	return keeper
+	firewall.CompileBootScript, firewall.WasInUse = reconciler.Enabled, reconciler.FirewallWasInUse
+	reconciler.FinishBootLoad()
+	return reconciler
 }
 
 func isTranslated(client, dialed netip.AddrPort) bool {
@@ -50,27 +50,27 @@ func (a *agent) bootGuard() (bootrules.Guard, bool) {
 }
 
 // watchBootRoutes has the keeper inspect the routes after a change, because a routing daemon may start after the agent.
-func (a *agent) watchBootRoutes(ctx context.Context, keeper *bootrules.Reconciler) error {
-	if !keeper.Enabled {
+func (a *agent) watchBootRoutes(ctx context.Context, reconciler *bootrules.Reconciler) error {
+	if !reconciler.Enabled {
 		<-ctx.Done()
 		return nil
 	}
-	return watchRtnetlink(ctx, []uint{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE}, keeper.IsRelevantRoute, keeper.RoutesChanged)
+	return watchRtnetlink(ctx, []uint{unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE}, reconciler.IsRelevantRoute, reconciler.RoutesChanged)
 }
 
 // bootTasks returns the long-lived tasks of boot protection, by name.
-func (a *agent) bootTasks(keeper *bootrules.Reconciler) map[string]task.Func {
+func (a *agent) bootTasks(reconciler *bootrules.Reconciler) map[string]task.Func {
 	follow := func(changed <-chan struct{}) task.Func {
-		return func(ctx context.Context) error { return onEach(ctx, changed, keeper.Changed.Notify) }
+		return func(ctx context.Context) error { return onEach(ctx, changed, reconciler.Changed.Notify) }
 	}
 	return map[string]task.Func{
 		"follow the mesh for the next boot":      follow(a.mesh.changed.Subscribe()),
 		"follow the pod range for the next boot": follow(a.podRange.Changed.Subscribe()),
 		"follow the firewall for the next boot":  follow(a.firewall.controller.StatusChanged.Subscribe()),
-		"follow the routes for the next boot":    func(ctx context.Context) error { return a.watchBootRoutes(ctx, keeper) },
+		"follow the routes for the next boot":    func(ctx context.Context) error { return a.watchBootRoutes(ctx, reconciler) },
 		"save rules for the next boot": func(ctx context.Context) error {
 			pod := types.NamespacedName{Namespace: agentNamespace(), Name: os.Getenv("POD_NAME")}
-			return keeper.RunInPod(ctx, a.client, pod)
+			return reconciler.RunInPod(ctx, a.client, pod)
 		},
 	}
 }

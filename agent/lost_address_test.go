@@ -30,7 +30,7 @@ status:
 	nodes := overlay.Grant(overlay.Bounds{}, []overlay.Node{self, overlaykube.ToMeshNode(&peer)}, nil).Nodes
 	inPolicies := compilerNetwork("n1", nodes, nil).Nodes[1]
 
-	type treatment struct{ guarded, deniedAsNode, acceptedAsNode, passesFirewall, vouched bool }
+	type treatment struct{ guarded, deniedAsNode, acceptedAsNode, passesFirewall, verified bool }
 	for text, want := range map[string]treatment{
 		"192.0.2.1": {true, true, true, true, true},
 		"192.0.2.2": {guarded: true, deniedAsNode: true},
@@ -44,7 +44,7 @@ status:
 			deniedAsNode:   slices.Contains(inPolicies.IPsForAction(policy.Deny), ip),
 			acceptedAsNode: slices.Contains(inPolicies.IPsForAction(policy.Accept), ip),
 			passesFirewall: nodefirewall.NewNetwork(self, nodes, nil, nil).Contains(ip),
-			vouched:        slices.Contains(nodes[1].VerifiedIPs(), ip), // exempts the IP from egress gateways
+			verified:       slices.Contains(nodes[1].VerifiedIPs(), ip), // exempts the IP from egress gateways
 		}
 		if got != want {
 			t.Errorf("%s: got %+v, want %+v", ip, got, want)

@@ -220,9 +220,9 @@ func TestForgedICMPDoesNotLowerConfirmedPathMTU(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPathMTULab(t, family)
 			other := p.underlayAddr(2)
-			wantProofs := []ruleset.ConfirmedMTU{{Address: other, Size: tunnelUnderlayMTU}}
-			proved := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.confirmedMTUs, wantProofs) }
-			p.waitUntil("the full path MTU is confirmed", proved)
+			wantConfirmed := []ruleset.ConfirmedMTU{{Address: other, Size: tunnelUnderlayMTU}}
+			isConfirmed := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.confirmedMTUs, wantConfirmed) }
+			p.waitUntil("the full path MTU is confirmed", isConfirmed)
 			if full := p.awaitFullSizePacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.CanSetDontFragment(t)) {
 				t.Errorf("got a probe that routers may fragment, want DF, or the ECN mark where rules cannot set DF: % x", full[:20])
 			}
@@ -235,7 +235,7 @@ func TestForgedICMPDoesNotLowerConfirmedPathMTU(t *testing.T) {
 			}
 			forged := time.Now()
 			p.waitUntil("a probe sent after the forged errors arrives unfragmented", func() bool {
-				return proved() && p.probers[0].Paths()[0].ConfirmedAt.After(forged)
+				return isConfirmed() && p.probers[0].Paths()[0].ConfirmedAt.After(forged)
 			})
 			if got := p.fragmentCount(); got != before {
 				t.Errorf("got %d fragmented or unsent packets, want none", got-before)

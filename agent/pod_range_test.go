@@ -59,7 +59,7 @@ func TestPacketsForUnknownNodesAreDroppedOutsideTheTunnel(t *testing.T) {
 	}
 }
 
-func TestSlowClockKeepsANodeYoungOnlyAtFirst(t *testing.T) {
+func TestSlowClockKeepsANodeNewOnlyAtFirst(t *testing.T) {
 	node := newAPINode("n1", 1, "192.0.2.1", "203.0.113.0/26")
 	node.CreationTimestamp.Time = time.Now().Add(3 * time.Second)
 	a := newAgentWithNodes(t, node)

@@ -56,10 +56,10 @@ func TestOnlyTheFirstAgentOfANodeJoinsTheMesh(t *testing.T) {
 		const generation = 53
 		l.addSilentPeer(generation)
 		o := l.options("")
-		hasNoLocalObstacle := func(r agentapi.Report) bool { return r.Ready || awaitsTunnel(r) }
+		isLocallyReady := func(r agentapi.Report) bool { return r.Ready || awaitsTunnel(r) }
 
 		stop := l.startAgent(o)
-		l.awaitReport(o, "the first agent has started", hasNoLocalObstacle)
+		l.awaitReport(o, "the first agent has started", isLocallyReady)
 		first := l.awaitReport(o, "the first agent has keys", func(r agentapi.Report) bool { return r.Keys.Generation > 0 })
 		if first.Keys.Generation != generation {
 			l.Errorf("new node: got the key generation %d, want the cluster's, %d", first.Keys.Generation, generation)
@@ -73,7 +73,7 @@ func TestOnlyTheFirstAgentOfANodeJoinsTheMesh(t *testing.T) {
 		stop()
 
 		l.startAgent(o)
-		if second := l.awaitReport(o, "the second agent has started", hasNoLocalObstacle); !second.Ready {
+		if second := l.awaitReport(o, "the second agent has started", isLocallyReady); !second.Ready {
 			l.Fatalf("restarted agent: got the reasons %q, want none", second.Reasons)
 		}
 		for signal := range l.readySignals(o.Config) {

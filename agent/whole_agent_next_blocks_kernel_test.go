@@ -138,7 +138,7 @@ func TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin(t *testing.T) {
 	})
 }
 
-func TestYoungNodeWaitsForTheLeasesOfStoppedAgents(t *testing.T) {
+func TestNewNodeWaitsForTheLeasesOfStoppedAgents(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
 		node := newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24")
 		node.CreationTimestamp = metav1.Now()

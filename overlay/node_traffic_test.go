@@ -171,7 +171,7 @@ func TestHubEndpointsAreValidated(t *testing.T) {
 		"endpoint annotation becomes malformed": {func(n *Node) { n.Endpoint = "x" }, 1, []ProblemKind{HubEndpointInvalid}},
 		"in a pod CIDR":                         {func(n *Node) { n.Hub = "10.244.3.9:51820" }, 0, []ProblemKind{HubEndpointInvalid, NoHub}},
 		"hub annotation not published yet":      {func(n *Node) { n.Hub = "" }, 0, []ProblemKind{NoHub}},
-		"node traffic not published":                        {func(n *Node) { n.NodeTraffic = "" }, 0, []ProblemKind{SitesUnsupported, NoHub}},
+		"node traffic not published":            {func(n *Node) { n.NodeTraffic = "" }, 0, []ProblemKind{SitesUnsupported, NoHub}},
 	} {
 		nodes := threeSiteCluster()
 		tt.change(&nodes[1])

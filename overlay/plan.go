@@ -35,9 +35,9 @@ type Step interface {
 type LaneRef struct{ Lane int }
 
 // LaneIndex returns the index of the WireGuard device that the step applies to.
-func (o LaneRef) LaneIndex() int { return o.Lane }
+func (r LaneRef) LaneIndex() int { return r.Lane }
 
-func (o LaneRef) String() string { return fmt.Sprintf("lane %d ", o.Lane) }
+func (r LaneRef) String() string { return fmt.Sprintf("lane %d ", r.Lane) }
 
 // Steps that create or configure a WireGuard device.
 type (

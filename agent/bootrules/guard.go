@@ -132,19 +132,19 @@ func (r *Reconciler) guardOptions() []nft.Option {
 
 // inspectGuard derives the boot's coverage from guardTable. A missing table means that the boot is not covered, and a
 // table with chains but no peers means that the guard has expired.
-func (k *Reconciler) inspectGuard() (coverage agentapi.BootCoverage, err error) {
-	r, err := nft.OpenReader(k.guardOptions()...)
+func (r *Reconciler) inspectGuard() (coverage agentapi.BootCoverage, err error) {
+	reader, err := nft.OpenReader(r.guardOptions()...)
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, r.Close()) }()
-	if exists, err := r.Exists(); !exists {
+	defer func() { err = errors.Join(err, reader.Close()) }()
+	if exists, err := reader.Exists(); !exists {
 		return agentapi.BootNotCovered, err
 	}
-	if peers, err := nft.ReadSetIPs([]string{"peers4", "peers6"}, k.guardOptions()...); len(peers) > 0 || err != nil {
+	if peers, err := nft.ReadSetIPs([]string{"peers4", "peers6"}, r.guardOptions()...); len(peers) > 0 || err != nil {
 		return agentapi.BootCovered, err
 	}
-	err = r.WithView(func(v *nft.View) error {
+	err = reader.WithView(func(v *nft.View) error {
 		if coverage = agentapi.BootCovered; len(v.BaseChains()) > 0 {
 			coverage = agentapi.BootGuardExpired
 		}

@@ -119,7 +119,7 @@ func (n testNode) sendsFromSSHPort(to string, flags byte) bool {
 	return err == nil
 }
 
-func (n testNode) startKeeper(runDir string) *testReconciler {
+func (n testNode) startReconciler(runDir string) *testReconciler {
 	r := newTestReconciler(n.t)
 	r.RunDir, r.guardGone = runDir, false
 	r.nftOptions = []nft.Option{{NamespaceFD: int(n.ns)}}
@@ -203,7 +203,7 @@ func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 	for _, release := range []string{"46d732a5", "0dbba369", "639240e9"} {
 		n, saved := newRebootedNode(t, PodGuard{}), bootload.ReadFile("testdata/"+release+".nft")
 		n.load(saved)
-		r := n.startKeeper(t.TempDir())
+		r := n.startReconciler(t.TempDir())
 		must(t, updateFile(r.path(), saved))
 		r.guard = nil
 		n.expect(r, "Covered sends=false")
@@ -217,11 +217,11 @@ func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 
 func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 	n, runDir := newTestNode(t), t.TempDir()
-	r := n.startKeeper(runDir)
+	r := n.startReconciler(runDir)
 	n.expect(r, "NotCovered sends=true")
 	n.load(bootload.ReadFile(r.path()))
 
-	r = n.startKeeper(runDir)
+	r = n.startReconciler(runDir)
 	guard := r.guard
 	r.guard = nil
 	n.expect(r, "Covered sends=false")
@@ -229,15 +229,15 @@ func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 	n.expect(r, "Covered sends=false")
 	n.load("table inet kith { set " + ruleset.SetTunneled4 + " { type ipv4_addr; elements = { 192.0.2.2 }; }; }")
 	n.expect(r, "Covered sends=true")
-	n.expect(n.startKeeper(runDir), "Covered sends=true")
+	n.expect(n.startReconciler(runDir), "Covered sends=true")
 
 	must(t, updateFile(runDir+"/"+CoverageFile, "an earlier boot\n"+string(agentapi.BootCovered)))
-	n.expect(n.startKeeper(runDir), "NotCovered sends=true")
+	n.expect(n.startReconciler(runDir), "NotCovered sends=true")
 }
 
 func TestBootGuardExpiresAndIsReported(t *testing.T) {
 	n := newTestNode(t)
-	r := n.startKeeper(t.TempDir())
+	r := n.startReconciler(t.TempDir())
 	n.load(guardScript(Guard{}, time.Second))
 	n.expect(r, "Covered sends=true")
 	n.load(guardScript(*r.guard, time.Second))

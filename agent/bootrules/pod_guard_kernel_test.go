@@ -192,7 +192,7 @@ func TestBootGuardAnswersTCPClientInThePodRange(t *testing.T) {
 func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
 	guard := Guard{Pods: NewPodGuard(thousandNodes(), overlay.Bounds{}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
-	r := n.startKeeper(t.TempDir())
+	r := n.startReconciler(t.TempDir())
 	r.guard = nil
 	n.expect(r, "Covered sends=true") // to a node
 	n.expectToPods(2, "dropped")
@@ -204,7 +204,7 @@ func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
 func TestServiceGuardStaysUntilKubeProxyHasWrittenItsRules(t *testing.T) {
 	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
-	r := n.startKeeper(t.TempDir())
+	r := n.startReconciler(t.TempDir())
 	r.guard = &guard
 	n.ip("link set lo up")
 	kithtest.InNamespace(t, n.ns, func() { r.reconcile(t.Context()) })
@@ -227,7 +227,7 @@ func TestPodGuardExpiresAndIsReported(t *testing.T) {
 	n := newRoutedNode(t)
 	n.bootGuard(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends(":9", "10.244.2.5:53") && n.sends(":9", "[fd00:2::5]:53") })
-	r := n.startKeeper(t.TempDir())
+	r := n.startReconciler(t.TempDir())
 	// An element's timeout starts when it is added, and nft adds intervals before the peers that the Reconciler reads.
 	kithtest.Eventually(t, "the peers expire too", func() bool {
 		coverage, err := r.inspectGuard()
@@ -274,7 +274,7 @@ func TestServiceGuardStaysIfTheGatewayAnswersForTheAPIService(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { proxy.Close() })
 	})
-	r := n.startKeeper(t.TempDir())
+	r := n.startReconciler(t.TempDir())
 	r.guard = &guard
 	kithtest.InNamespace(t, n.ns, func() { r.reconcile(t.Context()) })
 	if n.sends(":9", "10.96.0.10:53") {

@@ -57,9 +57,9 @@ func (f *findings) add(n requirement, d netwalk.Drop) {
 	found.isError = found.isError || !n.optional && !d.Uncertain && (d.ByDefault || n.onePort || n.ifAllowed != nil)
 	found.fromKith = found.fromKith || strings.HasPrefix(n.In, "kith")
 	found.traffic = appendNew(found.traffic, n.traffic)
-	for _, o := range acceptRulesFor(n, d) {
-		if len(found.acceptRules) < maxAcceptRules && !slices.Contains(found.acceptRules, acceptRule{direction: o.direction, iface: o.iface}) {
-			found.acceptRules = appendNew(found.acceptRules, o)
+	for _, rule := range acceptRulesFor(n, d) {
+		if len(found.acceptRules) < maxAcceptRules && !slices.Contains(found.acceptRules, acceptRule{direction: rule.direction, iface: rule.iface}) {
+			found.acceptRules = appendNew(found.acceptRules, rule)
 		}
 	}
 }
@@ -69,17 +69,17 @@ func acceptRulesFor(n requirement, d netwalk.Drop) []acceptRule {
 	if d.Hook == unix.NF_INET_FORWARD {
 		return []acceptRule{{direction: "in", iface: allInterfaces}, {direction: "out", iface: allInterfaces}}
 	}
-	o := acceptRule{direction: "in", iface: n.In + n.Out}
+	rule := acceptRule{direction: "in", iface: n.In + n.Out}
 	if d.Hook == unix.NF_INET_LOCAL_OUT {
-		o.direction = "out"
+		rule.direction = "out"
 	}
-	if o.iface == podInterface {
-		o.iface = allInterfaces
+	if rule.iface == podInterface {
+		rule.iface = allInterfaces
 	}
 	if n.onePort && !d.Reply {
-		o.protocol, o.port = protocolName(n.Protocol), n.Server.Port()
+		rule.protocol, rule.port = protocolName(n.Protocol), n.Server.Port()
 	}
-	return []acceptRule{o}
+	return []acceptRule{rule}
 }
 
 func (f *findings) problems() (all []agentapi.Problem) {
@@ -124,29 +124,29 @@ func (f *finding) remedy() string {
 
 func (f *finding) commands(format func(acceptRule) string) string {
 	var all []string
-	for _, o := range f.acceptRules {
-		all = append(all, format(o))
+	for _, rule := range f.acceptRules {
+		all = append(all, format(rule))
 	}
 	return strings.Join(all, " && ")
 }
 
 // portCondition formats the protocol and the port, if the opening has any.
-func (o acceptRule) portCondition(format string) string {
-	if o.protocol == "" {
+func (rule acceptRule) portCondition(format string) string {
+	if rule.protocol == "" {
 		return ""
 	}
-	return fmt.Sprintf(format, o.protocol, o.port)
+	return fmt.Sprintf(format, rule.protocol, rule.port)
 }
 
-func (f *finding) ufwCommand(o acceptRule) string {
+func (f *finding) ufwCommand(rule acceptRule) string {
 	command := "ufw"
 	if f.Hook == unix.NF_INET_FORWARD {
 		command = "ufw route"
 	}
-	return fmt.Sprintf("%s allow %s on %s%s", command, o.direction, o.iface, o.portCondition(" proto %s to any port %d"))
+	return fmt.Sprintf("%s allow %s on %s%s", command, rule.direction, rule.iface, rule.portCondition(" proto %s to any port %d"))
 }
 
-func (f *finding) iptablesCommand(o acceptRule) string {
+func (f *finding) iptablesCommand(rule acceptRule) string {
 	command := f.Family + "tables-nft"
 	if f.Legacy {
 		command = f.Family + "tables-legacy"
@@ -154,10 +154,10 @@ func (f *finding) iptablesCommand(o acceptRule) string {
 	if f.Table != "filter" {
 		command += " -t " + f.Table
 	}
-	return fmt.Sprintf("%s -w -I %s -%c %s%s -j ACCEPT", command, f.Chain, o.direction[0], o.iface, o.portCondition(" -p %s --dport %d"))
+	return fmt.Sprintf("%s -w -I %s -%c %s%s -j ACCEPT", command, f.Chain, rule.direction[0], rule.iface, rule.portCondition(" -p %s --dport %d"))
 }
 
-func (f *finding) nftCommand(o acceptRule) string {
+func (f *finding) nftCommand(rule acceptRule) string {
 	return fmt.Sprintf("nft 'insert rule %s %s %s %cifname %q%s accept'",
-		f.Family, f.Table, f.Chain, o.direction[0], strings.Replace(o.iface, "+", "*", 1), o.portCondition(" %s dport %d"))
+		f.Family, f.Table, f.Chain, rule.direction[0], strings.Replace(rule.iface, "+", "*", 1), rule.portCondition(" %s dport %d"))
 }

@@ -28,22 +28,22 @@ type ReversePathDetector struct {
 }
 
 // Families returns the recorded IP families.
-func (s *ReversePathDetector) Families() []overlay.Family {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.recorded)
+func (d *ReversePathDetector) Families() []overlay.Family {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.recorded)
 }
 
 // SearchBeforeNodesAreKnown searches with sample addresses, so that a restarted agent keeps its routing rules. It ignores
 // errors, because the first search with real addresses reports them.
-func (s *ReversePathDetector) SearchBeforeNodesAreKnown() {
+func (d *ReversePathDetector) SearchBeforeNodesAreKnown() {
 	meshIPs := []netip.Addr{netip.MustParseAddr("10.244.0.1"), netip.MustParseAddr("fd00:10:244::1")}
-	_, _ = s.Search(compile.Network{Nodes: []policy.Node{{MeshIPs: meshIPs}}})
+	_, _ = d.Search(compile.Network{Nodes: []policy.Node{{MeshIPs: meshIPs}}})
 }
 
 // Search records the strict checks of the calling thread's network namespace, and reports those that Kith's marks cannot
 // satisfy. Such a check breaks the tunneled traffic to node IPs, and egress gateways. Otherwise it affects only the idle lane.
-func (s *ReversePathDetector) Search(n compile.Network) (found []agentapi.Problem, failed error) {
+func (d *ReversePathDetector) Search(n compile.Network) (found []agentapi.Problem, failed error) {
 	var reported []string
 	search := func(sample netwalk.ReversePathSample, problem func(rule string) agentapi.Problem) (strict bool) {
 		checks, err := sample.FindChecks()
@@ -61,7 +61,7 @@ func (s *ReversePathDetector) Search(n compile.Network) (found []agentapi.Proble
 	for _, own := range n.LocalNode().MeshIPs {
 		strict := search(netwalk.ReversePathSample{Source: own.Next(), Destination: own, TunnelOnly: true}, problems.IdleLaneConflict)
 		if strict && hasPolicyRouting(overlay.FamilyOf(own)) {
-			s.record(overlay.FamilyOf(own))
+			d.record(overlay.FamilyOf(own))
 		}
 	}
 	return found, failed
@@ -89,10 +89,10 @@ func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
 	return samples
 }
 
-func (s *ReversePathDetector) record(family overlay.Family) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.recorded = appendNew(s.recorded, family)
+func (d *ReversePathDetector) record(family overlay.Family) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.recorded = appendNew(d.recorded, family)
 }
 
 // hasPolicyRouting reports whether the kernel supports routing rules. Adding one would otherwise fail the whole mesh.
@@ -102,8 +102,8 @@ func hasPolicyRouting(family overlay.Family) bool {
 }
 
 // AddLaneMarks makes the table mark packets with their lane, if the local node has pods in a recorded family.
-func (s *ReversePathDetector) AddLaneMarks(n *compile.Network) {
-	if slices.ContainsFunc(n.LocalNode().MeshIPs, func(ip netip.Addr) bool { return slices.Contains(s.Families(), overlay.FamilyOf(ip)) }) {
+func (d *ReversePathDetector) AddLaneMarks(n *compile.Network) {
+	if slices.ContainsFunc(n.LocalNode().MeshIPs, func(ip netip.Addr) bool { return slices.Contains(d.Families(), overlay.FamilyOf(ip)) }) {
 		n.Exceptions.LaneMarks = overlay.LaneMarks()
 	}
 }

@@ -33,7 +33,7 @@ func (t *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
 			return errors.Join(fmt.Errorf("an agent still listens in %s on this node: delete its pod first", dir), conn.Close())
 		}
 	}
-	if err := t.saveFindings(&record); err != nil {
+	if err := t.updateRecord(&record); err != nil {
 		return err
 	}
 	// Remove the conflist first, so that the runtime starts no more pods with Kith.

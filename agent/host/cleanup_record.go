@@ -75,9 +75,9 @@ func (t *taskRunner) withAllRevisions(dirs []string) []string {
 	return dirs
 }
 
-// saveFindings notes whether the keys of an unrecorded agent are missing, and saves the record. The cleanup is about to
+// updateRecord notes whether the keys of an unrecorded agent are missing, and saves the record. The cleanup is about to
 // remove the evidence, and a second run must come to the same conclusion.
-func (t *taskRunner) saveFindings(r *installrecord.Record) error {
+func (t *taskRunner) updateRecord(r *installrecord.Record) error {
 	if r.ActiveStateDir == "" {
 		firewall, err := findKithFirewall() // only an agent creates these rules, unlike the WireGuard devices
 		if err != nil {

@@ -44,10 +44,10 @@ func metaEquals(key expr.MetaKey, value []byte) []expr.Any {
 }
 
 // acceptRulesFor returns Kith's rules for a built-in chain of iptables.
-func (k *Reconciler) acceptRulesFor(c *nftables.Chain) acceptRules {
-	in, out := metaEquals(expr.MetaKeyIIFNAME, []byte(k.ifacePrefix)), metaEquals(expr.MetaKeyOIFNAME, []byte(k.ifacePrefix))
+func (r *Reconciler) acceptRulesFor(c *nftables.Chain) acceptRules {
+	in, out := metaEquals(expr.MetaKeyIIFNAME, []byte(r.ifacePrefix)), metaEquals(expr.MetaKeyOIFNAME, []byte(r.ifacePrefix))
 	if c.Name == "FORWARD" {
-		a, comment := acceptRules{afterDrops: k.Options.HonorForwardRules}, forwardComment
+		a, comment := acceptRules{afterDrops: r.Options.HonorForwardRules}, forwardComment
 		if a.afterDrops {
 			comment = lastForwardComment
 		}
@@ -59,7 +59,7 @@ func (k *Reconciler) acceptRulesFor(c *nftables.Chain) acceptRules {
 	if c.Name == "OUTPUT" {
 		device = out
 	}
-	for _, port := range k.Options.TunnelPorts {
+	for _, port := range r.Options.TunnelPorts {
 		// The port is an xtables match, because older versions of iptables cannot list a native comparison of ports.
 		match := &expr.Match{Name: "udp", Info: &xt.Udp{SrcPorts: [2]uint16{0, math.MaxUint16}, DstPorts: [2]uint16{port, port}}}
 		a.add(c, fmt.Sprintf(portCommentFormat, port), slices.Concat(device, metaEquals(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_UDP}), []expr.Any{match})...)
@@ -68,35 +68,35 @@ func (k *Reconciler) acceptRulesFor(c *nftables.Chain) acceptRules {
 }
 
 func kithComments(rules []netwalk.Rule) (comments []string) {
-	for _, r := range rules {
-		if r.IsFromKith() {
-			comments = append(comments, r.Comment())
+	for _, rule := range rules {
+		if rule.IsFromKith() {
+			comments = append(comments, rule.Comment())
 		}
 	}
 	return comments
 }
 
 // acceptsBothDirections reports whether rules accept all packets from and to Kith's interfaces.
-func (k *Reconciler) acceptsBothDirections(rules []netwalk.Rule) bool {
+func (r *Reconciler) acceptsBothDirections(rules []netwalk.Rule) bool {
 	accepts := func(key uint32) bool {
-		return slices.ContainsFunc(rules, func(r netwalk.Rule) bool { return r.AcceptsInterfaces(key, k.ifacePrefix) })
+		return slices.ContainsFunc(rules, func(rule netwalk.Rule) bool { return rule.AcceptsInterfaces(key, r.ifacePrefix) })
 	}
 	return accepts(unix.NFT_META_IIFNAME) && accepts(unix.NFT_META_OIFNAME)
 }
 
 // placeAcceptRules adds Kith's rules to a built-in chain of iptables if the chain drops by default. It replaces rules
 // that are outdated or misplaced. The rules stay if the chain stops dropping, because ufw does so during each reload.
-func (k *Reconciler) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error {
+func (r *Reconciler) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) error {
 	rules, end, dropsByDefault := f.FilterChain(c.Name)
 	present := len(kithComments(rules))
-	needed := dropsByDefault && !k.acceptsBothDirections(rules[:end])
+	needed := dropsByDefault && !r.acceptsBothDirections(rules[:end])
 	if present == 0 && !needed {
 		return nil
 	}
-	want := k.acceptRulesFor(c)
+	want := r.acceptRulesFor(c)
 	first := 0 // Kith's rules belong in rules[first:end]
-	for i, r := range rules[:end] {
-		if want.afterDrops && f.MayDrop(r) {
+	for i, rule := range rules[:end] {
+		if want.afterDrops && f.MayDrop(rule) {
 			first = i + 1
 		}
 	}
@@ -105,20 +105,20 @@ func (k *Reconciler) placeAcceptRules(f *netwalk.Firewalls, c *nftables.Chain) e
 		return nil
 	}
 	defer f.Refresh(c.Name)
-	for _, r := range slices.Backward(want.rules) {
+	for _, rule := range slices.Backward(want.rules) {
 		if first == 0 {
-			k.conn.InsertRule(r)
+			r.conn.InsertRule(rule)
 		} else {
-			r.Position = rules[first-1].Handle
-			k.conn.AddRule(r)
+			rule.Position = rules[first-1].Handle
+			r.conn.AddRule(rule)
 		}
 	}
-	for _, r := range rules {
-		if r.IsFromKith() {
-			_ = k.conn.DelRule(&nftables.Rule{Table: c.Table, Chain: c, Handle: r.Handle}) // fails only for a rule without a handle
+	for _, rule := range rules {
+		if rule.IsFromKith() {
+			_ = r.conn.DelRule(&nftables.Rule{Table: c.Table, Chain: c, Handle: rule.Handle}) // fails only for a rule without a handle
 		}
 	}
-	if err := k.conn.Flush(); err != nil {
+	if err := r.conn.Flush(); err != nil {
 		return fmt.Errorf("add Kith's accept rules to %s: %w", c.Name, err)
 	}
 	return nil

@@ -64,7 +64,7 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run(restore("iptables", tt.rules))
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 			k.Options.HonorForwardRules = false
@@ -94,7 +94,7 @@ func TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestNode(t)
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
 			l.run("iptables -A " + rule + "; " + neighbor)
@@ -103,7 +103,7 @@ func TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault(t *testing.T) {
 			l.run("iptables -D " + rule)
 			must(t, k.reconcile())
 			l.expectReachable(true, "without the rule")
-			if got := k.Problems(); len(got) > 0 {
+			if got := k.problemTexts(); len(got) > 0 {
 				t.Errorf("got the problems %q, want none", got)
 			}
 		})
@@ -118,7 +118,7 @@ func TestHonorForwardRulesAppliesDropRulesToPods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestNode(t)
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			rule := tt.chain + " -d " + podAddress(1) + " -j DROP"
 			for _, step := range []struct {
@@ -156,7 +156,7 @@ func TestTunnelPortsAreAcceptedAfterAdminRules(t *testing.T) {
 	for _, program := range []string{"iptables", "ip6tables"} {
 		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 		l.run(restore(program, ":OUTPUT DROP; -A INPUT -i kith1 -j DROP; -A INPUT -j DROP"))
-		k := l.newKeeper()
+		k := l.newReconciler()
 		for _, ports := range [][]uint16{{1, 2}, {7948}} {
 			k.Options.TunnelPorts = ports
 			must(t, k.reconcile())

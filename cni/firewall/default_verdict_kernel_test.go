@@ -13,7 +13,7 @@ import (
 // keepOnce returns a Reconciler for a dual-stack cluster that has scanned the rules once.
 func (n *testNode) keepOnce() *Reconciler {
 	n.Helper()
-	k := n.newKeeper()
+	k := n.newReconciler()
 	n.Cleanup(func() { _ = k.notifications.Close() })
 	k.SetPodCIDRs(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/56"))
 	must(n, k.reconcile())
@@ -47,7 +47,7 @@ func TestDefaultVerdictOfSeveralRulesKeepsPodsConnected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestNode(t)
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			rule := "FORWARD -d " + podAddress(1) + " -j DROP"
 			l.run(restore("iptables", "-A "+rule+"; "+rules))
@@ -79,7 +79,7 @@ func TestLastRuleThatSparesSomeConnectionsAppliesToPods(t *testing.T) {
 		"-N mine; -A FORWARD -j mine; -A mine -d " + podAddress(1) + " -j DROP; -A mine -p tcp -j DROP",
 	} {
 		l := newTestNode(t)
-		k := l.newKeeper()
+		k := l.newReconciler()
 		l.run(restore("iptables", rules))
 		must(t, k.reconcile())
 		l.expectReachable(false, "with "+rules)
@@ -98,7 +98,7 @@ func TestDropRuleInChainThatEndsInDropAppliesToPods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestNode(t)
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			l.run(restore("iptables", "-N mine; -A FORWARD -j mine; "+rules+"; -A mine -j DROP"))
 			must(t, k.reconcile())
@@ -161,7 +161,7 @@ func TestCheckForLocalDestinationIsNoDefaultVerdictOfInput(t *testing.T) {
 	l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 	l.run(restore("iptables", ":INPUT DROP; -N not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP; "+
 		"-A INPUT -j not-local; -A INPUT -s 10.244.3.0/24 -j DROP"))
-	k := l.newKeeper()
+	k := l.newReconciler()
 	defer k.notifications.Close()
 	k.Options.TunnelPorts = []uint16{7947}
 	must(t, k.reconcile())
@@ -195,7 +195,7 @@ func TestTunnelPortsPrecedeDefaultVerdictThatSilencesBroadcasts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run(restore("iptables", ":INPUT DROP; -N deny; -A INPUT -j deny; "+rules))
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			k.Options.TunnelPorts = []uint16{7947}
 			must(t, k.reconcile())
@@ -226,7 +226,7 @@ func TestTunnelPortsPrecedeDefaultVerdictThatTestsForLocalDestination(t *testing
 		t.Run(name, func(t *testing.T) {
 			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run(restore("iptables", ":INPUT DROP; "+rules))
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			k.Options.TunnelPorts = []uint16{7947}
 			must(t, k.reconcile())
@@ -241,7 +241,7 @@ func TestCheckForLocalSourceIsNoDefaultVerdictOfOutput(t *testing.T) {
 	l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 	l.run(restore("iptables", ":OUTPUT DROP; -N spoofed; -A spoofed -m addrtype --src-type LOCAL -j RETURN; -A spoofed -j DROP; "+
 		"-A OUTPUT -j spoofed; -A OUTPUT -d 10.244.3.0/24 -j DROP"))
-	k := l.newKeeper()
+	k := l.newReconciler()
 	defer k.notifications.Close()
 	k.Options.TunnelPorts = []uint16{7947}
 	must(t, k.reconcile())
@@ -261,7 +261,7 @@ func TestDropRuleForRareProtocolSurvivesInsertedUDPRule(t *testing.T) {
 			must(t, k.reconcile())
 			got := l.run("iptables -S FORWARD")
 			if before, _, _ := strings.Cut(got, "kith+"); !strings.Contains(before, "-p "+protocol) {
-				t.Errorf("got these rules and the problems %q:\n%swant the rule for %s before Kith's", k.Problems(), got, protocol)
+				t.Errorf("got these rules and the problems %q:\n%swant the rule for %s before Kith's", k.problemTexts(), got, protocol)
 			}
 		})
 	}
@@ -279,12 +279,12 @@ func TestDropOfIGMPDoesNotSplitDefaultVerdict(t *testing.T) {
 			t.Run(tt.name+"/"+program, func(t *testing.T) {
 				l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 				l.run(restore(program, strings.ReplaceAll(tt.rules, "CHAIN", tt.chain)))
-				k := l.newKeeper()
+				k := l.newReconciler()
 				defer k.notifications.Close()
 				k.Options.TunnelPorts = []uint16{7947}
 				must(t, k.reconcile())
 				if got := l.run(program + " -S " + tt.chain + " 1"); !strings.Contains(got, "kith+") {
-					t.Errorf("got the first rule %q and the problems %q, want Kith's rule", got, k.Problems())
+					t.Errorf("got the first rule %q and the problems %q, want Kith's rule", got, k.problemTexts())
 				}
 			})
 		}

@@ -38,7 +38,7 @@ func TestChainThatLetsPodsReturnIsNotReported(t *testing.T) {
 			l.run(restore("iptables", ":FORWARD ACCEPT; -N mine; -A FORWARD -m conntrack --ctstate NEW -j mine; -A mine "+exemption+"; -A mine -j DROP"))
 			k := l.keepOnce()
 			l.expectReachable(true, "with the exemption")
-			if got := k.Problems(); len(got) > 0 {
+			if got := k.problemTexts(); len(got) > 0 {
 				t.Errorf("got %q, want no problem", got)
 			}
 		})
@@ -59,7 +59,7 @@ func TestCutOffAfterUncertainRuleIsReported(t *testing.T) {
 			l.run(restore("iptables", "-N mine; "+rules+"; -A mine -j DROP"))
 			k := l.keepOnce()
 			l.expectReachable(false, "with the chain")
-			if got := k.Problems(); !strings.Contains(strings.Join(got, "\n"), "filter mine") {
+			if got := k.problemTexts(); !strings.Contains(strings.Join(got, "\n"), "filter mine") {
 				t.Errorf("got %q, want a problem for the chain", got)
 			}
 		})
@@ -72,7 +72,7 @@ func TestDropRuleAfterChainThatAcceptsPodsIsNotReported(t *testing.T) {
 		"-A allow -m mark --mark 5 -j ACCEPT; -A allow -i kith+ -j ACCEPT; -A allow -o kith+ -j ACCEPT"))
 	k := l.keepOnce()
 	l.expectReachable(true, "with the accept rules")
-	if got := k.Problems(); len(got) > 0 {
+	if got := k.problemTexts(); len(got) > 0 {
 		t.Errorf("got %q, want no problem", got)
 	}
 }
@@ -95,7 +95,7 @@ func TestExemptionInAnotherChainPreventsWarning(t *testing.T) {
 			l.run(restore("iptables", "-N mine; "+rules))
 			k := l.keepOnce()
 			l.expectReachable(true, "with the exemption")
-			if got := k.Problems(); len(got) > 0 {
+			if got := k.problemTexts(); len(got) > 0 {
 				t.Errorf("got %q, want no problem", got)
 			}
 		})
@@ -118,7 +118,7 @@ func TestDropRuleAfterNestedChainThatAcceptsPodsIsNotReported(t *testing.T) {
 			l.run(restore("iptables", chains+"-A ufw-before-forward "+match+" -j ACCEPT"+rest))
 			k := l.keepOnce()
 			l.expectReachable(true, "with the accept rules")
-			if got := k.Problems(); len(got) > 0 {
+			if got := k.problemTexts(); len(got) > 0 {
 				t.Errorf("got %q, want no problem", got)
 			}
 		})

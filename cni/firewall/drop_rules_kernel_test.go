@@ -59,11 +59,11 @@ X`, ""},
 		t.Run(tt.name, func(t *testing.T) {
 			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run(tt.commands)
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:244::/56")})
 			must(t, k.reconcile())
-			got := strings.Join(k.Problems(), "\n")
+			got := strings.Join(k.problemTexts(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 				t.Errorf("problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
 			}
@@ -82,11 +82,11 @@ func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run("nft -f - <<X\ntable inet mine {\nchain f { type filter hook forward priority 0; " + tt.rules + "; }\n}\nX")
-			k := l.newKeeper()
+			k := l.newReconciler()
 			defer k.notifications.Close()
 			k.SetPodCIDRs(kithtest.Prefixes("10.244.0.0/16"))
 			must(t, k.reconcile())
-			got := strings.Join(k.Problems(), "\n")
+			got := strings.Join(k.problemTexts(), "\n")
 			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 				t.Errorf("got problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
 			}
@@ -99,16 +99,16 @@ func TestRulesAreReportedWithoutSetNetworks(t *testing.T) {
 		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 		l.run(restore(program, "-A FORWARD -i kith+ -p udp -j DROP"))
 		l.run(program + " -t raw -A PREROUTING -s " + network + " -j DROP; " + program + " -t mangle -A FORWARD -i kith+ -p tcp -j DROP")
-		k := l.newKeeper()
+		k := l.newReconciler()
 		defer k.notifications.Close()
 		must(t, k.reconcile())
-		got := k.Problems()
+		got := k.problemTexts()
 		if len(got) != 2 || !strings.Contains(got[0], "mangle FORWARD") || !strings.Contains(got[1], "filter FORWARD") {
 			t.Errorf("%s: got %q, want the rules of the filter and mangle tables", program, got)
 		}
 		k.SetPodCIDRs(nil)
 		must(t, k.reconcile())
-		if got := k.Problems(); len(got) > 0 {
+		if got := k.problemTexts(); len(got) > 0 {
 			t.Errorf("%s: got %q without pod CIDRs, want no problem", program, got)
 		}
 	}

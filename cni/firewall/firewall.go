@@ -91,43 +91,43 @@ func Open(namespace int, prefix string) (*Reconciler, error) {
 
 // SetPodCIDRs sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. Before the first
 // call, the Reconciler assumes that no rule names a pod's IP. After it, the Reconciler reports only the IP families of networks.
-func (k *Reconciler) SetPodCIDRs(networks []netip.Prefix) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if slices.Equal(k.podCIDRs, networks) {
+func (r *Reconciler) SetPodCIDRs(networks []netip.Prefix) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.Equal(r.podCIDRs, networks) {
 		return
 	}
-	k.podCIDRs, k.podCIDRsChanged = slices.Clone(networks), true
-	_ = k.notifications.SetReadDeadline(time.Unix(0, 1))
+	r.podCIDRs, r.podCIDRsChanged = slices.Clone(networks), true
+	_ = r.notifications.SetReadDeadline(time.Unix(0, 1))
 }
 
-// Problems returns the text of each problem in [Reconciler.Diagnostics].
-func (k *Reconciler) Problems() []string { return agentapi.ProblemTexts(k.Diagnostics()) }
+// problemTexts returns the text of each problem in [Reconciler.Diagnostics].
+func (r *Reconciler) problemTexts() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
 
 // Diagnostics returns a warning for each rule that drops some pod traffic, or that Kith's rules bypass.
-func (k *Reconciler) Diagnostics() []agentapi.Problem {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return slices.Clone(k.problems)
+func (r *Reconciler) Diagnostics() []agentapi.Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.problems)
 }
 
 // Changed returns a channel that is signaled after another program may have changed its nftables chains or rules. It is
 // signaled only while Run is running.
-func (k *Reconciler) Changed() <-chan struct{} { return k.changed.Subscribe() }
+func (r *Reconciler) Changed() <-chan struct{} { return r.changed.Subscribe() }
 
 // Run calls reconcile after each firewall change until ctx is canceled. It calls report whenever the problems or the error
 // differ from those of the previous scan.
-func (k *Reconciler) Run(ctx context.Context, report func(changed []string, err error)) error {
-	stop := context.AfterFunc(ctx, func() { _ = k.notifications.SetReadDeadline(time.Unix(0, 1)) })
+func (r *Reconciler) Run(ctx context.Context, report func(changed []string, err error)) error {
+	stop := context.AfterFunc(ctx, func() { _ = r.notifications.SetReadDeadline(time.Unix(0, 1)) })
 	defer stop()
-	defer k.notifications.Close()
+	defer r.notifications.Close()
 	previous := ""
 	for {
-		err := k.reconcile()
-		k.changed.Notify()
-		current := strings.Join(k.Problems(), "\n") + fmt.Sprint(err)
+		err := r.reconcile()
+		r.changed.Notify()
+		current := strings.Join(r.problemTexts(), "\n") + fmt.Sprint(err)
 		if current != previous {
-			report(k.Problems(), err)
+			report(r.problemTexts(), err)
 		}
 		previous = current
 		if !task.Sleep(ctx, minScanInterval) {
@@ -137,7 +137,7 @@ func (k *Reconciler) Run(ctx context.Context, report func(changed []string, err 
 		if err != nil {
 			deadline = time.Now().Add(retryDelay)
 		}
-		if !k.waitForChange(ctx, deadline) {
+		if !r.waitForChange(ctx, deadline) {
 			return nil
 		}
 	}
@@ -145,16 +145,16 @@ func (k *Reconciler) Run(ctx context.Context, report func(changed []string, err 
 
 // waitForChange blocks until a firewall may have changed, or until the deadline if that is not zero. It returns false
 // if ctx is canceled.
-func (k *Reconciler) waitForChange(ctx context.Context, deadline time.Time) bool {
-	k.mu.Lock()
-	_ = k.notifications.SetReadDeadline(deadline)
-	stale := k.podCIDRsChanged
-	k.mu.Unlock()
+func (r *Reconciler) waitForChange(ctx context.Context, deadline time.Time) bool {
+	r.mu.Lock()
+	_ = r.notifications.SetReadDeadline(deadline)
+	stale := r.podCIDRsChanged
+	r.mu.Unlock()
 	for ctx.Err() == nil {
 		if stale {
 			return true
 		}
-		messages, err := k.notifications.Receive()
+		messages, err := r.notifications.Receive()
 		if errors.Is(err, unix.ENOBUFS) {
 			return true
 		}
@@ -186,31 +186,31 @@ func isFirewallChange(msgType uint16, data []byte) bool {
 
 // reconcile scans all base chains, adds accept rules where it can, and records the problems.
 // An error in one IP family does not stop the scan of the other.
-func (k *Reconciler) reconcile() error {
-	k.mu.Lock()
-	podCIDRs := k.podCIDRs
-	k.podCIDRsChanged = false
-	k.mu.Unlock()
-	found4, err4 := k.reconcileFamily(nftables.TableFamilyIPv4, netip.IPv4Unspecified(), podCIDRs)
-	found6, err6 := k.reconcileFamily(nftables.TableFamilyIPv6, netip.IPv6Unspecified(), podCIDRs)
+func (r *Reconciler) reconcile() error {
+	r.mu.Lock()
+	podCIDRs := r.podCIDRs
+	r.podCIDRsChanged = false
+	r.mu.Unlock()
+	found4, err4 := r.reconcileFamily(nftables.TableFamilyIPv4, netip.IPv4Unspecified(), podCIDRs)
+	found6, err6 := r.reconcileFamily(nftables.TableFamilyIPv6, netip.IPv6Unspecified(), podCIDRs)
 	// A rule of an inet table can apply to both families.
 	found6 = slices.DeleteFunc(found6, func(p agentapi.Problem) bool { return slices.Contains(found4, p) })
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.problems = append(found4, found6...)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.problems = append(found4, found6...)
 	return errors.Join(err4, err6)
 }
 
-func (k *Reconciler) reconcileFamily(family nftables.TableFamily, unspecified netip.Addr, podCIDRs []netip.Prefix) ([]agentapi.Problem, error) {
-	f, err := netwalk.OpenNftables(k.namespaceFD, unspecified)
+func (r *Reconciler) reconcileFamily(family nftables.TableFamily, unspecified netip.Addr, podCIDRs []netip.Prefix) ([]agentapi.Problem, error) {
+	f, err := netwalk.OpenNftables(r.namespaceFD, unspecified)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 	table := &nftables.Table{Family: family, Name: "filter"}
 	for _, name := range []string{"FORWARD", "INPUT", "OUTPUT"} {
-		err = errors.Join(err, k.placeAcceptRules(f, &nftables.Chain{Table: table, Name: name}))
+		err = errors.Join(err, r.placeAcceptRules(f, &nftables.Chain{Table: table, Name: name}))
 	}
-	found := k.findProblems(f, podCIDRs, netip.PrefixFrom(unspecified, 0))
+	found := r.findProblems(f, podCIDRs, netip.PrefixFrom(unspecified, 0))
 	return found, errors.Join(err, f.Err())
 }

@@ -131,8 +131,8 @@ func (n *testNode) run(command string) string {
 	return string(out)
 }
 
-// newKeeper returns a Reconciler with the agent's default configuration.
-func (n *testNode) newKeeper() *Reconciler {
+// newReconciler returns a Reconciler with the agent's default configuration.
+func (n *testNode) newReconciler() *Reconciler {
 	n.Helper()
 	k, err := Open(int(n.node), "kith")
 	must(n, err)
@@ -140,10 +140,10 @@ func (n *testNode) newKeeper() *Reconciler {
 	return k
 }
 
-// startKeeper runs a Reconciler until the test ends.
-func (n *testNode) startKeeper() *Reconciler {
+// startReconciler runs a Reconciler until the test ends.
+func (n *testNode) startReconciler() *Reconciler {
 	n.Helper()
-	k := n.newKeeper()
+	k := n.newReconciler()
 	k.SetPodCIDRs([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -171,7 +171,7 @@ func TestPodTrafficStaysAllowedInForwardChain(t *testing.T) {
 			l.run(commands)
 			original := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
 			l.expectReachable(false, "without a Keeper")
-			k := l.startKeeper()
+			k := l.startReconciler()
 			l.expectReachable(true, "with a Keeper")
 			saved := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
 			if !strings.Contains(saved, `-A FORWARD -i kith+`) || !strings.Contains(saved, `-A FORWARD -o kith+`) {
@@ -192,7 +192,7 @@ func TestPodTrafficStaysAllowedInForwardChain(t *testing.T) {
 			l.expectReachable(true, "after the chain was flushed")
 			l.run("iptables -I FORWARD -j REJECT")
 			l.expectReachable(true, "after a REJECT was inserted at the top")
-			if all := k.Problems(); len(all) > 0 {
+			if all := k.problemTexts(); len(all) > 0 {
 				t.Errorf("got unexpected problems %q", all)
 			}
 		})
@@ -205,7 +205,7 @@ func TestAdminAcceptRulesAreNotMistakenForKithRules(t *testing.T) {
 	l := newTestNode(t)
 	rules := []string{"-A FORWARD -i kith+ -p icmp -j ACCEPT", "-A FORWARD -o kith+ -p icmp -j ACCEPT"}
 	l.run("iptables -P FORWARD DROP; iptables " + strings.Join(rules, "; iptables "))
-	k := l.newKeeper()
+	k := l.newReconciler()
 	for _, change := range []string{"true", "iptables -I FORWARD -j REJECT"} {
 		l.run(change)
 		must(t, k.reconcile())
@@ -222,7 +222,7 @@ func TestChainIsNotModifiedIfPodTrafficIsAlreadyAllowed(t *testing.T) {
 	l := newTestNode(t)
 	dumpRules := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
 	l.run("iptables -A FORWARD -s 192.0.2.1 -j DROP; ip6tables -P FORWARD ACCEPT")
-	k := l.newKeeper()
+	k := l.newReconciler()
 	for _, commands := range []string{"true", dockerRules} {
 		l.run(commands)
 		must(t, k.reconcile())

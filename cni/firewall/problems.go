@@ -16,13 +16,13 @@ const maxNamedRules = 20
 
 // findProblems reports the rules that drop some traffic between pods, and the drop rules that follow Kith's rules in
 // iptables' FORWARD chain. everywhere is the whole IP family.
-func (k *Reconciler) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
+func (r *Reconciler) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix, everywhere netip.Prefix) []agentapi.Problem {
 	var afterKith, bypassed, dropping []netwalk.Rule
 	rules, end, _ := f.FilterChain("FORWARD")
 	if first := slices.IndexFunc(rules[:end], netwalk.Rule.IsFromKith); first >= 0 {
 		afterKith = slices.DeleteFunc(slices.Clone(rules[first:end]), netwalk.Rule.IsFromKith)
 	}
-	own := k.ifacePrefix + "*"
+	own := r.ifacePrefix + "*"
 	for _, pods := range netwalk.PodRanges(podCIDRs, everywhere.Addr()) {
 		bypassed = slices.Concat(bypassed,
 			f.FindPossibleDrops(netwalk.Traffic{From: pods, In: own, To: everywhere, Out: "*"}, afterKith),
@@ -36,8 +36,8 @@ func (k *Reconciler) findProblems(f *netwalk.Firewalls, podCIDRs []netip.Prefix,
 
 func ruleProblems(code agentapi.Code, cause agentapi.Cause, text string, rules []netwalk.Rule) (found []agentapi.Problem) {
 	seen := map[string]bool{}
-	for _, r := range rules {
-		detail := fmt.Sprintf("%s with handle %d: see %s", text, r.Handle, r.ListCommand())
+	for _, rule := range rules {
+		detail := fmt.Sprintf("%s with handle %d: see %s", text, rule.Handle, rule.ListCommand())
 		if !seen[detail] && len(found) < maxNamedRules {
 			found = append(found, problems.WithDefaults(agentapi.Problem{Code: code, Cause: cause, Detail: detail}))
 		}

@@ -110,19 +110,19 @@ func TestPodsStartBehindThinMultusOnOldRuntime(t *testing.T) {
 	}
 	n := newTestNode(t, "1.1.0")
 	earlierPod := n.addPod(t, "aaa", kithtest.Sandbox(t))
-	keeper := &conflist.Reconciler{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: filepath.Join(n.dir, "run", "agent.sock")}
-	keeper.Runtime = func() string { return "containerd://1.7.27" }
+	reconciler := &conflist.Reconciler{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: filepath.Join(n.dir, "run", "agent.sock")}
+	reconciler.Runtime = func() string { return "containerd://1.7.27" }
 	done := make(chan error)
-	go func() { done <- keeper.Run(t.Context()) }()
+	go func() { done <- reconciler.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
 	kithtest.Eventually(t, "the list is written", func() bool {
-		n.confList, _ = libcni.NetworkConfFromFile(filepath.Join(keeper.Dir, conflist.FileName))
+		n.confList, _ = libcni.NetworkConfFromFile(filepath.Join(reconciler.Dir, conflist.FileName))
 		return n.confList != nil
 	})
 	bin := n.runtime.Path[0]
 	old, file := filepath.Join(bin, "runtime"), filepath.Join(bin, "multus.conflist")
 	runCommand(t, "go", "-C", "testdata/runtime", "build", "-o", old, ".")
-	conf := fmt.Sprintf(`{"cniVersion":%q,"name":"kith","type":"kith-cni","socket":%q}`, n.confList.CNIVersion, keeper.Socket)
+	conf := fmt.Sprintf(`{"cniVersion":%q,"name":"kith","type":"kith-cni","socket":%q}`, n.confList.CNIVersion, reconciler.Socket)
 	must(t, os.WriteFile(filepath.Join(bin, "multus"), []byte("#!/bin/sh\necho '"+conf+"' | $CNI_PATH/kith-cni\n"), 0o755))
 	must(t, os.WriteFile(file, []byte(`{"cniVersion":"1.0.0","name":"multus","plugins":[{"type":"multus"}]}`), 0o644))
 	runCommand(t, old, "ADD", file, bin, t.TempDir(), "bbb", kithtest.Sandbox(t))

@@ -80,8 +80,8 @@ func TestPodsReachEachOtherAndTheNode(t *testing.T) {
 	for _, addr := range []string{"192.0.2.1", "2001:db8::1"} {
 		runInNetns(t, a.Netns, "ping", "-c1", "-W20", addr)
 	}
-	neighbours := run(t, "ip", "neigh") + runInNetns(t, a.Netns, "ip", "neigh")
-	for line := range strings.Lines(neighbours) {
+	neighbors := run(t, "ip", "neigh") + runInNetns(t, a.Netns, "ip", "neigh")
+	for line := range strings.Lines(neighbors) {
 		if !strings.Contains(line, "PERMANENT") {
 			t.Errorf("a neighbour was resolved: %s", line)
 		}

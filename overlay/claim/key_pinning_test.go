@@ -115,10 +115,10 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	l.SetNodes([]Node{a.nodeObject(nil)})
 	reborn := next
 	reborn.uid = "reborn"
-	heard := storeWithPinnedKey(t, a)
-	heard.SetNodes([]Node{reborn.nodeObject(reborn.sign(reborn.claim(1)))})
-	if claims := heard.Claims(); len(claims) != 1 || claims[0].SigningKey != next.signingKey() || len(heard.KeyChanges()) != 0 {
-		t.Errorf("another UID: claims %+v, changes %+v", claims, heard.KeyChanges())
+	pinned := storeWithPinnedKey(t, a)
+	pinned.SetNodes([]Node{reborn.nodeObject(reborn.sign(reborn.claim(1)))})
+	if claims := pinned.Claims(); len(claims) != 1 || claims[0].SigningKey != next.signingKey() || len(pinned.KeyChanges()) != 0 {
+		t.Errorf("another UID: claims %+v, changes %+v", claims, pinned.KeyChanges())
 	}
 }
 

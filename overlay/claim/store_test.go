@@ -53,9 +53,9 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 	withKey := attacker.claim(9)
 	withKey.Keys[0] = a.wireGuardPublicKey(0)
 	for _, test := range []struct {
-		name  string
-		heard GossipClaim
-		cause Cause
+		name     string
+		received GossipClaim
+		cause    Cause
 	}{
 		{"attacker's claim under the victim's name", a.gossipMessage(attacker.sign(attacker.claim(9))), BadSignature},
 		{"claim with the victim's WireGuard key", attacker.gossipMessage(attacker.sign(withKey)), NoKeyPossession},
@@ -76,7 +76,7 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 				t.Fatalf("got rejections %v, want none", r)
 			}
 			before, _ := describeStore(l)
-			err := l.Verify(test.heard, testTime)
+			err := l.Verify(test.received, testTime)
 			if causeOf(err) != test.cause {
 				t.Errorf("error %v, want cause %s", err, test.cause)
 			}
@@ -84,7 +84,7 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 			if diff := cmp.Diff(before, after); diff != "" && test.cause != DuplicateEpoch {
 				t.Errorf("the claims changed: %s", diff)
 			}
-			name := test.heard.Name
+			name := test.received.Name
 			if test.cause == UnknownNode {
 				name = ""
 			}
@@ -101,9 +101,9 @@ func TestGossipClaimOverridesStaleAnnotation(t *testing.T) {
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1)))})
 	moved := a.claim(3)
 	moved.Endpoints = kithtest.AddrPorts("9.9.9.9:1")
-	heard := GossipClaim{Name: "a", Address: netip.MustParseAddrPort("9.9.9.9:7946"), Record: a.sign(moved)}
+	received := GossipClaim{Name: "a", Address: netip.MustParseAddrPort("9.9.9.9:7946"), Record: a.sign(moved)}
 	for range 2 {
-		if err := l.Verify(heard, testTime); err != nil {
+		if err := l.Verify(received, testTime); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -9,9 +9,9 @@ type apiServerRecord struct {
 }
 
 // LoadAPIServer returns the last saved endpoints of the API server, or nil if there are none.
-func (f Dir) LoadAPIServer() ([]netip.AddrPort, error) {
+func (d Dir) LoadAPIServer() ([]netip.AddrPort, error) {
 	var r apiServerRecord
-	if err := f.load(apiServerFile, &r); err != nil {
+	if err := d.load(apiServerFile, &r); err != nil {
 		return nil, err
 	}
 	return r.Endpoints, nil
@@ -19,6 +19,6 @@ func (f Dir) LoadAPIServer() ([]netip.AddrPort, error) {
 
 // SaveAPIServer stores the endpoints of the API server, for an agent that starts while their EndpointSlice is empty or
 // unreadable.
-func (f Dir) SaveAPIServer(endpoints []netip.AddrPort) error {
-	return f.save(apiServerFile, apiServerRecord{endpoints})
+func (d Dir) SaveAPIServer(endpoints []netip.AddrPort) error {
+	return d.save(apiServerFile, apiServerRecord{endpoints})
 }

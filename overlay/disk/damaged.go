@@ -13,16 +13,16 @@ var headerVersionPattern = regexp.MustCompile(`^kith [a-z.-]+ ([0-9]{1,9})\s`)
 
 // SetAsideDamaged calls File.SetAside for each of this package's files whose content is invalid. The Load methods then
 // treat those files as missing, so LoadSigner generates a new key.
-func (f Dir) SetAsideDamaged() error {
+func (d Dir) SetAsideDamaged() error {
 	var errs []error
 	for _, name := range []string{claimFile, cacheFile, presharedKeysFile, rotationRequestFile, apiServerFile} {
-		if errors.Is(f.load(name, new(any)), errInvalidFile) {
-			errs = append(errs, f.File(name).SetAside())
+		if errors.Is(d.load(name, new(any)), errInvalidFile) {
+			errs = append(errs, d.File(name).SetAside())
 		}
 	}
-	if text, err := f.File(signerFile).Read(); err == nil {
+	if text, err := d.File(signerFile).Read(); err == nil {
 		if _, valid := parseSigner(text); !valid {
-			errs = append(errs, f.File(signerFile).SetAside())
+			errs = append(errs, d.File(signerFile).SetAside())
 		}
 	}
 	return errors.Join(errs...)
@@ -30,10 +30,10 @@ func (f Dir) SetAsideDamaged() error {
 
 // EraseDamagedKeys empties the ".damaged" versions of keyFile and of this package's files that hold secret keys. No
 // rotation would erase those keys. An emptied file keeps its modification time, which dates the damage.
-func (f Dir) EraseDamagedKeys(keyFile string) error {
+func (d Dir) EraseDamagedKeys(keyFile string) error {
 	var errs []error
 	for _, name := range []string{signerFile, keyFile, presharedKeysFile, cacheFile} {
-		file := f.File(name + atomicfile.DamagedSuffix)
+		file := d.File(name + atomicfile.DamagedSuffix)
 		info, err := os.Lstat(file.String())
 		if err != nil || info.Size() == 0 {
 			continue

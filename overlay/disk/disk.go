@@ -41,9 +41,9 @@ const (
 )
 
 // LoadClaim returns this node's last saved claim (signed key advertisement), or the zero value if there is none.
-func (f Dir) LoadClaim() (claim.Stored, error) {
+func (d Dir) LoadClaim() (claim.Stored, error) {
 	var r claimRecord
-	if err := f.load(claimFile, &r); err != nil {
+	if err := d.load(claimFile, &r); err != nil {
 		return claim.Stored{}, err
 	}
 	return claim.Stored(r), nil
@@ -51,28 +51,28 @@ func (f Dir) LoadClaim() (claim.Stored, error) {
 
 // SaveClaim stores this node's claim (signed key advertisement). Call it before advertising the claim, so that the
 // claim's epoch (sequence number) is never reused after a crash.
-func (f Dir) SaveClaim(own claim.Stored) error { return f.save(claimFile, claimRecord(own)) }
+func (d Dir) SaveClaim(own claim.Stored) error { return d.save(claimFile, claimRecord(own)) }
 
 // LoadCache returns the cached mesh state, or the zero value if there is none.
-func (f Dir) LoadCache() (overlay.Cache, error) {
+func (d Dir) LoadCache() (overlay.Cache, error) {
 	var r meshRecord
-	if err := f.load(cacheFile, &r); err != nil {
+	if err := d.load(cacheFile, &r); err != nil {
 		return overlay.Cache{}, err
 	}
 	return r.toCache(), nil
 }
 
 // SaveCache stores the state that the agent needs to rebuild the mesh while the API server is unavailable.
-func (f Dir) SaveCache(c overlay.Cache) error { return f.save(cacheFile, newMeshRecord(c)) }
+func (d Dir) SaveCache(c overlay.Cache) error { return d.save(cacheFile, newMeshRecord(c)) }
 
 func fileHeader(name string, body []byte) []byte {
 	return fmt.Appendf(nil, "kith %s %d %x\n", name, formatVersion, sha256.Sum256(body))
 }
 
-func (f Dir) save(name string, v any) error {
+func (d Dir) save(name string, v any) error {
 	body, err := json.Marshal(v)
 	if err == nil {
-		err = f.File(name).Write(append(fileHeader(name, body), body...), time.Time{})
+		err = d.File(name).Write(append(fileHeader(name, body), body...), time.Time{})
 	}
 	if err != nil {
 		return fmt.Errorf("save state file %s: %w", name, err)
@@ -80,8 +80,8 @@ func (f Dir) save(name string, v any) error {
 	return nil
 }
 
-func (f Dir) load(name string, v any) error {
-	file := f.File(name)
+func (d Dir) load(name string, v any) error {
+	file := d.File(name)
 	text, err := file.Read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

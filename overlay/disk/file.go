@@ -13,11 +13,11 @@ import (
 type File string
 
 // File returns the file with the given name in the state directory.
-func (f Dir) File(name string) File { return File(filepath.Join(string(f), name)) }
+func (d Dir) File(name string) File { return File(filepath.Join(string(d), name)) }
 
 // RemoveTempFiles removes temporary files left by a crash, because they may contain keys. It must not run concurrently with a
 // write.
-func (f Dir) RemoveTempFiles() error { return atomicfile.RemoveTempFiles(string(f)) }
+func (d Dir) RemoveTempFiles() error { return atomicfile.RemoveTempFiles(string(d)) }
 
 func (f File) String() string { return string(f) }
 

@@ -10,9 +10,9 @@ import (
 const presharedKeysFile = "preshared"
 
 // LoadPresharedKeys returns the stored preshared keys, or nil if there are none.
-func (f Dir) LoadPresharedKeys() ([]preshared.Secret, error) {
+func (d Dir) LoadPresharedKeys() ([]preshared.Secret, error) {
 	var all []presharedRecord
-	err := f.load(presharedKeysFile, &all)
+	err := d.load(presharedKeysFile, &all)
 	var out []preshared.Secret
 	for _, s := range all {
 		if len(s.Key) == len(overlay.PresharedKey{}) {
@@ -23,10 +23,10 @@ func (f Dir) LoadPresharedKeys() ([]preshared.Secret, error) {
 }
 
 // SavePresharedKeys replaces the stored preshared keys.
-func (f Dir) SavePresharedKeys(all []preshared.Secret) error {
+func (d Dir) SavePresharedKeys(all []preshared.Secret) error {
 	out := make([]presharedRecord, 0, len(all))
 	for _, s := range all {
 		out = append(out, presharedRecord{Local: s.Local, Remote: s.Remote, Key: slices.Clone(s.Key[:]), Sequence: s.Sequence})
 	}
-	return f.save(presharedKeysFile, out)
+	return d.save(presharedKeysFile, out)
 }

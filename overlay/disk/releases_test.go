@@ -105,9 +105,9 @@ func checkRewrittenState(t *testing.T, release string) {
 	claims := claim.NewStore(7950)
 	claims.SetNodes(overlay.ClaimNodes(s.cache.Nodes))
 	own := claims.Claims()[0]
-	sealed, err := claim.Sign(own, s.signer.Sign, [claim.Lanes]claim.Signer{s.keys.SignerFor(own.Keys[0]), s.keys.SignerFor(own.Keys[1])})
+	signed, err := claim.Sign(own, s.signer.Sign, [claim.Lanes]claim.Signer{s.keys.SignerFor(own.Keys[0]), s.keys.SignerFor(own.Keys[1])})
 	err = errors.Join(err, os.RemoveAll(string(f)),
-		f.SaveClaim(claim.Stored{UID: own.UID, Signed: sealed}), f.SaveCache(s.cache), f.SavePresharedKeys(s.secrets), s.keys.Renumber(own.Generation))
+		f.SaveClaim(claim.Stored{UID: own.UID, Signed: signed}), f.SaveCache(s.cache), f.SavePresharedKeys(s.secrets), s.keys.Renumber(own.Generation))
 	if err != nil {
 		t.Fatal(err)
 	}

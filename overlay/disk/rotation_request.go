@@ -8,13 +8,13 @@ type rotationRequestRecord struct {
 }
 
 // LoadRotationRequest returns the last key generation that an operator requested, or 0 if there was no request.
-func (f Dir) LoadRotationRequest() (uint32, error) {
+func (d Dir) LoadRotationRequest() (uint32, error) {
 	var r rotationRequestRecord
-	err := f.load(rotationRequestFile, &r)
+	err := d.load(rotationRequestFile, &r)
 	return r.Generation, err
 }
 
 // SaveRotationRequest stores the key generation that an operator requested.
-func (f Dir) SaveRotationRequest(generation uint32) error {
-	return f.save(rotationRequestFile, rotationRequestRecord{Generation: generation})
+func (d Dir) SaveRotationRequest(generation uint32) error {
+	return d.save(rotationRequestFile, rotationRequestRecord{Generation: generation})
 }

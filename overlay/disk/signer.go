@@ -43,8 +43,8 @@ func (s Signer) Sign(message []byte) claim.Signature {
 
 // LoadSigner returns the signing key, and generates one if the file does not exist. An unreadable file is an error and
 // is not replaced, because peers that know the old key reject a new key until an administrator accepts it.
-func (f Dir) LoadSigner() (Signer, error) {
-	file := f.File(signerFile)
+func (d Dir) LoadSigner() (Signer, error) {
+	file := d.File(signerFile)
 	text, err := file.Read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return generateSigner(file)

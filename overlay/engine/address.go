@@ -12,9 +12,9 @@ import (
 
 // Address returns this node's underlay IP: the IP that the configuration selects, or else the Node's InternalIP, or
 // else the source IP of the route to the API server. It also records any error for [LocalNode.NotReadyReason] to report.
-func (s *LocalNode) Address() (netip.Addr, error) {
-	address, err := s.selectAddress()
-	s.SetError(err)
+func (l *LocalNode) Address() (netip.Addr, error) {
+	address, err := l.selectAddress()
+	l.SetError(err)
 	return address, err
 }
 
@@ -30,21 +30,21 @@ const missingAddressGrace = time.Minute
 //
 // A tunneled IP is then published as lost while the Node lists it. Otherwise all nodes would stop encrypting its traffic
 // until some seconds after it is back.
-func (s *LocalNode) addressesToPublish(self overlay.Node, local []netip.Addr) (verified, lost []netip.Addr) {
+func (l *LocalNode) addressesToPublish(self overlay.Node, local []netip.Addr) (verified, lost []netip.Addr) {
 	var missing []netip.Addr
 	lastSeen := map[netip.Addr]time.Time{}
 	for _, ip := range self.FilterKnownIPs(slices.Concat(local, self.InterfaceIPs, self.LostIPs)) {
 		switch {
 		case slices.Contains(local, ip), slices.Contains(self.EndpointIPs, ip):
 			verified, lastSeen[ip] = append(verified, ip), time.Now()
-		case isReplacedEndpoint(self, ip), s.isOnAnotherNode(ip):
-		case time.Since(s.lastSeen[ip]) < missingAddressGrace:
-			missing, lastSeen[ip] = append(missing, ip), s.lastSeen[ip]
+		case isReplacedEndpoint(self, ip), l.isOnAnotherNode(ip):
+		case time.Since(l.lastSeen[ip]) < missingAddressGrace:
+			missing, lastSeen[ip] = append(missing, ip), l.lastSeen[ip]
 		case self.NodeTraffic != "":
 			lost = append(lost, ip)
 		}
 	}
-	s.lastSeen = lastSeen
+	l.lastSeen = lastSeen
 	return append(verified, missing...), lost
 }
 
@@ -55,18 +55,18 @@ func isReplacedEndpoint(self overlay.Node, ip netip.Addr) bool {
 	return slices.Index(self.InterfaceIPs, ip) == 0 && slices.ContainsFunc(self.EndpointIPs, sameFamily)
 }
 
-func (s *LocalNode) isOnAnotherNode(ip netip.Addr) bool {
-	return slices.ContainsFunc(s.Nodes.List(), func(n overlay.Node) bool {
-		return n.Name != s.Name && slices.Contains(slices.Concat(n.InterfaceIPs, n.SecondaryIPs), ip)
+func (l *LocalNode) isOnAnotherNode(ip netip.Addr) bool {
+	return slices.ContainsFunc(l.Nodes.List(), func(n overlay.Node) bool {
+		return n.Name != l.Name && slices.Contains(slices.Concat(n.InterfaceIPs, n.SecondaryIPs), ip)
 	})
 }
 
 // LostIP returns a lost node IP: one that the node publishes and no interface has, or an InternalIP in whose family
 // the node has no address. The tunnels use only one IP, so they do not show the loss. The kernel deletes an interface's
 // IPv6 addresses when its MTU falls below 1280, for example.
-func (s *LocalNode) LostIP() (netip.Addr, bool) {
-	self, _ := s.Node()
-	local, err := s.Interfaces.Addresses()
+func (l *LocalNode) LostIP() (netip.Addr, bool) {
+	self, _ := l.Node()
+	local, err := l.Interfaces.Addresses()
 	if err != nil { // Obstacle reports it
 		return netip.Addr{}, false
 	}
@@ -78,7 +78,7 @@ func (s *LocalNode) LostIP() (netip.Addr, bool) {
 	if len(self.InternalIPs) < 2 {
 		return netip.Addr{}, false
 	}
-	return withoutLocalFamily(self.InternalIPs, local, s.InterfacePrefix)
+	return withoutLocalFamily(self.InternalIPs, local, l.InterfacePrefix)
 }
 
 // withoutLocalFamily returns the first listed IP whose family has no global address outside Kith's interfaces. It does
@@ -94,15 +94,15 @@ func withoutLocalFamily(listed []netip.Addr, local []overlay.InterfaceAddr, ownI
 	return netip.Addr{}, false
 }
 
-func (s *LocalNode) selectAddress() (netip.Addr, error) {
-	self, _ := s.Node()
+func (l *LocalNode) selectAddress() (netip.Addr, error) {
+	self, _ := l.Node()
 	switch {
-	case s.Selector.Interface != "" || len(s.Selector.CIDRs) > 0 || s.Selector.Reaches != "":
-		return s.configuredAddress(self)
-	case len(self.InternalIPs) == 0 && s.APIServers != nil:
-		return s.fallbackAddress()
+	case l.Selector.Interface != "" || len(l.Selector.CIDRs) > 0 || l.Selector.Reaches != "":
+		return l.configuredAddress(self)
+	case len(self.InternalIPs) == 0 && l.APIServers != nil:
+		return l.fallbackAddress()
 	}
-	return s.internalAddress(self)
+	return l.internalAddress(self)
 }
 
 // fallbackAddress returns the underlay IP of a Node without an InternalIP. An external cloud provider sets the
@@ -111,50 +111,50 @@ func (s *LocalNode) selectAddress() (netip.Addr, error) {
 // The IP that this node already advertises is preferred, so that the IP does not change when the status is cleared or
 // the API server is unavailable. Otherwise the result is the source IP of the route to the API server. Peers learn the
 // IP from this node's signed advertisement, and overlay.Grant rejects it if it belongs to another node.
-func (s *LocalNode) fallbackAddress() (netip.Addr, error) {
-	local, err := s.Interfaces.Addresses()
+func (l *LocalNode) fallbackAddress() (netip.Addr, error) {
+	local, err := l.Interfaces.Addresses()
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	servers := s.APIServers()
-	for _, addr := range slices.Concat(s.advertisedAddresses(), sourceAddresses(servers, s.Interfaces.SourceTo)) {
+	servers := l.APIServers()
+	for _, addr := range slices.Concat(l.advertisedAddresses(), sourceAddresses(servers, l.Interfaces.SourceTo)) {
 		assigned := slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool {
-			return p.Addr == addr && !strings.HasPrefix(p.Interface, s.InterfacePrefix)
+			return p.Addr == addr && !strings.HasPrefix(p.Interface, l.InterfacePrefix)
 		})
-		if assigned && addr.IsGlobalUnicast() && (s.Selector.Family == overlay.Auto || s.Selector.Family == overlay.FamilyOf(addr)) {
+		if assigned && addr.IsGlobalUnicast() && (l.Selector.Family == overlay.Auto || l.Selector.Family == overlay.FamilyOf(addr)) {
 			return addr, nil
 		}
 	}
 	return netip.Addr{}, fmt.Errorf("node %s has no InternalIP, and no address of family %s with a route to the API server (known endpoints: %v): "+
-		"set the kubelet's --node-ip, or underlay.interface in Kith's configuration", s.Name, s.Selector.Family, servers)
+		"set the kubelet's --node-ip, or underlay.interface in Kith's configuration", l.Name, l.Selector.Family, servers)
 }
 
 // configuredAddress returns the local IP that matches the underlay configuration. If several match, it prefers the
 // InternalIP, then the IP that this node already advertises.
-func (s *LocalNode) configuredAddress(self overlay.Node) (netip.Addr, error) {
-	choice, claimed := s.Selector, s.advertisedAddresses()
+func (l *LocalNode) configuredAddress(self overlay.Node) (netip.Addr, error) {
+	choice, claimed := l.Selector, l.advertisedAddresses()
 	if choice.Reaches != "" {
-		to, err := s.ResolveReaches()
+		to, err := l.ResolveReaches()
 		switch {
 		case err == nil:
-			choice.Sources = sourceAddresses(to, s.Interfaces.SourceTo)
-		case len(claimed) > 0 && !s.Nodes.HasSynced(): // keep the previous IP while the API server is unavailable
+			choice.Sources = sourceAddresses(to, l.Interfaces.SourceTo)
+		case len(claimed) > 0 && !l.Nodes.HasSynced(): // keep the previous IP while the API server is unavailable
 			choice.Sources = claimed
 		default:
 			return netip.Addr{}, err
 		}
 	}
-	local, err := s.Interfaces.Addresses()
+	local, err := l.Interfaces.Addresses()
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	local = slices.DeleteFunc(local, func(p overlay.InterfaceAddr) bool { return strings.HasPrefix(p.Interface, s.InterfacePrefix) })
+	local = slices.DeleteFunc(local, func(p overlay.InterfaceAddr) bool { return strings.HasPrefix(p.Interface, l.InterfacePrefix) })
 	return choice.Select(local, slices.Concat(self.InternalIPs, claimed))
 }
 
 // advertisedAddresses returns the WireGuard endpoint IPs in this node's current claim (its signed advertisement).
-func (s *LocalNode) advertisedAddresses() []netip.Addr {
-	current, _ := s.Claim.Current()
+func (l *LocalNode) advertisedAddresses() []netip.Addr {
+	current, _ := l.Claim.Current()
 	var out []netip.Addr
 	for _, endpoint := range current.Endpoints {
 		out = append(out, endpoint.Addr().Unmap())
@@ -163,8 +163,8 @@ func (s *LocalNode) advertisedAddresses() []netip.Addr {
 }
 
 // interfaceAddresses returns the IPs of all local interfaces.
-func (s *LocalNode) interfaceAddresses() ([]netip.Addr, error) {
-	all, err := s.Interfaces.Addresses()
+func (l *LocalNode) interfaceAddresses() ([]netip.Addr, error) {
+	all, err := l.Interfaces.Addresses()
 	out := make([]netip.Addr, len(all))
 	for i, p := range all {
 		out[i] = p.Addr
@@ -185,15 +185,15 @@ func sourceAddresses(to []netip.Addr, source func(netip.Addr) (netip.Addr, error
 
 // internalAddress returns the node's InternalIP. If no interface has that IP, as when the node's IP has changed but the
 // Node's status has not, it returns the source IP of the route to the other nodes.
-func (s *LocalNode) internalAddress(self overlay.Node) (netip.Addr, error) {
-	family := s.Selector.Family
+func (l *LocalNode) internalAddress(self overlay.Node) (netip.Addr, error) {
+	family := l.Selector.Family
 	wanted := slices.DeleteFunc(slices.Clone(self.InternalIPs), func(ip netip.Addr) bool {
 		return family != overlay.Auto && overlay.FamilyOf(ip) != family
 	})
 	if len(wanted) == 0 {
-		return netip.Addr{}, fmt.Errorf("node %s has no InternalIP of family %s in its status", s.Name, family)
+		return netip.Addr{}, fmt.Errorf("node %s has no InternalIP of family %s in its status", l.Name, family)
 	}
-	local, err := s.interfaceAddresses()
+	local, err := l.interfaceAddresses()
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -202,10 +202,10 @@ func (s *LocalNode) internalAddress(self overlay.Node) (netip.Addr, error) {
 			return ip, nil
 		}
 	}
-	if own, ok := sourceTowardPeers(s.Nodes.List(), self, overlay.FamilyOf(wanted[0]), s.Interfaces.SourceTo); ok {
+	if own, ok := sourceTowardPeers(l.Nodes.List(), self, overlay.FamilyOf(wanted[0]), l.Interfaces.SourceTo); ok {
 		return own, nil
 	}
-	return netip.Addr{}, fmt.Errorf("no interface has %s, the InternalIP of node %s", wanted[0], s.Name)
+	return netip.Addr{}, fmt.Errorf("no interface has %s, the InternalIP of node %s", wanted[0], l.Name)
 }
 
 // sourceTowardPeers returns the source IP of the route to another node's underlay IP. It skips loopback and mesh source

@@ -67,45 +67,45 @@ type LocalNode struct {
 const addressPollInterval = 5 * time.Second
 
 // Node returns the local Node and whether it exists.
-func (s *LocalNode) Node() (overlay.Node, bool) { return s.Nodes.Get(s.Name) }
+func (l *LocalNode) Node() (overlay.Node, bool) { return l.Nodes.Get(l.Name) }
 
 // NotReadyReason returns the reason why this node cannot join the mesh or determine its current IP, or "" if there is none.
-func (s *LocalNode) NotReadyReason() string {
-	if text := s.lastError.Load(); text != nil {
+func (l *LocalNode) NotReadyReason() string {
+	if text := l.lastError.Load(); text != nil {
 		return *text
 	}
 	return ""
 }
 
 // SetError sets the error that NotReadyReason reports. A nil error clears it.
-func (s *LocalNode) SetError(err error) {
+func (l *LocalNode) SetError(err error) {
 	text := ""
 	if err != nil {
 		text = err.Error()
 	}
-	s.lastError.Store(&text)
+	l.lastError.Store(&text)
 }
 
 // UpdateClaim updates this node's claim with its Node UID, WireGuard keys and endpoint.
-func (s *LocalNode) UpdateClaim(keys Keyring, address netip.Addr) error {
-	self, ok := s.Node()
+func (l *LocalNode) UpdateClaim(keys Keyring, address netip.Addr) error {
+	self, ok := l.Node()
 	if !ok {
-		return fmt.Errorf("node %s is not known", s.Name)
+		return fmt.Errorf("node %s is not known", l.Name)
 	}
 	public, generation := keys.Public()
-	return s.Claim.Update(func(c *claim.Claim) {
+	return l.Claim.Update(func(c *claim.Claim) {
 		c.UID = self.UID
 		c.Keys = public
 		c.Generation = generation
 		c.SettledGeneration = min(c.SettledGeneration, generation)
-		c.Endpoints = []netip.AddrPort{netip.AddrPortFrom(address, s.Port)}
+		c.Endpoints = []netip.AddrPort{netip.AddrPortFrom(address, l.Port)}
 	})
 }
 
 // Publish keeps this node's claim and addresses up to date on its Node, even if the Node is recreated, until ctx is
 // canceled. It retries after failing to read the addresses or save the claim.
-func (s *LocalNode) Publish(ctx context.Context, to Publisher) error {
-	nodes, claimed := s.Nodes.Changed(), s.Claim.Changed()
+func (l *LocalNode) Publish(ctx context.Context, to Publisher) error {
+	nodes, claimed := l.Nodes.Changed(), l.Claim.Changed()
 	logged := ""
 	for {
 		select {
@@ -115,10 +115,10 @@ func (s *LocalNode) Publish(ctx context.Context, to Publisher) error {
 		case <-claimed:
 		case <-task.AfterAligned(addressPollInterval):
 		}
-		p, ok, err := s.buildPublication()
+		p, ok, err := l.buildPublication()
 		if err != nil && err.Error() != logged {
 			logged = err.Error()
-			s.Log.Error("failed to update this node's annotations", "error", err)
+			l.Log.Error("failed to update this node's annotations", "error", err)
 		}
 		if err != nil || !ok {
 			continue
@@ -131,42 +131,42 @@ func (s *LocalNode) Publish(ctx context.Context, to Publisher) error {
 }
 
 // buildPublication returns the annotations for the local Node. ok is false until both the Node and a claim exist.
-func (s *LocalNode) buildPublication() (p overlay.Publication, ok bool, err error) {
-	if !s.Nodes.HasSynced() { // the Node from the disk cache may have been deleted and recreated in the meantime
+func (l *LocalNode) buildPublication() (p overlay.Publication, ok bool, err error) {
+	if !l.Nodes.HasSynced() { // the Node from the disk cache may have been deleted and recreated in the meantime
 		return p, false, nil
 	}
-	current, signed := s.Claim.Current()
-	self, known := s.Node()
+	current, signed := l.Claim.Current()
+	self, known := l.Node()
 	if signed == nil || !known {
 		return p, false, nil
 	}
 	if self.UID != current.UID {
-		if err := s.Claim.Update(func(c *claim.Claim) { c.UID = self.UID }); err != nil {
+		if err := l.Claim.Update(func(c *claim.Claim) { c.UID = self.UID }); err != nil {
 			return p, false, err
 		}
-		current, signed = s.Claim.Current()
+		current, signed = l.Claim.Current()
 	}
-	signed = s.annotation.update(current, signed, time.Now())
-	local, err := s.interfaceAddresses()
+	signed = l.annotation.update(current, signed, time.Now())
+	local, err := l.interfaceAddresses()
 	if err != nil {
 		return p, false, err
 	}
-	self.EndpointIPs = s.advertisedAddresses()
-	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed}
-	p.Addresses, p.LostIPs = s.addressesToPublish(self, local)
+	self.EndpointIPs = l.advertisedAddresses()
+	p = overlay.Publication{SigningKey: l.Claim.SigningKey(), Claim: signed}
+	p.Addresses, p.LostIPs = l.addressesToPublish(self, local)
 	p.NodeTraffic = self.NodeTraffic
 	p.Hub = self.Hub
 	p.NATEndpoints = self.NATEndpoints
-	if s.Advertisement != nil {
-		if a, known := s.Advertisement(); known {
+	if l.Advertisement != nil {
+		if a, known := l.Advertisement(); known {
 			p.NodeTraffic = a.NodeTraffic
-			p.Hub = self.DesiredHub(s.Port)
+			p.Hub = self.DesiredHub(l.Port)
 			p.NATEndpoints = a.NATEndpoints
 		}
 	}
 	if before := self.SigningKey; before != "" && before != p.SigningKey.String() {
-		s.Log.Warn("restoring the signing key annotation, which differs from this node's key; if the node lost its previous key, "+
-			"run: kubectl kith mesh accept "+s.Name, "found", before, "own", p.SigningKey)
+		l.Log.Warn("restoring the signing key annotation, which differs from this node's key; if the node lost its previous key, "+
+			"run: kubectl kith mesh accept "+l.Name, "found", before, "own", p.SigningKey)
 	}
 	return p, true, nil
 }
@@ -174,17 +174,17 @@ func (s *LocalNode) buildPublication() (p overlay.Publication, ok bool, err erro
 // SyncGossip passes this node's claim and the gossip keys to the gossip layer whenever they change, until ctx is canceled.
 // address is the underlay IP that the agent started with. If the node's IP changes, SyncGossip returns an error, so that
 // the agent restarts with new sockets and a new claim. The mesh stays configured in the kernel during the restart.
-func (s *LocalNode) SyncGossip(ctx context.Context, address netip.Addr, members Gossiper, keys GossipKeys) error {
-	claimed, rekeyed := s.Claim.Changed(), keys.Changed()
+func (l *LocalNode) SyncGossip(ctx context.Context, address netip.Addr, members Gossiper, keys GossipKeys) error {
+	claimed, rekeyed := l.Claim.Changed(), keys.Changed()
 	logged := ""
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-claimed:
-			_, signed := s.Claim.Current()
+			_, signed := l.Claim.Current()
 			if err := members.SetRecord(ctx, signed); err != nil {
-				s.Log.Debug("claim not confirmed by gossip", "error", err)
+				l.Log.Debug("claim not confirmed by gossip", "error", err)
 			}
 		case <-rekeyed:
 			all, err := keys.Keys()
@@ -192,10 +192,10 @@ func (s *LocalNode) SyncGossip(ctx context.Context, address netip.Addr, members 
 				err = members.SetKeys(all)
 			}
 			if err != nil {
-				s.Log.Error("failed to update the gossip keys", "error", err)
+				l.Log.Error("failed to update the gossip keys", "error", err)
 			}
 		case <-task.AfterAligned(addressPollInterval):
-			currentAddress, err := s.Address()
+			currentAddress, err := l.Address()
 			switch {
 			case err == nil && currentAddress != address:
 				return fmt.Errorf("the node's address changed from %s to %s; restarting to use it", address, currentAddress)
@@ -203,7 +203,7 @@ func (s *LocalNode) SyncGossip(ctx context.Context, address netip.Addr, members 
 				logged = ""
 			case err.Error() != logged:
 				logged = err.Error()
-				s.Log.Warn("failed to determine the node's address; keeping the previous one", "address", address, "error", err)
+				l.Log.Warn("failed to determine the node's address; keeping the previous one", "address", address, "error", err)
 			}
 		}
 	}

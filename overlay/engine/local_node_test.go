@@ -100,8 +100,8 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 		if address, err := s.Address(); err == nil {
 			t.Errorf("%s: got address %s, want an error", key, address)
 		}
-		if obstacle := s.NotReadyReason(); !strings.Contains(obstacle, key) || !strings.Contains(obstacle, "change Kith's configuration") {
-			t.Errorf("%s: got obstacle %q, want the setting and the remedy", key, obstacle)
+		if reason := s.NotReadyReason(); !strings.Contains(reason, key) || !strings.Contains(reason, "change Kith's configuration") {
+			t.Errorf("%s: got obstacle %q, want the setting and the remedy", key, reason)
 		}
 	}
 }

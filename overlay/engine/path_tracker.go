@@ -151,7 +151,7 @@ func (t *PathTracker) pingSilentNodes(targets []path.Destination) {
 // probeSizes returns two packet sizes for probing endpoint. limit is the largest packet that this node can send into
 // the tunnel. hint is the largest packet that fits the kernel's cached path MTU, or zero if that is unknown. The hint
 // is only a reason to probe, and does not limit the probes.
-func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU UnderlayMTUFunc) (limit, hint int) {
+func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU UnderlayMTUFunc) (limit, cachedLimit int) {
 	if !endpoint.IsValid() {
 		return mtu, 0
 	}

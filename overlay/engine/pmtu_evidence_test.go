@@ -174,9 +174,9 @@ func TestReprobeMatchesPeerEndpointOnEitherDevice(t *testing.T) {
 	nodes := testNodes[:2:2]
 	mesh, _ := overlay.Compute(newTestEngine(newFakeInputs()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
 	peers := []overlay.PeerStatus{{Key: mesh.Lanes[0].Peers[0].Key}, {Lane: 1, Key: mesh.Lanes[1].Peers[0].Key, Endpoint: netip.MustParseAddrPort("[::ffff:192.0.2.2]:51821")}}
-	carrier := func(netip.AddrPort) (int, int, error) { return 1500, 1500, nil }
+	underlayMTU := func(netip.AddrPort) (int, int, error) { return 1500, 1500, nil }
 	for ip, want := range map[string]bool{"192.0.2.2": true, "192.0.2.3": false} {
-		got := indexPeers(mesh, peers).probeTargets(carrier, map[netip.Addr]bool{kithtest.Addrs(ip)[0]: true})
+		got := indexPeers(mesh, peers).probeTargets(underlayMTU, map[netip.Addr]bool{kithtest.Addrs(ip)[0]: true})
 		if got[0].MTUContradicted != want {
 			t.Errorf("contradicted %s: got targets %+v", ip, got)
 		}

@@ -44,7 +44,7 @@ func TestClaimRejectedEndsWithItsCause(t *testing.T) {
 func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
 	own := newTestOwnClaim(t, disk.Dir(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
 	_, signed := own.Current()
-	for name, heard := range map[string]claim.GossipClaim{
+	for name, received := range map[string]claim.GossipClaim{
 		"wrong address":    {Name: "n1", Address: netip.MustParseAddrPort("192.0.2.2:7946"), Record: signed},
 		"oversized record": {Name: "stranger", Record: make([]byte, 1000)},
 	} {
@@ -52,7 +52,7 @@ func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
 		claims.now = func() time.Time { return now }
 		claims.SetNodes([]overlay.Node{{Name: "n1", UID: "u1", SigningKey: own.SigningKey().String()}})
 		for range 2 {
-			if claims.Verify(heard) == nil {
+			if claims.Verify(received) == nil {
 				t.Fatalf("%s: got no error, want a rejection", name)
 			}
 			if now = now.Add(59 * time.Minute); len(claims.Diagnostics()) != 1 {
@@ -68,7 +68,7 @@ func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
 func TestUnknownNodeIsSeenUntilItsNodeArrivesOrItFallsSilent(t *testing.T) {
 	own := newTestOwnClaim(t, disk.Dir(t.TempDir()), newTestKey(t), "192.0.2.1:51820")
 	_, signed := own.Current()
-	heard := claim.GossipClaim{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed}
+	received := claim.GossipClaim{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: signed}
 	current := overlay.Node{Name: "n1", UID: "u1", SigningKey: own.SigningKey().String()}
 	for name, known := range map[string][]overlay.Node{
 		"new Node":                       nil,
@@ -82,10 +82,10 @@ func TestUnknownNodeIsSeenUntilItsNodeArrivesOrItFallsSilent(t *testing.T) {
 			want  bool
 		}{
 			{"the start", func() { claims.SetNodes(known) }, false},
-			{"its gossip", func() { _ = claims.Verify(heard) }, true},
+			{"its gossip", func() { _ = claims.Verify(received) }, true},
 			{"the same Nodes", func() { claims.SetNodes(known) }, true},
 			{"a long silence", func() { now = now.Add(unknownNodeRetention) }, false},
-			{"more gossip", func() { _ = claims.Verify(heard) }, true},
+			{"more gossip", func() { _ = claims.Verify(received) }, true},
 			{"its Node", func() { claims.SetNodes([]overlay.Node{current}) }, false},
 		} {
 			if step.do(); claims.SeesUnknownNode() != step.want {

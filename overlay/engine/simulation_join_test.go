@@ -14,18 +14,18 @@ const readinessLimit = firstKeyWait + firstSessionWait + 2*time.Second
 
 // mayRunPods reports whether the node has pods. With awaitsReadiness, the first pod starts when the agent is ready.
 func (n *simNode) mayRunPods() bool {
-	if a := n.agent; n.awaitsReadiness && !n.hasObstacles && a != nil && a.engine.State().Up && len(a.laneSelector.Status().AwaitedPeers) == 0 {
+	if a := n.agent; n.awaitsReadiness && !n.isOtherwiseNotReady && a != nil && a.engine.State().Up && len(a.laneSelector.Status().AwaitedPeers) == 0 {
 		n.sim.logf("%s is ready", n.name)
 		n.awaitsReadiness = false
 	}
 	return !n.awaitsReadiness
 }
 
-// obstacle keeps the node's agent from becoming ready, as policies that load slowly do.
-func (n *simNode) obstacle() simFault {
+// blockReadiness keeps the node's agent from becoming ready, as policies that load slowly do.
+func (n *simNode) blockReadiness() simFault {
 	return simFault{"the agent of " + n.name + " cannot become ready", func() func() {
-		n.hasObstacles = true
-		return func() { n.hasObstacles = false }
+		n.isOtherwiseNotReady = true
+		return func() { n.isOtherwiseNotReady = false }
 	}}
 }
 
@@ -150,10 +150,10 @@ func TestFirstPodOfNewNodeLosesNoPacket(t *testing.T) {
 			j.inject(5*time.Second, 0, j.old[0].keyRotation())
 			j.runFor(j.randomDuration(0, 15*time.Second))
 		}},
-		"late policies": {multiSiteTopologies(), func(j simJoin) { j.inject(0, time.Minute, j.added[0].obstacle()) }},
+		"late policies": {multiSiteTopologies(), func(j simJoin) { j.inject(0, time.Minute, j.added[0].blockReadiness()) }},
 		"signing key accepted late": {oneSite, func(j simJoin) {
 			n := j.added[0]
-			j.inject(0, time.Minute, n.obstacle())
+			j.inject(0, time.Minute, n.blockReadiness())
 			j.inject(0, time.Minute, n.lateAnnotations())
 			for _, peer := range j.old {
 				j.inject(0, time.Minute, n.gossipBlocked(peer))

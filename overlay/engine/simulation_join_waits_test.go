@@ -26,7 +26,7 @@ func TestIdleNewPeerIsNotQuietForever(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forSeeds(t, 2, []topology{"nn"}, func(s *simulation) {
 				j := s.prepareJoin(1)
-				s.begin(j.added[0].obstacle())
+				s.begin(j.added[0].blockReadiness())
 				s.begin(fault(j.old[0]))
 				j.startWithoutWaiting()
 				s.runFor(2 * firstKeyWait)

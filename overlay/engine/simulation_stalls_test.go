@@ -72,7 +72,7 @@ func (n *simNode) outputOnLane(to *simNode, lane int, receive func(*simNode, sim
 
 func (a *simAgent) SendOnLane(to string, lane int, message []byte) {
 	a.outputOnLane(a.sim.nodeNamed(to), lane, func(n *simNode, _ simPacket) {
-		if n.agent != nil && !n.oldAgent && !a.oldAgent && n.agent.laneSelector.inbox.enqueue(message, a.sim.syncClock()) {
+		if n.agent != nil && !n.lacksLaneChecks && !a.lacksLaneChecks && n.agent.laneSelector.inbox.enqueue(message, a.sim.syncClock()) {
 			n.agent.reconcileTimer.setEarlier(messageBatchDelay)
 		}
 	})
@@ -81,10 +81,10 @@ func (a *simAgent) SendOnLane(to string, lane int, message []byte) {
 func (a *simAgent) sendLaneProbe(probe path.Probe, respondAlongRoute func(*simNode, simPacket)) {
 	lane, _ := probe.Lane()
 	a.outputOnLane(a.sim.nodeNamed(probe.Node), lane, func(n *simNode, request simPacket) {
-		if n.oldAgent && !probe.Unprotected {
+		if n.lacksLaneChecks && !probe.Unprotected {
 			respondAlongRoute(n, request)
 		}
-		if n.oldAgent || n.agent == nil {
+		if n.lacksLaneChecks || n.agent == nil {
 			return
 		}
 		n.agent.prober.timer.setEarlier(0)
@@ -254,7 +254,7 @@ func TestTrafficLeavesLaneWhenItsSessionExpires(t *testing.T) {
 func TestTrafficLeavesStalledLaneToOldAgent(t *testing.T) {
 	forSeeds(t, 3, stallTopologies(), func(s *simulation) {
 		from, to := s.randomPair()
-		to.oldAgent = true
+		to.lacksLaneChecks = true
 		s.runToSteadyState()
 		s.inject(0, 2*time.Minute, to.stalledLane(simStall{droppedData, from, from.laneTo(to)}))
 		s.verifyFailover(from)

@@ -75,11 +75,11 @@ func (p *natPair) run(d time.Duration) {
 			if e.sendingLane = 0; out.avoidLane[0] {
 				e.sendingLane = 1
 			}
-			for lane, greet := range out.sendKeepalive {
-				if greet {
+			for lane, sendsKeepalive := range out.sendKeepalive {
+				if sendsKeepalive {
 					e.lanes[lane].endpoint = out.endpoints[lane]
 				}
-				if greet || i == 0 && p.now.Unix()%10 == 0 {
+				if sendsKeepalive || i == 0 && p.now.Unix()%10 == 0 {
 					p.send(i, lane)
 				}
 			}

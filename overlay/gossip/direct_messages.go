@@ -41,22 +41,22 @@ func newDirectMessageQueues(countDrop func(DropCause)) *directMessageQueues {
 	}
 }
 
-func (o *directMessageQueues) resize(peers int) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.length = min(max(messagesPerPeer*peers, minQueueLength), maxQueueLength)
+func (q *directMessageQueues) resize(peers int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.length = min(max(messagesPerPeer*peers, minQueueLength), maxQueueLength)
 }
 
-func (o *directMessageQueues) receive(message []byte) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (q *directMessageQueues) receive(message []byte) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch {
 	case len(message) > maxMessageBytes:
-		o.countDrop(MessageSize)
-	case len(o.received) >= o.length:
-		o.countDrop(InboxFull)
+		q.countDrop(MessageSize)
+	case len(q.received) >= q.length:
+		q.countDrop(InboxFull)
 	default:
-		o.received <- bytes.Clone(message)
+		q.received <- bytes.Clone(message)
 	}
 }
 
@@ -72,10 +72,10 @@ func (g *Gossip) Send(to string, message []byte) {
 	}
 }
 
-func (o *directMessageQueues) markDequeued(m outgoingMessage) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	delete(o.queued, m)
+func (q *directMessageQueues) markDequeued(m outgoingMessage) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.queued, m)
 }
 
 // Received returns the channel of direct messages from other members. The consumer must authenticate the sender.

@@ -39,7 +39,7 @@ func TestMaliciousMemberSendsForgedRecordsToCluster(t *testing.T) {
 	tampered := job.signClaim(job.claim(1<<40, job.wireGuardKeys()))
 	tampered[len(tampered)-1] ^= 1
 	stolen := job.wireGuardKeys()
-	if sealed, err := claim.Parse(job.Victim.Claim); err != nil || sealed.Epoch() == 0 {
+	if signed, err := claim.Parse(job.Victim.Claim); err != nil || signed.Epoch() == 0 {
 		t.Fatalf("the victim's claim: %v", err)
 	}
 	// In an encoded claim, the first 32-byte key follows 17 bytes: version (1), epoch (8), generation (4) and settled

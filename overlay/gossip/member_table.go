@@ -58,19 +58,19 @@ var (
 
 // NotifyAlive implements memberlist.AliveDelegate. It rejects a member whose record (signed key advertisement) fails
 // verification. Messages about the local node are let through, because memberlist must see them to refute them.
-func (r *memberTable) NotifyAlive(n *memberlist.Node) error {
+func (t *memberTable) NotifyAlive(n *memberlist.Node) error {
 	if len(n.Name) > maxNodeNameLength || len(n.Meta) > memberlist.MetaMaxSize {
-		r.countDrop(MessageSize)
+		t.countDrop(MessageSize)
 		return errTooLong
 	}
-	if n.Name == r.self {
+	if n.Name == t.self {
 		return nil
 	}
 	if !hasCompatibleProtocol(n) {
-		r.countDrop(Unreadable)
+		t.countDrop(Unreadable)
 		return errProtocol
 	}
-	return r.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})
+	return t.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})
 }
 
 // hasCompatibleProtocol reports whether a member advertises the memberlist protocol version that Kith uses. The check
@@ -82,106 +82,106 @@ func hasCompatibleProtocol(n *memberlist.Node) bool {
 }
 
 // NotifyConflict implements memberlist.ConflictDelegate. It is called when two addresses use the same member name.
-func (r *memberTable) NotifyConflict(_, other *memberlist.Node) {
-	r.verifier.ReportAddressConflict(other.Name)
+func (t *memberTable) NotifyConflict(_, other *memberlist.Node) {
+	t.verifier.ReportAddressConflict(other.Name)
 }
 
-func (r *memberTable) NotifyJoin(n *memberlist.Node)   { r.updateMember(n, memberEntry{alive: true}) }
-func (r *memberTable) NotifyUpdate(n *memberlist.Node) { r.updateMember(n, memberEntry{alive: true}) }
-func (r *memberTable) NotifyLeave(n *memberlist.Node)  { r.updateMember(n, memberEntry{alive: false}) }
+func (t *memberTable) NotifyJoin(n *memberlist.Node)   { t.updateMember(n, memberEntry{alive: true}) }
+func (t *memberTable) NotifyUpdate(n *memberlist.Node) { t.updateMember(n, memberEntry{alive: true}) }
+func (t *memberTable) NotifyLeave(n *memberlist.Node)  { t.updateMember(n, memberEntry{alive: false}) }
 
 // updateMember stores e as the entry for member n, after setting its address to n's current address.
-func (r *memberTable) updateMember(n *memberlist.Node, e memberEntry) {
+func (t *memberTable) updateMember(n *memberlist.Node, e memberEntry) {
 	e.addr = addrPort(n)
-	r.mu.Lock()
-	if old, ok := r.entries[n.Name]; ok {
-		r.releaseIP(old.addr)
+	t.mu.Lock()
+	if old, ok := t.entries[n.Name]; ok {
+		t.releaseIP(old.addr)
 	}
-	r.ipRefCounts[e.addr.Addr()]++
-	r.entries[n.Name] = e
-	r.mu.Unlock()
-	task.Wake(r.changed)
+	t.ipRefCounts[e.addr.Addr()]++
+	t.entries[n.Name] = e
+	t.mu.Unlock()
+	task.Wake(t.changed)
 }
 
-func (r *memberTable) members() []overlay.Member {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	out := make([]overlay.Member, 0, len(r.entries))
-	for name, e := range r.entries {
+func (t *memberTable) members() []overlay.Member {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := make([]overlay.Member, 0, len(t.entries))
+	for name, e := range t.entries {
 		out = append(out, overlay.Member{Name: name, Address: e.addr, Alive: e.alive})
 	}
 	slices.SortFunc(out, func(a, b overlay.Member) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
 
-func (r *memberTable) forget(name string) {
-	r.mu.Lock()
-	e, ok := r.entries[name]
+func (t *memberTable) forget(name string) {
+	t.mu.Lock()
+	e, ok := t.entries[name]
 	gone := ok && !e.alive
 	if gone {
-		delete(r.entries, name)
-		r.releaseIP(e.addr)
+		delete(t.entries, name)
+		t.releaseIP(e.addr)
 	}
-	r.mu.Unlock()
+	t.mu.Unlock()
 	if gone {
-		task.Wake(r.changed)
+		task.Wake(t.changed)
 	}
 }
 
 // setSeeds replaces the seeds. Only a change starts a rejoin round, because each join exchanges the state of all
 // members.
-func (r *memberTable) setSeeds(seeds map[string][]netip.AddrPort) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if maps.EqualFunc(r.seeds, seeds, slices.Equal) {
+func (t *memberTable) setSeeds(seeds map[string][]netip.AddrPort) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if maps.EqualFunc(t.seeds, seeds, slices.Equal) {
 		return
 	}
-	for _, addrs := range r.seeds {
+	for _, addrs := range t.seeds {
 		for _, old := range addrs {
-			r.releaseIP(old)
+			t.releaseIP(old)
 		}
 	}
-	r.seeds = maps.Clone(seeds)
-	for _, addrs := range r.seeds {
+	t.seeds = maps.Clone(seeds)
+	for _, addrs := range t.seeds {
 		for _, seed := range addrs {
-			r.ipRefCounts[seed.Addr()]++
+			t.ipRefCounts[seed.Addr()]++
 		}
 	}
-	task.Wake(r.seedsChanged)
+	task.Wake(t.seedsChanged)
 }
 
-func (r *memberTable) releaseIP(addr netip.AddrPort) {
-	if r.ipRefCounts[addr.Addr()]--; r.ipRefCounts[addr.Addr()] == 0 {
-		delete(r.ipRefCounts, addr.Addr())
+func (t *memberTable) releaseIP(addr netip.AddrPort) {
+	if t.ipRefCounts[addr.Addr()]--; t.ipRefCounts[addr.Addr()] == 0 {
+		delete(t.ipRefCounts, addr.Addr())
 	}
 }
 
 // isKnownIP reports whether addr belongs to a live or dead member, or to a seed.
-func (r *memberTable) isKnownIP(addr netip.Addr) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ipRefCounts[addr] > 0
+func (t *memberTable) isKnownIP(addr netip.Addr) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.ipRefCounts[addr] > 0
 }
 
 // lastAddress returns a member's last known address, or else its first seed.
-func (r *memberTable) lastAddress(name string) (netip.AddrPort, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if e, ok := r.entries[name]; ok {
+func (t *memberTable) lastAddress(name string) (netip.AddrPort, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e, ok := t.entries[name]; ok {
 		return e.addr, true
 	}
-	if seeds := r.seeds[name]; len(seeds) > 0 {
+	if seeds := t.seeds[name]; len(seeds) > 0 {
 		return seeds[0], true
 	}
 	return netip.AddrPort{}, false
 }
 
 // aliveCount returns the number of live members.
-func (r *memberTable) aliveCount() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (t *memberTable) aliveCount() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	alive := 0
-	for _, e := range r.entries {
+	for _, e := range t.entries {
 		if e.alive {
 			alive++
 		}
@@ -191,15 +191,15 @@ func (r *memberTable) aliveCount() int {
 
 // lostAddresses returns the known addresses of each node that is not alive, as one slice per node. It omits addresses
 // that a live member uses.
-func (r *memberTable) lostAddresses() [][]netip.AddrPort {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	live := make(map[netip.AddrPort]bool, len(r.entries))
+func (t *memberTable) lostAddresses() [][]netip.AddrPort {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	live := make(map[netip.AddrPort]bool, len(t.entries))
 	at := map[string][]netip.AddrPort{}
-	for name, addrs := range r.seeds {
+	for name, addrs := range t.seeds {
 		at[name] = slices.Clone(addrs)
 	}
-	for name, e := range r.entries {
+	for name, e := range t.entries {
 		if e.alive {
 			live[e.addr] = true
 			delete(at, name)

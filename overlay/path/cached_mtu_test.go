@@ -6,11 +6,11 @@ import (
 )
 
 // runWithCachedMTU advances the simulation by d. Every two seconds, as an agent would, it sets the first target's MTU hint
-// (the kernel's cached path MTU) to the next value of hintAt.
-func (s *simNetwork) runWithCachedMTU(d time.Duration, hintAt func(n int) int) {
+// (the kernel's cached path MTU) to the next value of cachedMTUAt.
+func (s *simNetwork) runWithCachedMTU(d time.Duration, cachedMTUAt func(n int) int) {
 	s.Helper()
 	for n, end := 0, s.now.Add(d); s.now.Before(end); n++ {
-		s.targets[0].CachedMTU = hintAt(n)
+		s.targets[0].CachedMTU = cachedMTUAt(n)
 		s.updateTargets()
 		s.runFor(2 * time.Second)
 	}
@@ -19,7 +19,7 @@ func (s *simNetwork) runWithCachedMTU(d time.Duration, hintAt func(n int) int) {
 // TestForgedKernelPathMTUDoesNotLowerMTU checks that false MTU hints (the kernel's cached path MTU) about a healthy
 // path leave its MTU unchanged and cost only a few probes.
 func TestForgedKernelPathMTUDoesNotLowerMTU(t *testing.T) {
-	for name, hintAt := range map[string]func(n int) int{
+	for name, cachedMTUAt := range map[string]func(n int) int{
 		"minimum MTU":           func(int) int { return 576 },
 		"steadily decreasing":   func(n int) int { return 1400 - n },
 		"alternating":           func(n int) int { return 600 + 100*(n%2) },
@@ -33,7 +33,7 @@ func TestForgedKernelPathMTUDoesNotLowerMTU(t *testing.T) {
 		}
 		quiet.runFor(10 * time.Minute)
 		for n := range 300 {
-			w.runWithCachedMTU(2*time.Second, func(int) int { return hintAt(n) })
+			w.runWithCachedMTU(2*time.Second, func(int) int { return cachedMTUAt(n) })
 			if got := w.pathTo("n").MTU; got != 1440 {
 				t.Fatalf("%s: got MTU %d, want 1440", name, got)
 			}

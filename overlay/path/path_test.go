@@ -276,21 +276,21 @@ func TestPeerIsRecreatedOncePerOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, Alive: true})
 			w.runFor(half)
-			remade := 0
+			recreated := 0
 			for range 2 {
 				w.pathMTUs["n"] = test.pathMTU
 				for n := range 60 {
 					test.change(&w.targets[0], n)
 					w.updateTargets()
 					w.runFor(time.Second)
-					remade += len(w.table.PeersToRecreate(w.now))
+					recreated += len(w.table.PeersToRecreate(w.now))
 				}
-				if remade != test.want {
-					t.Fatalf("recreated the peer %d times, want %d", remade, test.want)
+				if recreated != test.want {
+					t.Fatalf("recreated the peer %d times, want %d", recreated, test.want)
 				}
 				w.pathMTUs["n"] = 1440
 				w.runFor(half)
-				remade = 0
+				recreated = 0
 			}
 		})
 	}

@@ -261,11 +261,11 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 	}
 }
 
-// FuzzHear checks that Negotiator.accept, which processes received messages, rejects any message without a valid
+// FuzzHandle checks that Negotiator.accept, which processes received messages, rejects any message without a valid
 // signature, and that the encoding is canonical.
 //
 //kith:network
-func FuzzHear(f *testing.F) {
+func FuzzHandle(f *testing.F) {
 	a, b := newTestNode("a"), newTestNode("b")
 	m, err := a.Request(a.peerInfoFor(b), 1, testTime)
 	if err != nil {

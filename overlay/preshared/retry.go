@@ -70,8 +70,8 @@ func (pending *pendingRequest) observeLateResponse(m *message) {
 //
 // A refusal carries a sequence number that this node accepts as new, so that the peer's clock need not be correct. It
 // is encoded as a decline whose sequence number differs from the request's.
-func (a *Negotiator) Handle(b []byte, peer Peer, now time.Time) ([]byte, error) {
-	reply, rejection := a.accept(b, peer, now)
+func (n *Negotiator) Handle(b []byte, peer Peer, now time.Time) ([]byte, error) {
+	reply, rejection := n.accept(b, peer, now)
 	if !errors.Is(rejection, errReplay) && !errors.Is(rejection, errBusy) {
 		return reply, rejection
 	}
@@ -80,10 +80,10 @@ func (a *Negotiator) Handle(b []byte, peer Peer, now time.Time) ([]byte, error) 
 		return nil, err
 	}
 	pair, requestHash := peer.keyPair(int(m.lane)), m.hash()
-	if sent := a.responses[pair]; sent.requestHash == requestHash {
+	if sent := n.responses[pair]; sent.requestHash == requestHash {
 		return sent.signed, rejection
 	}
-	a.refused[pair] = max(a.refused[pair], m.sequence)
-	next := max(uint64(now.UnixNano()), a.secrets[pair].Sequence, a.refused[pair]) + 1
-	return a.newMessage(kindDecline, peer, int(m.lane), next, requestHash[:]).encodeAndSign(a.self, peer), rejection
+	n.refused[pair] = max(n.refused[pair], m.sequence)
+	next := max(uint64(now.UnixNano()), n.secrets[pair].Sequence, n.refused[pair]) + 1
+	return n.newMessage(kindDecline, peer, int(m.lane), next, requestHash[:]).encodeAndSign(n.self, peer), rejection
 }

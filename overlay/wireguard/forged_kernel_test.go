@@ -140,7 +140,7 @@ func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 // returns a link's current MTU.
 func TestUnderlayMTUFollowsLinkMTUChanges(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
-	carrier := n.dev.UnderlayMTUFunc(9000)
+	underlayMTU := n.dev.UnderlayMTUFunc(9000)
 	for _, want := range []int{1500, 1300, 1400} {
 		n.do(func() {
 			if err := netlink.LinkSetMTU(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}, want); err != nil {
@@ -150,7 +150,7 @@ func TestUnderlayMTUFollowsLinkMTUChanges(t *testing.T) {
 		for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 			var limit, cachedMTU int
 			var err error
-			n.do(func() { limit, cachedMTU, err = carrier(netip.MustParseAddrPort("172.31.0.2:51820")) })
+			n.do(func() { limit, cachedMTU, err = underlayMTU(netip.MustParseAddrPort("172.31.0.2:51820")) })
 			if limit == want && cachedMTU == want {
 				break
 			}

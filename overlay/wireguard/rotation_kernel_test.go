@@ -55,7 +55,7 @@ func maxInFlight(mode wireguard.Mode) uint64 {
 type rotatingAgent struct {
 	*testNode
 	rotation    *rotation.Rotation
-	agreements  *preshared.Negotiator
+	negotiator  *preshared.Negotiator
 	signingKey  ed25519.PrivateKey
 	inbox       [][]byte
 	rotationDue bool
@@ -73,7 +73,7 @@ func newRotatingAgent(n *testNode) *rotatingAgent {
 	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, message)) }
 	return &rotatingAgent{
 		testNode: n, rotation: rotation.New(rekeyHoldTime), signingKey: private, now: time.Now(),
-		agreements: preshared.New(preshared.Self{Name: n.object.Name, UID: n.object.Name, Sign: sign, Enabled: true}, nil),
+		negotiator: preshared.New(preshared.Self{Name: n.object.Name, UID: n.object.Name, Sign: sign, Enabled: true}, nil),
 	}
 }
 
@@ -132,20 +132,20 @@ func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Ke
 			p.Lane = r.Lane
 		}
 	}
-	party := preshared.Peer{
+	remote := preshared.Peer{
 		Name: o.object.Name, UID: o.object.Name, SigningKey: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)), LocalKeys: keys, RemoteKeys: o.claim.Keys,
 	}
 	if p.Lane >= 0 {
-		party.InUse[p.Lane] = !handshakes[o.claim.Keys[p.Lane]].IsZero()
+		remote.InUse[p.Lane] = !handshakes[o.claim.Keys[p.Lane]].IsZero()
 	}
-	a.negotiateKeys(o, party)
+	a.negotiateKeys(o, remote)
 	var secrets [claim.Lanes]overlay.PresharedKey
 	for lane := range keys {
-		secrets[lane] = a.agreements.Key(party, lane)
-		p.PresharedKeyReady[lane] = a.agreements.IsComplete(party, lane)
+		secrets[lane] = a.negotiator.Key(remote, lane)
+		p.PresharedKeyReady[lane] = a.negotiator.IsComplete(remote, lane)
 		for _, peer := range have.Lanes[lane].Peers {
 			same := peer.Key == o.claim.Keys[lane] && peer.PresharedKey == secrets[lane] && have.Lanes[lane].Key == keys[lane]
-			if same && !a.agreements.HasPendingRequest(party, lane, time.Now()) {
+			if same && !a.negotiator.HasPendingRequest(remote, lane, time.Now()) {
 				p.Handshake[lane] = handshakes[peer.Key]
 			}
 		}
@@ -153,22 +153,22 @@ func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Ke
 	return p, secrets
 }
 
-func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Peer) {
-	a.agreements.Retain([]preshared.Peer{party})
+func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, remote preshared.Peer) {
+	a.negotiator.Retain([]preshared.Peer{remote})
 	var left [][]byte
 	for _, message := range a.inbox {
 		if from, _ := preshared.Sender(message); from != o.object.Name {
 			left = append(left, message)
-		} else if reply, _ := a.agreements.Handle(message, party, time.Now()); reply != nil {
+		} else if reply, _ := a.negotiator.Handle(message, remote, time.Now()); reply != nil {
 			o.inbox = append(o.inbox, reply)
 		}
 	}
 	a.inbox = left
 	_, own := a.keys.Public()
-	for lane := range party.RemoteKeys {
+	for lane := range remote.RemoteKeys {
 		aboutToRekey := own != o.claim.Generation && lane != int(min(own, o.claim.Generation)%claim.Lanes)
-		if a.object.Name < o.object.Name && !aboutToRekey && !party.InUse[lane] && !a.agreements.IsComplete(party, lane) {
-			if message, err := a.agreements.Request(party, lane, time.Now()); err == nil && message != nil {
+		if a.object.Name < o.object.Name && !aboutToRekey && !remote.InUse[lane] && !a.negotiator.IsComplete(remote, lane) {
+			if message, err := a.negotiator.Request(remote, lane, time.Now()); err == nil && message != nil {
 				o.inbox = append(o.inbox, message)
 			}
 		}

@@ -151,8 +151,8 @@ func untrustedInputMutants() []mutant {
 		},
 		{
 			name: "a gossip member with a rejected claim is admitted", file: "overlay/gossip/member_table.go",
-			right: "return r.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})",
-			wrong: "_ = r.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})\n\treturn nil",
+			right: "return t.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})",
+			wrong: "_ = t.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})\n\treturn nil",
 			pkg:   "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
 		{
@@ -194,7 +194,7 @@ func presharedKeyMutants() []mutant {
 		},
 		{
 			name: "a replayed preshared key request is accepted", file: file,
-			right: "case m.sequence <= a.secrets[pair].Sequence:", wrong: "case false:",
+			right: "case m.sequence <= n.secrets[pair].Sequence:", wrong: "case false:",
 			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{

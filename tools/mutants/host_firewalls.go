@@ -26,7 +26,7 @@ func hostFirewallMutants() []mutant {
 		},
 		{
 			name: "ufw drops the agents' messages inside the tunnel", file: keeper + "/accept_rules.go",
-			right: "range k.Options.TunnelPorts", wrong: "range k.Options.TunnelPorts[:0]",
+			right: "range r.Options.TunnelPorts", wrong: "range r.Options.TunnelPorts[:0]",
 			pkg: "./" + keeper, test: "TestTunnelPortsAreAcceptedAfterAdminRules", tags: "kernel",
 		},
 		{
@@ -36,7 +36,7 @@ func hostFirewallMutants() []mutant {
 		},
 		{
 			name: "honorForwardRules has no effect", file: keeper + "/accept_rules.go",
-			right: "afterDrops: k.Options.HonorForwardRules", wrong: "afterDrops: false",
+			right: "afterDrops: r.Options.HonorForwardRules", wrong: "afterDrops: false",
 			pkg: "./" + keeper, test: "TestHonorForwardRulesAppliesDropRulesToPods", tags: "kernel",
 		},
 	}

@@ -34,21 +34,21 @@ type UnderlaySelector struct {
 // Select returns a global unicast IP from local that matches c. Among the matching IPs, it returns the first that is in
 // preferred, or else the first in the family of preferred[0], or else the first. If no IP matches, the error lists the
 // settings, the node's IPs and the remedy.
-func (c UnderlaySelector) Select(local []InterfaceAddr, preferred []netip.Addr) (netip.Addr, error) {
-	name, err := regexp.Compile("^(?:" + c.Interface + ")$")
+func (s UnderlaySelector) Select(local []InterfaceAddr, preferred []netip.Addr) (netip.Addr, error) {
+	name, err := regexp.Compile("^(?:" + s.Interface + ")$")
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("read underlay.interface: %w", err)
 	}
 	local = slices.DeleteFunc(slices.Clone(local), func(p InterfaceAddr) bool { return !p.Addr.IsGlobalUnicast() })
 	var matching []netip.Addr
 	for _, p := range local {
-		if (c.Interface == "" || name.MatchString(p.Interface)) && c.matchesAddress(p.Addr) {
+		if (s.Interface == "" || name.MatchString(p.Interface)) && s.matchesAddress(p.Addr) {
 			matching = append(matching, p.Addr)
 		}
 	}
 	if len(matching) == 0 {
 		return netip.Addr{}, fmt.Errorf("no address of this node matches %s: it has %s: change Kith's configuration, or assign the node a matching address",
-			c, describeInterfaces(local))
+			s, describeInterfaces(local))
 	}
 	for _, addr := range preferred {
 		if slices.Contains(matching, addr) {
@@ -59,26 +59,26 @@ func (c UnderlaySelector) Select(local []InterfaceAddr, preferred []netip.Addr) 
 	return matching[max(slices.IndexFunc(matching, same), 0)], nil
 }
 
-func (c UnderlaySelector) matchesAddress(addr netip.Addr) bool {
-	return (c.Family == Auto || c.Family == FamilyOf(addr)) &&
-		(len(c.CIDRs) == 0 || slices.ContainsFunc(c.CIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })) &&
-		(c.Reaches == "" || slices.Contains(c.Sources, addr))
+func (s UnderlaySelector) matchesAddress(addr netip.Addr) bool {
+	return (s.Family == Auto || s.Family == FamilyOf(addr)) &&
+		(len(s.CIDRs) == 0 || slices.ContainsFunc(s.CIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })) &&
+		(s.Reaches == "" || slices.Contains(s.Sources, addr))
 }
 
 // String describes the configuration keys that are set, with their values.
-func (c UnderlaySelector) String() string {
+func (s UnderlaySelector) String() string {
 	var parts []string
-	if c.Family != Auto {
-		parts = append(parts, "underlay.family "+c.Family.String())
+	if s.Family != Auto {
+		parts = append(parts, "underlay.family "+s.Family.String())
 	}
-	if c.Interface != "" {
-		parts = append(parts, "underlay.interface "+c.Interface)
+	if s.Interface != "" {
+		parts = append(parts, "underlay.interface "+s.Interface)
 	}
-	if len(c.CIDRs) > 0 {
-		parts = append(parts, fmt.Sprint("underlay.cidrs ", c.CIDRs))
+	if len(s.CIDRs) > 0 {
+		parts = append(parts, fmt.Sprint("underlay.cidrs ", s.CIDRs))
 	}
-	if c.Reaches != "" {
-		parts = append(parts, fmt.Sprintf("underlay.reaches %s (source addresses %v)", c.Reaches, c.Sources))
+	if s.Reaches != "" {
+		parts = append(parts, fmt.Sprintf("underlay.reaches %s (source addresses %v)", s.Reaches, s.Sources))
 	}
 	return strings.Join(parts, " and ")
 }
