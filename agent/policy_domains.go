@@ -14,7 +14,7 @@ import (
 
 // newFQDNTracker returns the tracker of the pods' DNS answers, with those that the previous agent saved.
 func (pc *policyComponent) newFQDNTracker() *fqdn.Tracker {
-	tracker := fqdn.New(pc.log, fqdn.SetReader(pc.table.SetWriter()), pc.openDNSTap)
+	tracker := fqdn.New(pc.log, pc.table.SetWriter(), pc.openDNSTap)
 	tracker.KeepIdleConnections(pc.conntrack)
 	path := filepath.Join(pc.cfg.RunDir, fqdn.AnswersFile)
 	previous, err := os.ReadFile(path)

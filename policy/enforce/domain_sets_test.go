@@ -25,6 +25,10 @@ type fakeSetWriter struct {
 
 func (w fakeSetWriter) Delete([]ruleset.ElementChange) error { return nil }
 
+func (fakeSetWriter) RemainingTimeouts(string) (map[ruleset.ElementChange]time.Duration, error) {
+	return nil, nil
+}
+
 func (w fakeSetWriter) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if len(elements) > 0 {
 		w.learned <- elements

@@ -21,6 +21,10 @@ import (
 // clears them.
 type sizeLimitedSets map[string]map[ruleset.ElementChange]time.Time
 
+func (sizeLimitedSets) RemainingTimeouts(string) (map[ruleset.ElementChange]time.Duration, error) {
+	return nil, nil
+}
+
 func (s sizeLimitedSets) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	for e, lifetime := range elements {
 		set := s[e.Set]

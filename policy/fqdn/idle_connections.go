@@ -31,7 +31,7 @@ type ConntrackTable interface {
 }
 
 // KeepIdleConnections makes domain rules allow an idle connection for as long as table has its entry. It must be called
-// before Run, and has no effect unless the tracker's SetWriter is a SetReader.
+// before Run.
 func (t *Tracker) KeepIdleConnections(table ConntrackTable) { t.conntrack = table }
 
 // ipPair is the key of a domain's sets: a pod's IP, and the server's IP after DNAT.
@@ -46,7 +46,7 @@ func pairOf(e ruleset.ElementChange) ipPair {
 
 // renewIdleConnections renews the elements that are due. It dumps conntrack at most once, and only if an element is
 // due. A conntrack entry alone never creates an element, because it does not show which rule allowed the connection.
-func (t *Tracker) renewIdleConnections(ctx context.Context, reader SetReader) error {
+func (t *Tracker) renewIdleConnections(ctx context.Context) error {
 	pods, sets := t.podsAndOpenConnectionSets()
 	connectedPairs := sync.OnceValues(func() (map[ipPair]bool, error) { return t.connectedPairs(pods) })
 	var failed error
@@ -54,7 +54,7 @@ func (t *Tracker) renewIdleConnections(ctx context.Context, reader SetReader) er
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		due, err := reader.RemainingTimeouts(set)
+		due, err := t.sets.RemainingTimeouts(set)
 		failed = errors.Join(failed, err)
 		maps.DeleteFunc(due, func(_ ruleset.ElementChange, left time.Duration) bool { return left >= renewBelow })
 		if len(due) == 0 {

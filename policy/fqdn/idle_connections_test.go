@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// idleKernel is a SetReader with expiring elements, and a ConntrackTable. No packet refreshes its elements.
+// idleKernel is a SetWriter with expiring elements, and a ConntrackTable. No packet refreshes its elements.
 type idleKernel struct {
 	mu           sync.Mutex
 	expiresAt    map[ruleset.ElementChange]time.Time

@@ -25,14 +25,6 @@ const (
 	maintenanceBatch = 1024
 )
 
-// SetReader is an optional extension of SetWriter. Without it, open connections are not limited per namespace.
-type SetReader interface {
-	SetWriter
-	// RemainingTimeouts returns the elements of a set with their remaining lifetimes. It may be called concurrently with the
-	// SetWriter's methods.
-	RemainingTimeouts(set string) (map[ruleset.ElementChange]time.Duration, error)
-}
-
 // countNewIP records that the kernel may add an element for e to a set of open connections. t.mu must be held.
 func (t *Tracker) countNewIP(e ruleset.ElementChange) {
 	if !compile.IsSharedDomainSet(e.Set) {
@@ -46,7 +38,7 @@ func (t *Tracker) countNewIP(e ruleset.ElementChange) {
 
 // maintainOpenConnections trims and renews the sets of open connections until ctx is canceled. One goroutine does both,
 // so that a renewal cannot bring back trimmed elements.
-func (t *Tracker) maintainOpenConnections(ctx context.Context, reader SetReader) {
+func (t *Tracker) maintainOpenConnections(ctx context.Context) {
 	trimNeeded := t.trimNeeded.Subscribe()
 	var firstPods <-chan struct{}
 	var renewalDue <-chan time.Time
@@ -58,22 +50,22 @@ func (t *Tracker) maintainOpenConnections(ctx context.Context, reader SetReader)
 		case <-ctx.Done():
 			return
 		case <-trimNeeded:
-			t.trimSharedSets(reader)
+			t.trimSharedSets()
 		case <-firstPods:
 			// The elements aged while no agent ran, so the first renewal cannot wait.
 			firstPods, renewalDue = nil, time.After(0)
 		case <-renewalDue:
 			renewalDue = time.After(renewInterval)
-			if err := task.IgnoreCanceled(ctx, t.renewIdleConnections(ctx, reader)); err != nil {
+			if err := task.IgnoreCanceled(ctx, t.renewIdleConnections(ctx)); err != nil {
 				t.log.Warn("failed to renew the idle connections of domain rules; they end after an hour unless a retry succeeds", "error", err)
 			}
 		}
 	}
 }
 
-func (t *Tracker) trimSharedSets(reader SetReader) {
+func (t *Tracker) trimSharedSets() {
 	for _, set := range t.takeSetsToTrim() {
-		remaining, err := reader.RemainingTimeouts(set)
+		remaining, err := t.sets.RemainingTimeouts(set)
 		if err != nil {
 			t.log.Error("failed to count the open connections of a domain", "error", err)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// connectingSets is a SetWriter and SetReader for pods that connect to every IP that they learn. It stores the elements
+// connectingSets is a SetWriter for pods that connect to every IP that they learn. It stores the elements
 // of the sets of open connections, with the time at which they expire.
 type connectingSets map[ruleset.ElementChange]time.Time
 

@@ -36,10 +36,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// SetWriter adds elements with timeouts to the kernel's nftables sets, and removes them.
+// SetWriter adds elements with timeouts to the kernel's nftables sets, lists them and removes them.
 type SetWriter interface {
 	AddWithTimeout(context.Context, map[ruleset.ElementChange]time.Duration) error
 	Delete([]ruleset.ElementChange) error
+	// RemainingTimeouts returns the elements of a set with their remaining lifetimes. It may be called concurrently
+	// with the other methods.
+	RemainingTimeouts(set string) (map[ruleset.ElementChange]time.Duration, error)
 }
 
 // DNSTap intercepts DNS responses to pods. SetFilter sets the pods to monitor and the DNS servers to trust.
@@ -198,9 +201,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 		helpers.Go(func() { t.saveWhenNeeded(ctx) })
 	}
 	defer helpers.Wait()
-	if reader, ok := t.sets.(SetReader); ok {
-		helpers.Go(func() { t.maintainOpenConnections(ctx, reader) })
-	}
+	helpers.Go(func() { t.maintainOpenConnections(ctx) })
 	for {
 		select {
 		case <-ctx.Done():

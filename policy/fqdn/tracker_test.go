@@ -27,6 +27,10 @@ type fakeSets struct {
 	learnErr       error
 }
 
+func (*fakeSets) RemainingTimeouts(string) (map[ruleset.ElementChange]time.Duration, error) {
+	return nil, nil
+}
+
 func (s *fakeSets) AddWithTimeout(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if s.learnErr != nil {
 		return s.learnErr

@@ -46,7 +46,7 @@ func TestFloodDoesNotHideAnotherClientsDenial(t *testing.T) {
 	})
 }
 
-// recordingSink is a NamespaceSink that keeps what it receives.
+// recordingSink is a Sink that keeps what it receives.
 type recordingSink struct {
 	observed, remote []Observation
 	lostIn           map[string]bool

@@ -125,8 +125,8 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 		return err
 	}
 	all := o.storeRemoteDenials(notices, clusters)
-	if sink, ok := o.Sink.(NamespaceSink); ok {
-		sink.DeniedRemotely(all)
+	if o.Sink != nil {
+		o.Sink.DeniedRemotely(all)
 	}
 	return nil
 }

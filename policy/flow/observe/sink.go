@@ -30,11 +30,6 @@ type Sink interface {
 	Ended(flow.Direction, flow.ConntrackEvent)
 	// Lost reports that events with this verdict were lost within the last flow.MergeWindow.
 	Lost(flow.Verdict)
-}
-
-// NamespaceSink is an optional extension of Sink.
-type NamespaceSink interface {
-	Sink
 	// LostIn is called instead of Lost if only the pods of one namespace are affected.
 	LostIn(namespace string, verdict flow.Verdict)
 	// DeniedRemotely receives a sample of the local pods' connections that another node denied at ingress.
@@ -56,8 +51,8 @@ func (o *Observer) notifySink(verdict flow.Verdict, batch eventBatch, records []
 		o.Sink.Ended(e.direction, e.ConntrackEvent)
 	}
 	for _, l := range batch.losses {
-		if sink, ok := o.Sink.(NamespaceSink); ok && l.namespace != "" {
-			sink.LostIn(l.namespace, verdict)
+		if l.namespace != "" {
+			o.Sink.LostIn(l.namespace, verdict)
 		} else {
 			o.Sink.Lost(verdict)
 		}

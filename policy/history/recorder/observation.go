@@ -119,7 +119,7 @@ func (r *Recorder) Ended(direction flow.Direction, event flow.ConntrackEvent) {
 	}
 }
 
-// DeniedRemotely implements observe.NamespaceSink.
+// DeniedRemotely implements observe.Sink.
 func (r *Recorder) DeniedRemotely(all []observe.Observation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -150,7 +150,7 @@ func (r *Recorder) Lost(verdict flow.Verdict) {
 	}
 }
 
-// LostIn implements observe.NamespaceSink.
+// LostIn implements observe.Sink.
 func (r *Recorder) LostIn(namespace string, verdict flow.Verdict) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/history"
 )
 
-var _ observe.NamespaceSink = (*Recorder)(nil)
+var _ observe.Sink = (*Recorder)(nil)
 
 func TestStrayRecordIsNotAConnection(t *testing.T) {
 	c := newTestCluster(t)
