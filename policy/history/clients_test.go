@@ -34,7 +34,7 @@ func TestUndatedClientsExpireAfterAFullRetention(t *testing.T) {
 		want  int
 	}{{day, 2}, {Retention + RefreshInterval, 2}, {Retention + RefreshInterval + day, 1}} {
 		now := testTime().Add(step.after)
-		h = Merge(h, historyOf(clientEntry(now, "192.0.2.1")), now)
+		h = merge(h, historyOf(clientEntry(now, "192.0.2.1")), now)
 		if got := h.Entries[0].PeerCIDRs; len(got) != step.want {
 			t.Errorf("after %v: got the clients %v, want %d", step.after, got, step.want)
 		}
@@ -53,12 +53,12 @@ func TestNoClientExpiresWithinTheRetention(t *testing.T) {
 				seen := now.Add(-time.Duration(r.IntN(30)) * time.Hour)
 				update.Entries, lastSeen[ip] = append(update.Entries, clientEntry(seen, ip.String())), Later(lastSeen[ip], seen)
 			}
-			stored := encode(t, Merge(h, update, now))
+			stored := encode(t, merge(h, update, now))
 			var err error
 			if h, err = Decode(stored); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			if again := encode(t, Merge(h, update, now)); !bytes.Equal(again, stored) {
+			if again := encode(t, merge(h, update, now)); !bytes.Equal(again, stored) {
 				t.Fatalf("seed %d: got\n%s\nfrom a repeated merge, want\n%s", seed, again, stored)
 			}
 			for ip, seen := range lastSeen {
@@ -85,7 +85,7 @@ func TestPrivateClientStaysListedBesideTheInternetUntilItExpires(t *testing.T) {
 			update.Entries = append(update.Entries, clientEntry(now, fmt.Sprintf("%d.0.2.7", 20+i)))
 		}
 		var err error
-		if h, err = Decode(encode(t, Merge(h, update, now))); err != nil {
+		if h, err = Decode(encode(t, merge(h, update, now))); err != nil {
 			t.Fatal(err)
 		}
 		if got := fmt.Sprint(h.Entries[0].PeerCIDRs); got != step.want {
@@ -101,12 +101,12 @@ func TestDatingClientsEvictsNothingFromAFullHistory(t *testing.T) {
 		e.Port = port
 		full.Entries = append(full.Entries, e)
 	}
-	full = Merge(full, History{}, now)
+	full = merge(full, History{}, now)
 	for _, e := range full.Entries {
 		e.LastSeen, e.PeerCIDRs = now, e.PeerCIDRs[:1]
 		update.Entries = append(update.Entries, e)
 	}
-	got, err := Decode(encode(t, Merge(full, update, now)))
+	got, err := Decode(encode(t, merge(full, update, now)))
 	if err != nil || len(got.Entries) != len(full.Entries) {
 		t.Fatalf("got %d entries and the error %v, want %d entries", len(got.Entries), err, len(full.Entries))
 	}

@@ -24,18 +24,18 @@ func TestFormat2FixtureHasTheContentOfFormat1(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v and the error %v, want %+v", got, err, want)
 	}
-	if !Merge(got, History{}, testTime()).Compressed {
+	if !merge(got, History{}, testTime()).Compressed {
 		t.Error("a small history returned to format 1, which the admission policy refuses")
 	}
 }
 
 func TestDenialsAloneDoNotChangeTheFormat(t *testing.T) {
 	h := randomHistory(rand.New(rand.NewPCG(1, 0)), 3000, 0)
-	if !Merge(h, History{}, testTime()).Compressed {
+	if !merge(h, History{}, testTime()).Compressed {
 		t.Error("a large history has format 1")
 	}
 	h.Entries = slices.DeleteFunc(h.Entries, func(e Entry) bool { return e.Verdict == Allowed })
-	if Merge(h, History{}, testTime()).Compressed {
+	if merge(h, History{}, testTime()).Compressed {
 		t.Error("a history with only denials has format 2")
 	}
 }

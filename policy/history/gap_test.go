@@ -24,7 +24,7 @@ func TestManyBriefRestartsStayBriefAndHideNoOutage(t *testing.T) {
 			}
 			all = append(all, g)
 			var err error
-			if h, err = Decode(encode(t, Merge(h, History{Gaps: []Gap{g}}, testTime()))); err != nil {
+			if h, err = Decode(encode(t, merge(h, History{Gaps: []Gap{g}}, testTime()))); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 		}

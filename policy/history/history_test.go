@@ -28,6 +28,11 @@ func readFixture(t testing.TB) []byte {
 	return data
 }
 
+// merge calls Merge for a cluster without deleted namespaces.
+func merge(a, b History, now time.Time) History {
+	return Merge(a, b, now, func(string) bool { return false })
+}
+
 func encode(t testing.TB, h History) []byte {
 	t.Helper()
 	data, err := Encode(h, json.RawMessage(`{"name":"kith","namespace":"shop"}`))
@@ -49,7 +54,7 @@ func TestFormat1FixtureRoundTrips(t *testing.T) {
 	if err := json.Compact(&want, readFixture(t)); err != nil {
 		t.Fatal(err)
 	}
-	if got := encode(t, Merge(h, History{}, testTime())); string(got) != want.String() {
+	if got := encode(t, merge(h, History{}, testTime())); string(got) != want.String() {
 		t.Errorf("got\n%s\nwant\n%s", got, &want)
 	}
 }
@@ -82,7 +87,7 @@ func FuzzDecodedHistoryCanBeMergedAndStored(f *testing.F) {
 			return
 		}
 		h.Coverage(testTime())
-		if stored, err := Encode(Merge(h, h, testTime()), json.RawMessage("{}")); err == nil && len(stored) > MaxBytes {
+		if stored, err := Encode(merge(h, h, testTime()), json.RawMessage("{}")); err == nil && len(stored) > MaxBytes {
 			t.Errorf("got %d bytes", len(stored))
 		}
 	})
@@ -128,10 +133,10 @@ func TestMergeIsIdempotentBoundedAndLosesNothingSilently(t *testing.T) {
 			entries = 700
 		}
 		a, b := randomHistory(r, entries, r.IntN(60)), randomHistory(r, entries, r.IntN(60))
-		a, b = Merge(a, History{}, testTime()), Merge(b, History{}, testTime())
-		merged := Merge(a, b, testTime())
+		a, b = merge(a, History{}, testTime()), merge(b, History{}, testTime())
+		merged := merge(a, b, testTime())
 		stored := encode(t, merged)
-		for name, other := range map[string]History{"swapped": Merge(b, a, testTime()), "repeated": Merge(merged, b, testTime())} {
+		for name, other := range map[string]History{"swapped": merge(b, a, testTime()), "repeated": merge(merged, b, testTime())} {
 			if !bytes.Equal(encode(t, other), stored) {
 				t.Fatalf("seed %d: the %s merge has a different result", seed, name)
 			}
@@ -171,7 +176,7 @@ func TestFloodOfEntriesEvictsNothing(t *testing.T) {
 		flood.Entries = append(flood.Entries, e)
 	}
 	h.Entries = slices.Delete(h.Entries, 2, 3) // the scan
-	merged := Merge(h, flood, testTime())
+	merged := merge(h, flood, testTime())
 	for _, e := range h.Entries {
 		if !slices.ContainsFunc(merged.Entries, func(m Entry) bool { return m.Key() == e.Key() }) {
 			t.Errorf("%s was evicted", e.Key())
@@ -181,10 +186,10 @@ func TestFloodOfEntriesEvictsNothing(t *testing.T) {
 
 func TestEntriesAndGapsExpire(t *testing.T) {
 	h, _ := Decode(readFixture(t))
-	if got := Merge(h, History{}, testTime().Add(Retention)); len(got.Entries) != 3 || len(got.Gaps) != 1 {
+	if got := merge(h, History{}, testTime().Add(Retention)); len(got.Entries) != 3 || len(got.Gaps) != 1 {
 		t.Errorf("got %d entries and %d gaps, want those of the last day", len(got.Entries), len(got.Gaps))
 	}
-	if got := Merge(h, History{}, testTime().Add(Retention+RefreshInterval)); len(got.Entries)+len(got.Gaps)+len(got.Namespaces) > 0 {
+	if got := merge(h, History{}, testTime().Add(Retention+RefreshInterval)); len(got.Entries)+len(got.Gaps)+len(got.Namespaces) > 0 {
 		t.Errorf("got %+v, want nothing", got)
 	}
 }

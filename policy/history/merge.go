@@ -17,13 +17,9 @@ const (
 )
 
 // Merge returns the union of two histories of one namespace, without what has expired at the time now, and within the
-// limits. It does not modify its arguments.
-func Merge(a, b History, now time.Time) History {
-	return MergeEvictingDeleted(a, b, now, func(string) bool { return false })
-}
-
-// MergeEvictingDeleted is like Merge, but makes room by first evicting the entries whose peer's namespace is deleted.
-func MergeEvictingDeleted(a, b History, now time.Time, isDeleted func(namespace string) bool) History {
+// limits. It makes room by first evicting the entries whose peer's namespace is deleted. It does not modify its
+// arguments.
+func Merge(a, b History, now time.Time, isDeleted func(namespace string) bool) History {
 	out := History{
 		Since:         wholeSeconds(Earlier(a.Since, b.Since)),
 		CompleteUntil: wholeSeconds(Later(a.CompleteUntil, b.CompleteUntil)),

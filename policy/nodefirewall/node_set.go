@@ -16,13 +16,6 @@ type nodeCondition struct {
 	matches   bool
 }
 
-// Contains reports whether a node with the given labels is in the set.
-func (s NodeSet) Contains(nodeLabels labels.Set) bool {
-	return !slices.ContainsFunc(s, func(c nodeCondition) bool {
-		return c.matches != slices.ContainsFunc(c.selectors, func(selector labels.Selector) bool { return selector.Matches(nodeLabels) })
-	})
-}
-
 // String describes the nodes by their labels.
 func (s NodeSet) String() string {
 	var required, excluded []string

@@ -128,7 +128,7 @@ func (r *Recorder) CheckNext(ctx context.Context) {
 		if result = r.verify(name, stored); !result.changed {
 			return stored.History, false
 		}
-		return history.MergeEvictingDeleted(result.history, history.History{Gaps: result.gaps}, r.Now(), r.isDeleted), true
+		return history.Merge(result.history, history.History{Gaps: result.gaps}, r.Now(), r.isDeleted), true
 	})
 	for _, node := range result.outdatedNodes {
 		if node == r.Node {

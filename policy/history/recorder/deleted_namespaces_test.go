@@ -22,7 +22,7 @@ func TestFullHistoryEvictsTheOldestDeletedNamespaceFirst(t *testing.T) {
 			Direction: history.Ingress, Protocol: "UDP", Port: 53, Verdict: history.Allowed, Answered: true, Repeated: true, FirstSeen: seen, LastSeen: seen,
 		})
 	}
-	full = history.Merge(full, history.History{}, c.now)
+	full = history.Merge(full, history.History{}, c.now, func(string) bool { return false })
 	full.Gaps = nil
 	if _, err := c.Put(t.Context(), "shop", Object{History: full, Metadata: []byte("{}")}); err != nil {
 		t.Fatal(err)

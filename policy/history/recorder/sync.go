@@ -169,7 +169,7 @@ func (j *syncJob) mergeInto(stored history.History, now time.Time, isDeleted fun
 	// The first addsTo is an optimization: it skips the merge if nothing is new. The second one prevents a write if all
 	// that is new has expired or did not fit.
 	if isNew || addsTo(stored, before, update) {
-		if merged := history.MergeEvictingDeleted(stored, update, now, isDeleted); isNew || addsTo(stored, before, merged) {
+		if merged := history.Merge(stored, update, now, isDeleted); isNew || addsTo(stored, before, merged) {
 			stored, after, changed = merged, indexEntries(merged.Entries), true
 		}
 	}
