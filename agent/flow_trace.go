@@ -42,7 +42,7 @@ func (a *agent) flowTracer() ruletrace.Node {
 
 // inspectFlow adds the node's checks of a flow to its trace.
 func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
-	a.flowInspector().InspectWithUnsupported(ctx, f, p)
+	a.flowInspector().Inspect(ctx, f, p)
 	if check, applies := a.firewall.controller.Check(f); applies {
 		p.Checks = slices.Insert(p.Checks, 0, check)
 	}

@@ -113,8 +113,23 @@ func (e endpoint) podName() string {
 	return e.pod.Pod.Namespace + "/" + e.pod.Pod.Name
 }
 
-// inspect adds this node's checks of flow f to the trace p.
-func (n Node) inspect(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
+// Inspect adds this node's checks of flow f to the trace p. If Kith drops such traffic by design, as it does multicast,
+// that is the root cause, and its check precedes the other failed checks.
+func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
+	n.inspectPath(ctx, f, p)
+	if unsupported, found := n.checkUnsupportedTraffic(f); found {
+		first := slices.IndexFunc(p.Checks, func(c agentapi.Check) bool {
+			return c.Kind != agentapi.CheckSource || c.Result == agentapi.CheckFailed
+		})
+		if first < 0 {
+			first = len(p.Checks)
+		}
+		p.Checks = slices.Insert(p.Checks, first, unsupported)
+	}
+}
+
+// inspectPath adds the checks of the pods, routes, firewalls and tunnel on the flow's path through this node.
+func (n Node) inspectPath(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	if to.location == externalHost && p.HasDialedIP && !f.Via.IsValid() {

@@ -74,7 +74,7 @@ func TestInspectReportsFaultsInDestinationPod(t *testing.T) {
 	} {
 		runInTestNode(t, tt.script, func(n Node) {
 			p := agentapi.NodeTrace{Listening: new(false)}
-			n.inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
+			n.Inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
 			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (p.Listening == nil) {
 				t.Errorf("%q: got %s, listening %v; want %q", tt.script, got, p.Listening, tt.want)
 			}
@@ -100,7 +100,7 @@ func TestInspectReportsNodeWithoutSourceAddress(t *testing.T) {
 					t.Fatalf("%s: %v: %s", step.script, err, out)
 				}
 				var p agentapi.NodeTrace
-				n.inspect(t.Context(), newFlow(tt.pod, tt.host, unix.IPPROTO_TCP, 443), &p)
+				n.Inspect(t.Context(), newFlow(tt.pod, tt.host, unix.IPPROTO_TCP, 443), &p)
 				if got := describeChecks(p.Checks); strings.Contains(got, "route failed n1 has no address") != step.wantReported {
 					t.Errorf("after %q: got %s; want a missing address to be reported: %v", step.script, got, step.wantReported)
 				}

@@ -46,7 +46,7 @@ func TestInspectMarksOnlyRedirectAsProxy(t *testing.T) {
 	} {
 		runInTestNode(t, script, func(n Node) {
 			var p agentapi.NodeTrace
-			n.inspect(t.Context(), newFlow("10.1.0.1", "10.1.0.2", unix.IPPROTO_TCP, 80), &p)
+			n.Inspect(t.Context(), newFlow("10.1.0.1", "10.1.0.2", unix.IPPROTO_TCP, 80), &p)
 			if got := slices.ContainsFunc(p.Checks, func(c agentapi.Check) bool { return c.Proxy }); got != want {
 				t.Errorf("%q: got the checks %v, want a proxy: %t", script, p.Checks, want)
 			}

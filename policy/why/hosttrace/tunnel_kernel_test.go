@@ -56,7 +56,7 @@ func TestInspectFollowsTheMarkOfPodsConnectionsToNodes(t *testing.T) {
 			}
 			n.Network = func() compile.Network { return network }
 			var p agentapi.NodeTrace
-			n.inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_TCP, tt.port), &p)
+			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_TCP, tt.port), &p)
 			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) {
 				t.Errorf("%s: got %s, want %q", tt.name, got, tt.want)
 			}

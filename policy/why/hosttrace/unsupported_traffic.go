@@ -1,30 +1,13 @@
 package hosttrace
 
 import (
-	"context"
 	"net/netip"
-	"slices"
 
 	"github.com/vishvananda/netlink"
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/agentapi"
 )
-
-// InspectWithUnsupported is like inspect, but adds a failed check for traffic that Kith drops by design, such as multicast.
-// The added check is the root cause, so it is inserted before the other failed checks.
-func (n Node) InspectWithUnsupported(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
-	n.inspect(ctx, f, p)
-	if limit, found := n.checkUnsupportedTraffic(f); found {
-		first := slices.IndexFunc(p.Checks, func(c agentapi.Check) bool {
-			return c.Kind != agentapi.CheckSource || c.Result == agentapi.CheckFailed
-		})
-		if first < 0 {
-			first = len(p.Checks)
-		}
-		p.Checks = slices.Insert(p.Checks, first, limit)
-	}
-}
 
 func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
 	network := n.Network()
@@ -70,7 +53,7 @@ func (n Node) routeIntoPod(e endpoint) (cni.Attachment, netlink.Route, bool) {
 	}
 	routes, err := netlink.RouteGet(e.address.AsSlice())
 	if err != nil || len(routes) == 0 {
-		return cni.Attachment{}, netlink.Route{}, false // Inspect reports a missing route
+		return cni.Attachment{}, netlink.Route{}, false // inspectPath reports a missing route
 	}
 	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
 	for _, pod := range n.Attachments() {

@@ -34,7 +34,7 @@ func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
 			{"192.168.82.5", "10.1.0.2", ""},
 		} {
 			var p agentapi.NodeTrace
-			n.InspectWithUnsupported(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_UDP, 80), &p)
+			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_UDP, 80), &p)
 			first, _ := firstNotPassed(p.Checks)
 			if !strings.Contains(first.Detail, tt.want) || tt.want == "" && strings.Contains(fmt.Sprint(p.Checks), "routed through pod") {
 				t.Errorf("%s to %s: got %v, want the first obstacle %q", tt.from, tt.to, p.Checks, tt.want)
@@ -53,7 +53,7 @@ func TestPodRangeGuardSparesAnIPOfTheNode(t *testing.T) {
 		n.Network = func() compile.Network { return network }
 		for to, want := range map[string]compile.DropCause{"10.1.9.5": "", "10.1.9.6": compile.NodeUnknown} {
 			p := agentapi.NodeTrace{HasDialedIP: want == ""}
-			n.inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &p)
+			n.Inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &p)
 			if _, isBlocked := firstNotPassed(p.Checks); p.GuardCause != string(want) || isBlocked != (want != "") {
 				t.Errorf("%s: got the cause %q and the checks %v, want the cause %q", to, p.GuardCause, p.Checks, want)
 			}
