@@ -38,43 +38,43 @@ type ConnectionCheck struct {
 
 // lostRemoteGateway reports whether a local pod's connection went through another node that no longer translates it.
 // Its conntrack entry on this node does not show that.
-func (k ConnectionCheck) lostRemoteGateway(c Connection) bool {
-	if k.FormerPath == nil || c.Source != c.Client {
+func (check ConnectionCheck) lostRemoteGateway(c Connection) bool {
+	if check.FormerPath == nil || c.Source != c.Client {
 		return false
 	}
-	gateway, source := k.FormerPath(c.Client, c.Server)
-	if gateway == "" || gateway == k.Node {
+	gateway, source := check.FormerPath(c.Client, c.Server)
+	if gateway == "" || gateway == check.Node {
 		return false
 	}
-	o, selected := k.ObjectFor(c.Client, c.Server)
-	if selected && k.Gateways[o.Name] != gateway && k.BeforeSwitch != nil {
-		return k.BeforeSwitch[c]
+	o, selected := check.ObjectFor(c.Client, c.Server)
+	if selected && check.Gateways[o.Name] != gateway && check.BeforeSwitch != nil {
+		return check.BeforeSwitch[c]
 	}
-	if !selected || k.Gateways[o.Name] != gateway || k.Rebooted[gateway] {
+	if !selected || check.Gateways[o.Name] != gateway || check.Rebooted[gateway] {
 		return true
 	}
-	keepsSource := slices.Contains(o.Addresses, source) && slices.Contains(k.Candidates[gateway].Addresses, source)
+	keepsSource := slices.Contains(o.Addresses, source) && slices.Contains(check.Candidates[gateway].Addresses, source)
 	return source.IsValid() && !keepsSource
 }
 
 // IsStale reports whether the entry must be deleted.
-func (k ConnectionCheck) IsStale(c Connection) bool {
-	if contains(k.InternalCIDRs, c.Server) || slices.Contains(k.NodeIPs, c.Server) {
+func (check ConnectionCheck) IsStale(c Connection) bool {
+	if contains(check.InternalCIDRs, c.Server) || slices.Contains(check.NodeIPs, c.Server) {
 		return false
 	}
-	local := supernet.AnyContains(k.PodCIDRs, c.Client)
-	o, selected := k.ObjectFor(c.Client, c.Server)
-	switch gateway := k.Gateways[o.Name]; {
-	case local && k.lostRemoteGateway(c):
+	local := supernet.AnyContains(check.PodCIDRs, c.Client)
+	o, selected := check.ObjectFor(c.Client, c.Server)
+	switch gateway := check.Gateways[o.Name]; {
+	case local && check.lostRemoteGateway(c):
 		return true
-	case selected && local && o.Accepted() && gateway != "" && gateway != k.Node:
+	case selected && local && o.Accepted() && gateway != "" && gateway != check.Node:
 		return c.Source != c.Client
 	case selected:
-		return !k.Serves(o) || !slices.Contains(o.Addresses, c.Source) || !slices.Contains(k.LocalIPs, c.Source)
-	case !local || !k.WasSelected(c.Client, c.Server):
+		return !check.Serves(o) || !slices.Contains(o.Addresses, c.Source) || !slices.Contains(check.LocalIPs, c.Source)
+	case !local || !check.WasSelected(c.Client, c.Server):
 		return false
 	case c.Source == c.Client:
-		return !supernet.AnyContains(k.NoMasquerade, c.Server)
+		return !supernet.AnyContains(check.NoMasquerade, c.Server)
 	}
-	return slices.Contains(k.FormerAddresses, c.Source) && !contains(k.InternalCIDRs, c.Source)
+	return slices.Contains(check.FormerAddresses, c.Source) && !contains(check.InternalCIDRs, c.Source)
 }

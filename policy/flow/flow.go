@@ -145,7 +145,7 @@ type Endpoint struct {
 }
 
 // Domains returns Domain and its aliases. A rule for any of them matches the endpoint, unless DomainExpired is set.
-func (p Endpoint) Domains() []string { return strings.Fields(p.Domain + " " + p.Aliases) }
+func (e Endpoint) Domains() []string { return strings.Fields(e.Domain + " " + e.Aliases) }
 
 // Owner identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Owner if its IP is outside the
 // cluster or belongs to no known pod.
@@ -246,11 +246,11 @@ type KernelEvent struct {
 }
 
 // Flow returns the input of policy.Decide for s.
-func (s KernelEvent) Flow() policy.Flow {
-	c := s.AsEvaluated()
+func (e KernelEvent) Flow() policy.Flow {
+	c := e.AsEvaluated()
 	return policy.Flow{
 		Source: c.Source.Addr(), Destination: c.Destination.Addr(), Protocol: identity.Protocol(c.Protocol), Port: c.Destination.Port(),
-		Hairpin: c.viaService(), Untracked: s.IsUntrackedToNode,
+		Hairpin: c.viaService(), Untracked: e.IsUntrackedToNode,
 	}
 }
 

@@ -123,8 +123,8 @@ func (f Filter) fieldMatchers() (all []Matcher, err error) {
 	}
 	add(len(from) > 0, func(r *Record) bool { return r.Source.matchesAny(from) })
 	add(len(to) > 0, func(r *Record) bool {
-		enabled := Endpoint{Address: r.Service.Addr()}
-		return r.Destination.matchesAny(to) || enabled.Address.IsValid() && enabled.matchesAny(to)
+		service := Endpoint{Address: r.Service.Addr()}
+		return r.Destination.matchesAny(to) || service.Address.IsValid() && service.matchesAny(to)
 	})
 	return all, nil
 }
@@ -142,7 +142,7 @@ func canonicalProtocol(text string) (name string, ok bool) {
 
 func (f Filter) policyMatcher() Matcher {
 	matches := qualifiedNameGlob(f.Policy)
-	names := func(w *Decision) bool { return matches(w.Policy) || slices.ContainsFunc(w.IsolatedBy, matches) }
+	names := func(d *Decision) bool { return matches(d.Policy) || slices.ContainsFunc(d.IsolatedBy, matches) }
 	return func(r *Record) bool {
 		return r.Decision != nil && names(r.Decision) || r.Audit != nil && names(&r.Audit.Decision)
 	}
@@ -159,30 +159,30 @@ func qualifiedNameGlob(pattern string) func(string) bool {
 }
 
 // PodNamespace returns Namespace, or "" if Owner is nil.
-func (p Endpoint) PodNamespace() string {
-	if p.Owner == nil {
+func (e Endpoint) PodNamespace() string {
+	if e.Owner == nil {
 		return ""
 	}
-	return p.Namespace
+	return e.Namespace
 }
 
 // QualifiedPodName returns "namespace/name", or "" if p is not a known pod.
-func (p Endpoint) QualifiedPodName() string {
-	if p.Owner == nil || p.Pod == "" {
+func (e Endpoint) QualifiedPodName() string {
+	if e.Owner == nil || e.Pod == "" {
 		return ""
 	}
-	return p.Namespace + "/" + p.Pod
+	return e.Namespace + "/" + e.Pod
 }
 
-func (p Endpoint) workload() string {
-	if p.Owner == nil {
+func (e Endpoint) workload() string {
+	if e.Owner == nil {
 		return ""
 	}
-	return p.Workload
+	return e.Workload
 }
 
-func (p Endpoint) matchesAny(by []selector) bool {
-	return slices.ContainsFunc(by, func(s selector) bool { return s(p) })
+func (e Endpoint) matchesAny(by []selector) bool {
+	return slices.ContainsFunc(by, func(s selector) bool { return s(e) })
 }
 
 func parseSelectors(texts []string) ([]selector, error) {

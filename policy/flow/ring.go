@@ -101,8 +101,8 @@ func (r *Record) connectionKey() connectionKey {
 
 // SetFinalStats attaches the final statistics from the conntrack destroy event e to the connection's record for direction at. It
 // does nothing if the record is no longer stored.
-func (r *Ring) SetFinalStats(at Direction, e ConntrackEvent) {
-	name := connectionKey{at, e.ProtocolName(), e.Source, e.Destination, e.Service}
+func (r *Ring) SetFinalStats(direction Direction, e ConntrackEvent) {
+	name := connectionKey{direction, e.ProtocolName(), e.Source, e.Destination, e.Service}
 	x := r.openConnections[name]
 	if x == nil {
 		return
@@ -195,9 +195,9 @@ type sharedValue interface{ size() int }
 // sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why), audit verdict and egress
 // gateway. Missing values are nil.
 func (r *Record) sharedValues() (all [5]sharedValue) {
-	for i, w := range []*Owner{r.Source.Owner, r.Destination.Owner} {
-		if w != nil {
-			all[i] = w
+	for i, o := range []*Owner{r.Source.Owner, r.Destination.Owner} {
+		if o != nil {
+			all[i] = o
 		}
 	}
 	if r.Decision != nil {
@@ -212,21 +212,21 @@ func (r *Record) sharedValues() (all [5]sharedValue) {
 	return all
 }
 
-func (p Endpoint) sizeOfNames() int { return len(p.Domain) + len(p.Aliases) + len(p.OtherDomains) }
+func (e Endpoint) sizeOfNames() int { return len(e.Domain) + len(e.Aliases) + len(e.OtherDomains) }
 
 func (g *Gateway) size() int { return sizeOfOwner + len(g.Name) + len(g.Node) }
 
-func (w *Owner) size() int {
-	n := sizeOfOwner + len(w.Namespace) + len(w.Pod) + len(w.Workload) + len(w.Node)
-	for k, v := range w.Labels {
+func (o *Owner) size() int {
+	n := sizeOfOwner + len(o.Namespace) + len(o.Pod) + len(o.Workload) + len(o.Node)
+	for k, v := range o.Labels {
 		n += sizeOfLabel + len(k) + len(v)
 	}
 	return n
 }
 
-func (w *Decision) size() int {
-	n := sizeOfDecision + len(w.Policy) + len(w.Reason)
-	for _, p := range w.IsolatedBy {
+func (d *Decision) size() int {
+	n := sizeOfDecision + len(d.Policy) + len(d.Reason)
+	for _, p := range d.IsolatedBy {
 		n += sizeOfLabel + len(p)
 	}
 	return n

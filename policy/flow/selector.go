@@ -21,18 +21,18 @@ func parseSelector(text string) (selector, error) {
 	case err != nil:
 		return nil, err
 	case n.Kind == names.IP:
-		return func(p Endpoint) bool { return p.Address == n.Addr }, nil
+		return func(e Endpoint) bool { return e.Address == n.Addr }, nil
 	case n.Kind == names.CIDR:
-		return func(p Endpoint) bool { return n.Prefix.Contains(p.Address) }, nil
+		return func(e Endpoint) bool { return n.Prefix.Contains(e.Address) }, nil
 	case n.Kind != names.Labels && strings.Count(text, "/") > 1:
 		return nil, errors.New("use a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network")
 	case n.Kind == names.Labels || n.Kind == names.Namespace:
-		return func(p Endpoint) bool {
-			return p.QualifiedPodName() != "" && n.Matches(names.Object{Kind: names.Pod, Namespace: p.Namespace, Labels: p.Labels})
+		return func(e Endpoint) bool {
+			return e.QualifiedPodName() != "" && n.Matches(names.Object{Kind: names.Pod, Namespace: e.Namespace, Labels: e.Labels})
 		}, nil
 	}
 	matches := Glob(text)
-	return func(p Endpoint) bool { return p.QualifiedPodName() != "" && matches(p.QualifiedPodName()) }, nil
+	return func(e Endpoint) bool { return e.QualifiedPodName() != "" && matches(e.QualifiedPodName()) }, nil
 }
 
 // Glob returns a matcher for pattern, in which * matches any string.

@@ -47,12 +47,12 @@ func (r Record) IsLongLived() bool {
 }
 
 // OmitsLabel reports whether the party's pods may have had a label with this key whose value was not recorded.
-func (p Endpoint) OmitsLabel(key string) bool {
-	if p.Summary == nil || p.Owner == nil {
+func (e Endpoint) OmitsLabel(key string) bool {
+	if e.Summary == nil || e.Owner == nil {
 		return false
 	}
-	_, recorded := p.Labels[key]
-	return !recorded && (slices.Contains(p.Summary.OmittedLabels, key) || slices.Contains(p.Summary.OmittedLabels, "*"))
+	_, recorded := e.Labels[key]
+	return !recorded && (slices.Contains(e.Summary.OmittedLabels, key) || slices.Contains(e.Summary.OmittedLabels, "*"))
 }
 
 // SplitByCIDR returns the records with each one whose peer is a set of several CIDRs replaced by one record per CIDR.
@@ -81,22 +81,22 @@ func SplitByCIDR(all []Record) []Record {
 }
 
 // useFamilyOf gives a summarized workload its placeholder IP of the same family as other.
-func (p *Endpoint) useFamilyOf(other netip.Addr) {
-	if p.Summary == nil || p.Address.Is4() == other.Is4() {
+func (e *Endpoint) useFamilyOf(other netip.Addr) {
+	if e.Summary == nil || e.Address.Is4() == other.Is4() {
 		return
 	}
-	for _, cidr := range p.Summary.CIDRs {
+	for _, cidr := range e.Summary.CIDRs {
 		if cidr.Addr().Is4() == other.Is4() {
-			p.Address = PlaceholderIP(cidr, Egress)
+			e.Address = PlaceholderIP(cidr, Egress)
 		}
 	}
 }
 
 // PlaceholderIP returns the IP of a summarized workload at one end of a connection. It is near the top of the pod
 // network, which is allocated to a node last.
-func PlaceholderIP(podNetwork netip.Prefix, at Direction) netip.Addr {
+func PlaceholderIP(podNetwork netip.Prefix, direction Direction) netip.Addr {
 	last := netipx.PrefixLastIP(podNetwork)
-	if at == Egress {
+	if direction == Egress {
 		return last.Prev().Prev()
 	}
 	return last.Prev()

@@ -103,54 +103,54 @@ func (r Record) decisionText() string {
 
 // policySuffix returns the text that is printed after a verdict, such as " by data/db". It names the deciding policy or
 // the isolating policies, and is empty if there are none.
-func (w *Decision) policySuffix() string {
+func (d *Decision) policySuffix() string {
 	switch {
-	case w == nil:
-	case w.Policy != "":
-		return " by " + w.Policy
-	case len(w.IsolatedBy) > 0:
-		return ": no rule of " + strings.Join(w.IsolatedBy, ", ") + " allows it"
+	case d == nil:
+	case d.Policy != "":
+		return " by " + d.Policy
+	case len(d.IsolatedBy) > 0:
+		return ": no rule of " + strings.Join(d.IsolatedBy, ", ") + " allows it"
 	}
 	return ""
 }
 
 // String returns the endpoint's pod name, node name or IP.
-func (p Endpoint) String() string {
+func (e Endpoint) String() string {
 	switch {
-	case p.Summary != nil && p.Summary.Name != "":
-		return p.Summary.Name
-	case p.QualifiedPodName() != "":
-		return p.QualifiedPodName()
-	case p.Owner != nil:
-		return "node " + p.Node
+	case e.Summary != nil && e.Summary.Name != "":
+		return e.Summary.Name
+	case e.QualifiedPodName() != "":
+		return e.QualifiedPodName()
+	case e.Owner != nil:
+		return "node " + e.Node
 	}
-	return p.Address.String()
+	return e.Address.String()
 }
 
-func (p Endpoint) stringWithPort() string {
-	if p.Port == 0 {
-		return p.String()
+func (e Endpoint) stringWithPort() string {
+	if e.Port == 0 {
+		return e.String()
 	}
-	if p.Owner == nil {
-		return netip.AddrPortFrom(p.Address, p.Port).String()
+	if e.Owner == nil {
+		return netip.AddrPortFrom(e.Address, e.Port).String()
 	}
-	return fmt.Sprintf("%s:%d", p, p.Port)
+	return fmt.Sprintf("%s:%d", e, e.Port)
 }
 
-func (p Endpoint) wideString() string {
-	s := p.Address.String()
-	if p.Port != 0 {
-		s = netip.AddrPortFrom(p.Address, p.Port).String()
+func (e Endpoint) wideString() string {
+	s := e.Address.String()
+	if e.Port != 0 {
+		s = netip.AddrPortFrom(e.Address, e.Port).String()
 	}
 	switch {
-	case p.Owner == nil && p.DomainExpired:
-		return fmt.Sprintf("%s (outside; expired DNS answer for %s)", s, p.Domain)
-	case p.Owner == nil && p.Domain != "":
-		return fmt.Sprintf("%s (outside; resolved from %s)", s, strings.Join(p.Domains(), ", "))
-	case p.Owner == nil:
+	case e.Owner == nil && e.DomainExpired:
+		return fmt.Sprintf("%s (outside; expired DNS answer for %s)", s, e.Domain)
+	case e.Owner == nil && e.Domain != "":
+		return fmt.Sprintf("%s (outside; resolved from %s)", s, strings.Join(e.Domains(), ", "))
+	case e.Owner == nil:
 		return s + " (outside)"
-	case p.Pod == "":
-		return fmt.Sprintf("%s (node %s)", s, p.Node)
+	case e.Pod == "":
+		return fmt.Sprintf("%s (node %s)", s, e.Node)
 	}
-	return fmt.Sprintf("%s (%s on %s)", s, cmp.Or(p.Workload, "Pod"), p.Node)
+	return fmt.Sprintf("%s (%s on %s)", s, cmp.Or(e.Workload, "Pod"), e.Node)
 }

@@ -77,12 +77,12 @@ func (t *Totals) Top(n int) []Total {
 
 // aggregateName returns the name under which an endpoint is aggregated: its workload if it has one, otherwise its pod,
 // node or IP.
-func (p Endpoint) aggregateName() string {
-	if p.Owner != nil && p.Workload != "" {
-		return p.Namespace + "/" + p.Workload
+func (e Endpoint) aggregateName() string {
+	if e.Owner != nil && e.Workload != "" {
+		return e.Namespace + "/" + e.Workload
 	}
-	if p.Address.Is6() && p.Owner == nil && p.String() == p.Address.String() {
-		return "[" + p.Address.String() + "]"
+	if e.Address.Is6() && e.Owner == nil && e.String() == e.Address.String() {
+		return "[" + e.Address.String() + "]"
 	}
-	return p.String()
+	return e.String()
 }

@@ -53,13 +53,13 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20
 		p := sizeLimitedSets{}
-		l := New(slog.New(slog.DiscardHandler), p, nil)
+		tracker := New(slog.New(slog.DiscardHandler), p, nil)
 		clients := map[netip.Addr]compile.DNSClient{}
 		at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i)}) }
 		for i := range pods {
 			clients[at(i)] = compile.DNSClient{Interface: fmt.Sprint("kith", i), Namespace: fmt.Sprint("n", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
 		}
-		l.SetClients(clients)
+		tracker.SetClients(clients)
 		countLearned := func(pod int, records []dns.Record) (n int) {
 			for _, x := range records {
 				if _, ok := p[compiletest.AnswerElement(domain, at(pod), x.Address).Set][compiletest.AnswerElement(domain, at(pod), x.Address)]; ok {
@@ -70,31 +70,31 @@ func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 		}
 		for i := range greedy {
 			for start := 0; start < maxEntriesPerPod; start += 64 {
-				l.handleResponse(t.Context(), at(i), manyRecords(start, 64))
+				tracker.handleResponse(t.Context(), at(i), manyRecords(start, 64))
 			}
 		}
 		for i := greedy; i < pods; i++ {
 			for _, records := range [][]dns.Record{manyRecords(0, 500), manyRecords(1000, 1)} {
-				if l.handleResponse(t.Context(), at(i), records); countLearned(i, records) != len(records) {
+				if tracker.handleResponse(t.Context(), at(i), records); countLearned(i, records) != len(records) {
 					t.Fatalf("pod %d learned %d IPs, want %d", i, countLearned(i, records), len(records))
 				}
 			}
 		}
 		for i := range greedy {
-			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].counts.bySet[compiletest.AnswerElement(domain, at(i), at(i)).Set] != n {
-				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, l.podCaches[fmt.Sprint("kith", i)].counts.bySet)
+			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || tracker.podCaches[fmt.Sprint("kith", i)].counts.bySet[compiletest.AnswerElement(domain, at(i), at(i)).Set] != n {
+				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, tracker.podCaches[fmt.Sprint("kith", i)].counts.bySet)
 			}
 		}
 		time.Sleep(ttlGrace + time.Second)
 		for _, set := range p {
 			clear(set) // simulate the kernel's garbage collection
 		}
-		if resolveMany(t, l, at(0), manyRecords(0, maxEntriesPerPod)); countLearned(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
+		if resolveMany(t, tracker, at(0), manyRecords(0, maxEntriesPerPod)); countLearned(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
 			t.Errorf("after expiry, a pod learned %d IPs, want maxEntriesPerPod", countLearned(0, manyRecords(0, maxEntriesPerPod)))
 		}
-		l.SetClients(nil)
-		if len(l.counts.bySet)+len(l.podCaches)+len(l.namespaceCaches) > 0 {
-			t.Errorf("without pods: got counts %v, want none and no caches", l.counts)
+		tracker.SetClients(nil)
+		if len(tracker.counts.bySet)+len(tracker.podCaches)+len(tracker.namespaceCaches) > 0 {
+			t.Errorf("without pods: got counts %v, want none and no caches", tracker.counts)
 		}
 	})
 }

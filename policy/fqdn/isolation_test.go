@@ -25,9 +25,9 @@ func trackerWithPods(sets SetWriter, namespaces ...string) *Tracker {
 			Interface: fmt.Sprint("kith", i), Namespace: namespace, Addresses: []netip.Addr{podIP(i)}, Domains: []policy.Domain{"*.example.com"},
 		}
 	}
-	l := New(slog.New(slog.DiscardHandler), sets, nil)
-	l.SetClients(clients)
-	return l
+	tracker := New(slog.New(slog.DiscardHandler), sets, nil)
+	tracker.SetClients(clients)
+	return tracker
 }
 
 // TestNamespaceCannotEvictIPsOfAnother fills a shared set from namespaces with many small pods. The largest pod on the
@@ -38,22 +38,22 @@ func TestNamespaceCannotEvictIPsOfAnother(t *testing.T) {
 	for i := range 4 * greedyPods {
 		namespaces = append(namespaces, fmt.Sprint("greedy", i/greedyPods))
 	}
-	l := trackerWithPods(&fakeSets{addedByTimeout: map[time.Duration]int{}}, namespaces...)
-	resolveMany(t, l, podIP(0), manyRecords(0, victimIPs))
+	tracker := trackerWithPods(&fakeSets{addedByTimeout: map[time.Duration]int{}}, namespaces...)
+	resolveMany(t, tracker, podIP(0), manyRecords(0, victimIPs))
 	for i := 2; i < len(namespaces); i++ {
-		resolveMany(t, l, podIP(i), manyRecords(0, perGreedyPod))
-		if n := l.namespaceCaches[namespaces[i]].counts.total; n > maxEntriesPerNamespace {
+		resolveMany(t, tracker, podIP(i), manyRecords(0, perGreedyPod))
+		if n := tracker.namespaceCaches[namespaces[i]].counts.total; n > maxEntriesPerNamespace {
 			t.Fatalf("%s has %d IPs, want at most %d", namespaces[i], n, maxEntriesPerNamespace)
 		}
 	}
-	if n := l.counts.total; n < maxEntriesPerSet-maxEvictBatch || n > maxEntriesPerSet {
+	if n := tracker.counts.total; n < maxEntriesPerSet-maxEvictBatch || n > maxEntriesPerSet {
 		t.Fatalf("the set has %d IPs, want it to be full at %d", n, maxEntriesPerSet)
 	}
-	resolveMany(t, l, podIP(1), manyRecords(0, 500))
-	if first, second := len(l.podCaches["kith0"].entries), len(l.podCaches["kith1"].entries); first != victimIPs || second != 500 {
+	resolveMany(t, tracker, podIP(1), manyRecords(0, 500))
+	if first, second := len(tracker.podCaches["kith0"].entries), len(tracker.podCaches["kith1"].entries); first != victimIPs || second != 500 {
 		t.Errorf("the other namespace's pods have %d and %d IPs, want %d and 500", first, second, victimIPs)
 	}
-	if n := len(l.podCaches[fmt.Sprint("kith", 1+greedyPods)].entries); n < perGreedyPod/2 {
+	if n := len(tracker.podCaches[fmt.Sprint("kith", 1+greedyPods)].entries); n < perGreedyPod/2 {
 		t.Errorf("the last pod of a full namespace has %d IPs, want its share", n)
 	}
 }
@@ -61,14 +61,14 @@ func TestNamespaceCannotEvictIPsOfAnother(t *testing.T) {
 // TestResponseTeachesOnlyItsPod checks that two namespaces with the same name in their NetworkPolicies share no set.
 func TestResponseTeachesOnlyItsPod(t *testing.T) {
 	sets := sizeLimitedSets{}
-	l := trackerWithPods(sets, "a", "b")
-	clients := maps.Clone(l.monitoredPods)
+	tracker := trackerWithPods(sets, "a", "b")
+	clients := maps.Clone(tracker.monitoredPods)
 	for address, client := range clients {
 		client.Domains, client.NamespaceDomains = nil, client.Domains
 		clients[address] = client
 	}
-	l.SetClients(clients)
-	l.handleResponse(t.Context(), podIP(0), manyRecords(0, 3))
+	tracker.SetClients(clients)
+	tracker.handleResponse(t.Context(), podIP(0), manyRecords(0, 3))
 	if len(sets) != 1 || len(sets["dns4_a/.example.com"]) != 3 {
 		t.Fatalf("got sets %v, want three elements in the set of namespace a", sets)
 	}
@@ -95,10 +95,10 @@ func nestedWildcards() (compile.DNSClient, []dns.Record) {
 
 func TestOneResponseWritesBoundedNumberOfElements(t *testing.T) {
 	sets := &fakeSets{addedByTimeout: map[time.Duration]int{}}
-	l := New(slog.New(slog.DiscardHandler), sets, nil)
+	tracker := New(slog.New(slog.DiscardHandler), sets, nil)
 	client, records := nestedWildcards()
-	l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): client})
-	l.handleResponse(t.Context(), podIP(0), records)
+	tracker.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): client})
+	tracker.handleResponse(t.Context(), podIP(0), records)
 	if got := sets.addedByTimeout[ttlGrace]; got != maxElementsPerResponse {
 		t.Errorf("wrote %d elements, want %d", got, maxElementsPerResponse)
 	}
@@ -110,10 +110,10 @@ func BenchmarkResponse(b *testing.B) {
 	usual := []dns.Record{{Name: "x.example", Address: records[0].Address}}
 	for name, response := range map[string][]dns.Record{"usual": usual, "worst": records} {
 		b.Run(name, func(b *testing.B) {
-			l := New(slog.New(slog.DiscardHandler), &fakeSets{addedByTimeout: map[time.Duration]int{}}, nil)
-			l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): client})
+			tracker := New(slog.New(slog.DiscardHandler), &fakeSets{addedByTimeout: map[time.Duration]int{}}, nil)
+			tracker.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): client})
 			for b.Loop() {
-				l.handleResponse(b.Context(), podIP(0), response)
+				tracker.handleResponse(b.Context(), podIP(0), response)
 			}
 		})
 	}

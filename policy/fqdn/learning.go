@@ -106,7 +106,7 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 }
 
 // matchingName returns a copy of l with only the domains that match name.
-func matchingName(l compile.DNSClient, name policy.Domain) compile.DNSClient {
+func matchingName(client compile.DNSClient, name policy.Domain) compile.DNSClient {
 	matching := func(domains []policy.Domain) (out []policy.Domain) {
 		for _, d := range domains {
 			if d.Matches(name) {
@@ -115,8 +115,8 @@ func matchingName(l compile.DNSClient, name policy.Domain) compile.DNSClient {
 		}
 		return out
 	}
-	l.Domains, l.NamespaceDomains = matching(l.Domains), matching(l.NamespaceDomains)
-	return l
+	client.Domains, client.NamespaceDomains = matching(client.Domains), matching(client.NamespaceDomains)
+	return client
 }
 
 // Restore writes the learned elements to the kernel again, with their remaining lifetimes, after nftables sets have

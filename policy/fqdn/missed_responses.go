@@ -37,17 +37,17 @@ type missedResponses struct {
 }
 
 // record adds or refreshes the problem for u, and logs it if it is new.
-func (r *missedResponses) record(u missedResponse) {
+func (r *missedResponses) record(missed missedResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	r.removeExpired(now)
 	like := func(k missedResponse) bool {
-		return k.RateLimited == u.RateLimited && (u.RateLimited && k.Pod == u.Pod || !u.RateLimited && k.Server == u.Server)
+		return k.RateLimited == missed.RateLimited && (missed.RateLimited && k.Pod == missed.Pod || !missed.RateLimited && k.Server == missed.Server)
 	}
 	inNamespace := 0
 	for k := range r.lastSeen {
-		if k.namespace == u.namespace {
+		if k.namespace == missed.namespace {
 			inNamespace++
 		}
 		if like(k) {
@@ -58,8 +58,8 @@ func (r *missedResponses) record(u missedResponse) {
 	if len(r.lastSeen) >= maxProblems || inNamespace >= maxProblemsPerNamespace {
 		return
 	}
-	r.lastSeen[u] = now
-	r.log.Warn("DNS response not inspected", "problem", missedResponseProblem(u).String())
+	r.lastSeen[missed] = now
+	r.log.Warn("DNS response not inspected", "problem", missedResponseProblem(missed).String())
 }
 
 func (r *missedResponses) removeExpired(now time.Time) {
@@ -75,21 +75,21 @@ func (r *missedResponses) problems() []agentapi.Problem {
 		return cmp.Or(a.Server.Compare(b.Server), a.Pod.Compare(b.Pod))
 	})
 	var out []agentapi.Problem
-	for _, u := range all {
-		out = append(out, missedResponseProblem(u))
+	for _, missed := range all {
+		out = append(out, missedResponseProblem(missed))
 	}
 	return out
 }
 
-func missedResponseProblem(u missedResponse) agentapi.Problem {
-	if u.RateLimited {
+func missedResponseProblem(missed missedResponse) agentapi.Problem {
+	if missed.RateLimited {
 		return problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeDNSRateExceeded,
-			Detail: fmt.Sprintf("pod %s receives DNS responses faster than the agent inspects them", u.Pod),
+			Detail: fmt.Sprintf("pod %s receives DNS responses faster than the agent inspects them", missed.Pod),
 		})
 	}
 	return problems.WithDefaults(agentapi.Problem{
 		Code:   agentapi.CodeDNSServerUntrusted,
-		Detail: fmt.Sprintf("pod %s uses the untrusted DNS server %s", u.Pod, u.Server),
+		Detail: fmt.Sprintf("pod %s uses the untrusted DNS server %s", missed.Pod, missed.Server),
 	})
 }

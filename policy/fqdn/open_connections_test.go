@@ -45,22 +45,22 @@ func (s connectingSets) RemainingTimeouts(string) (map[ruleset.ElementChange]tim
 func TestNamespaceCannotFillSharedSetOfOpenConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sets := connectingSets{}
-		l := trackerWithPods(sets, "victim", "greedy", "deleted")
-		l.openTap = func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
+		tracker := trackerWithPods(sets, "victim", "greedy", "deleted")
+		tracker.openTap = func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
 			return filterRecordingTap{make(chan dns.CaptureFilter, 8)}, nil
 		}
 		for _, pod := range []int{0, 2} {
-			resolveMany(t, l, podIP(pod), manyRecords(0, 1))
+			resolveMany(t, tracker, podIP(pod), manyRecords(0, 1))
 		}
-		remainingPods := maps.Clone(l.monitoredPods)
+		remainingPods := maps.Clone(tracker.monitoredPods)
 		delete(remainingPods, podIP(2))
-		l.SetClients(remainingPods)
-		go func() { _ = l.Run(t.Context()) }()
+		tracker.SetClients(remainingPods)
+		go func() { _ = tracker.Run(t.Context()) }()
 		const total = maxOpenPerNamespace + trimInterval
 		for records := range slices.Chunk(manyRecords(0, total), maxEntriesPerPod) {
 			time.Sleep(2 * ttlGrace)
 			for response := range slices.Chunk(records, maxElementsPerResponse) {
-				l.handleResponse(t.Context(), podIP(1), response)
+				tracker.handleResponse(t.Context(), podIP(1), response)
 				synctest.Wait()
 			}
 		}

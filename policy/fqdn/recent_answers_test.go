@@ -20,15 +20,15 @@ import (
 func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sets, pod := sizeLimitedSets{}, compile.DNSClient{Interface: "kith0", Namespace: "a", Addresses: []netip.Addr{podIP(0)}}
-		l := New(slog.New(slog.DiscardHandler), sets, nil)
-		l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): pod})
+		tracker := New(slog.New(slog.DiscardHandler), sets, nil)
+		tracker.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): pod})
 		address := netip.MustParseAddr("203.0.113.7")
-		l.handleResponse(t.Context(), podIP(0), []dns.Record{
+		tracker.handleResponse(t.Context(), podIP(0), []dns.Record{
 			{Name: "valid.example", Address: address, TTL: 10 * time.Minute}, {Name: "expired.example", Address: address}, {Name: "other.example", Address: address, TTL: time.Hour},
 		})
 		time.Sleep(2 * ttlGrace)
 		pod.NamespaceDomains = []policy.Domain{"expired.example", "valid.example"}
-		l.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): pod})
+		tracker.SetClients(map[netip.Addr]compile.DNSClient{podIP(0): pod})
 		got := map[string]time.Duration{}
 		for name, set := range sets {
 			for _, until := range set {
@@ -41,8 +41,8 @@ func TestEarlierAnswersApplyToNewDomains(t *testing.T) {
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("timeouts by set (-want +got)\n%s", d)
 		}
-		resolveMany(t, l, podIP(0), manyRecords(0, 4*maxRecentAnswers))
-		if answers := l.podCaches["kith0"].recentAnswers; len(answers) > maxRecentAnswers || answers[resolvedName{"other.example", address}].expiresAt.IsZero() {
+		resolveMany(t, tracker, podIP(0), manyRecords(0, 4*maxRecentAnswers))
+		if answers := tracker.podCaches["kith0"].recentAnswers; len(answers) > maxRecentAnswers || answers[resolvedName{"other.example", address}].expiresAt.IsZero() {
 			t.Errorf("got %d answers after a flood, want at most %d with the longest-lived one", len(answers), maxRecentAnswers)
 		}
 	})

@@ -66,14 +66,14 @@ func (t *Tracker) PersistAnswers(previous []byte, save func([]byte) error) error
 
 // takeSavedPod moves the previous agent's answers for a pod into its cache. It returns a listener with the domains that
 // the pod had then. t.mu must be held.
-func (t *Tracker) takeSavedPod(l compile.DNSClient, now time.Time) (was compile.DNSClient, found bool) {
-	saved, found := t.savedPods[l.Interface]
+func (t *Tracker) takeSavedPod(client compile.DNSClient, now time.Time) (was compile.DNSClient, found bool) {
+	saved, found := t.savedPods[client.Interface]
 	if !found {
 		return was, false
 	}
-	delete(t.savedPods, l.Interface)
+	delete(t.savedPods, client.Interface)
 	// The times are capped, because the clock may have been set back.
-	cache, latestExpiry := t.cacheOf(l, now), now.Add(maxTTL+ttlGrace)
+	cache, latestExpiry := t.cacheOf(client, now), now.Add(maxTTL+ttlGrace)
 	cache.restoredAt = now
 	for _, a := range saved.Answers[:min(len(saved.Answers), maxRecentAnswers)] {
 		if a.Address.IsValid() && a.Address.Zone() == "" {
@@ -136,16 +136,16 @@ func (t *Tracker) takeUnsaved() (savedAnswers, bool) {
 		return saved, false
 	}
 	t.unsaved = false
-	for _, l := range t.monitoredPods {
-		cache := t.podCaches[l.Interface]
-		if _, done := saved.Pods[l.Interface]; done || cache == nil {
+	for _, client := range t.monitoredPods {
+		cache := t.podCaches[client.Interface]
+		if _, done := saved.Pods[client.Interface]; done || cache == nil {
 			continue
 		}
-		pod := savedPod{Domains: l.Domains, NamespaceDomains: l.NamespaceDomains}
+		pod := savedPod{Domains: client.Domains, NamespaceDomains: client.NamespaceDomains}
 		for answer, times := range cache.recentAnswers {
 			pod.Answers = append(pod.Answers, savedAnswer{answer.name, answer.address, times.expiresAt, times.queriedAt, times.aliasOf})
 		}
-		saved.Pods[l.Interface] = pod
+		saved.Pods[client.Interface] = pod
 	}
 	return saved, true
 }

@@ -30,11 +30,11 @@ func podWithDomains(hostInterface string, domains ...policy.Domain) map[netip.Ad
 
 func restartedTracker(t *testing.T, previous string, sets SetWriter) *Tracker {
 	t.Helper()
-	l := New(slog.New(slog.DiscardHandler), sets, nil)
-	if err := l.PersistAnswers([]byte(previous), nil); err != nil {
+	tracker := New(slog.New(slog.DiscardHandler), sets, nil)
+	if err := tracker.PersistAnswers([]byte(previous), nil); err != nil {
 		t.Fatal(err)
 	}
-	return l
+	return tracker
 }
 
 // TestSavedAnswersApplyToDomainsGainedAcrossRestart also checks that the IPs of an unchanged domain are not written
@@ -57,9 +57,9 @@ func TestSavedAnswersApplyToDomainsGainedAcrossRestart(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sets := sizeLimitedSets{}
-				l := restartedTracker(t, answersV1, sets)
+				tracker := restartedTracker(t, answersV1, sets)
 				for _, pods := range tt.steps {
-					l.SetClients(pods)
+					tracker.SetClients(pods)
 				}
 				got := map[string]time.Duration{}
 				for name, set := range sets {
@@ -89,17 +89,17 @@ func TestAnswersAreSavedAfterChangesAndAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var file atomic.Value
 		var writes atomic.Int32
-		l := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return idleTap{}, nil })
-		if err := l.PersistAnswers(nil, func(text []byte) error { file.Store(string(text)); writes.Add(1); return nil }); err != nil {
+		tracker := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return idleTap{}, nil })
+		if err := tracker.PersistAnswers(nil, func(text []byte) error { file.Store(string(text)); writes.Add(1); return nil }); err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		go l.Run(ctx)
-		l.SetClients(podWithDomains("kith0"))
+		go tracker.Run(ctx)
+		tracker.SetClients(podWithDomains("kith0"))
 		for i, next := range []func(){func() { time.Sleep(time.Hour) }, stop} {
 			address := netip.AddrFrom4([4]byte{203, 0, 113, byte(i)})
-			l.handleResponse(t.Context(), podIP(0), []dns.Record{{Name: "db.example", Address: address}, {Name: "target.example", Address: address}})
+			tracker.handleResponse(t.Context(), podIP(0), []dns.Record{{Name: "db.example", Address: address}, {Name: "target.example", Address: address}})
 			next()
 			synctest.Wait()
 			if got := int(writes.Load()); got != i+1 {
@@ -127,9 +127,9 @@ func FuzzSavedAnswersStayWithinLimits(f *testing.F) {
 	f.Add(`{"version":1,"pods":{"kith0":{"answers":[{"name":"valid.example","expiresAt":"9999-01-01T00:00:00Z"}]}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		sets := sizeLimitedSets{}
-		l := New(slog.New(slog.DiscardHandler), sets, nil)
-		_ = l.PersistAnswers([]byte(text), nil) // the tracker must work after an error too
-		l.SetClients(podWithDomains("kith0", "valid.example"))
+		tracker := New(slog.New(slog.DiscardHandler), sets, nil)
+		_ = tracker.PersistAnswers([]byte(text), nil) // the tracker must work after an error too
+		tracker.SetClients(podWithDomains("kith0", "valid.example"))
 		for name, set := range sets {
 			for _, until := range set {
 				if len(set) > maxRecentAnswers || time.Until(until) > maxTTL+ttlGrace {

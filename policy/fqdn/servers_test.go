@@ -44,17 +44,17 @@ func TestOnlyClusterAndNodeDNSServersAreTrustedIfDNSServiceExists(t *testing.T) 
 // TestEveryDNSServerIsTrustedUntilServersAreKnown checks the filter that the tap receives before and after SetServers.
 func TestEveryDNSServerIsTrustedUntilServersAreKnown(t *testing.T) {
 	filter := make(chan dns.CaptureFilter, 8)
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
+	tracker := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
 		return filterRecordingTap{filter}, nil
 	})
-	go func() { _ = l.Run(t.Context()) }()
-	l.SetClients(dualStackMonitoredPod("example.com"))
+	go func() { _ = tracker.Run(t.Context()) }()
+	tracker.SetClients(dualStackMonitoredPod("example.com"))
 	if a := <-filter; !a.AnyServer || len(a.Pods) != 2 {
 		t.Errorf("before SetServers: got filter %+v, want any server and two pod IPs", a)
 	}
 	server := netip.MustParseAddr("10.96.0.10")
 	for range 2 { // the second call must not update the tap
-		l.SetServers(Servers{Known: true, Cluster: []netip.Addr{server}})
+		tracker.SetServers(Servers{Known: true, Cluster: []netip.Addr{server}})
 	}
 	if a := <-filter; a.AnyServer || len(a.Pods) != 2 || len(a.Servers) != 1 || a.Servers[0] != server {
 		t.Errorf("after SetServers: got filter %+v, want one server and two pod IPs", a)
@@ -71,8 +71,8 @@ func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 		logged := lineCounter(0)
 		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).missedResponses
 		pod, other, server := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6"), netip.MustParseAddr("192.0.2.53")
-		for _, u := range []dns.MissedResponse{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, RateLimited: true}, {Server: pod, Pod: pod, RateLimited: true}} {
-			p.record(missedResponse{MissedResponse: u})
+		for _, missed := range []dns.MissedResponse{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, RateLimited: true}, {Server: pod, Pod: pod, RateLimited: true}} {
+			p.record(missedResponse{MissedResponse: missed})
 		}
 		want := []string{
 			"DNSRateExceeded: pod 10.244.1.5 receives DNS responses faster than the agent inspects them",
@@ -104,9 +104,12 @@ func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 // filterRecordingTap is a fake DNSTap that sends each filter it receives to a channel.
 type filterRecordingTap struct{ filters chan dns.CaptureFilter }
 
-func (f filterRecordingTap) SetFilter(a dns.CaptureFilter) error { f.filters <- a; return nil }
-func (f filterRecordingTap) Run(ctx context.Context) error       { <-ctx.Done(); return nil }
-func (f filterRecordingTap) Close() error                        { return nil }
-func (filterRecordingTap) CatchUp(context.Context)               {}
+func (f filterRecordingTap) SetFilter(filter dns.CaptureFilter) error {
+	f.filters <- filter
+	return nil
+}
+func (f filterRecordingTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (f filterRecordingTap) Close() error                  { return nil }
+func (filterRecordingTap) CatchUp(context.Context)         {}
 
 func (filterRecordingTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }

@@ -145,17 +145,17 @@ func (t *Tracker) stopTap() {
 }
 
 // cacheOf returns the cache of a monitored pod, and creates it on first use.
-func (t *Tracker) cacheOf(l compile.DNSClient, now time.Time) *podCache {
-	if cache := t.podCaches[l.Interface]; cache != nil {
+func (t *Tracker) cacheOf(client compile.DNSClient, now time.Time) *podCache {
+	if cache := t.podCaches[client.Interface]; cache != nil {
 		return cache
 	}
-	namespace := t.namespaceCaches[l.Namespace]
+	namespace := t.namespaceCaches[client.Namespace]
 	if namespace == nil {
-		namespace = &namespaceCache{name: l.Namespace}
-		t.namespaceCaches[l.Namespace] = namespace
+		namespace = &namespaceCache{name: client.Namespace}
+		t.namespaceCaches[client.Namespace] = namespace
 	}
 	cache := newPodCache(now, namespace, &t.counts)
-	t.podCaches[l.Interface], namespace.pods = cache, append(namespace.pods, cache)
+	t.podCaches[client.Interface], namespace.pods = cache, append(namespace.pods, cache)
 	return cache
 }
 
@@ -179,15 +179,15 @@ func (t *Tracker) removePod(pod string) []ruleset.ElementChange {
 }
 
 func (t *Tracker) applyFilter(dnsTap DNSTap) error {
-	a := t.trustedServers
-	a.Pods, a.Namespaces = slices.Collect(maps.Keys(t.monitoredPods)), map[netip.Addr]string{}
-	for address, l := range t.monitoredPods {
-		a.Namespaces[address] = l.Namespace
-		if l.RecordOnly {
-			a.Undelayed = append(a.Undelayed, address)
+	filter := t.trustedServers
+	filter.Pods, filter.Namespaces = slices.Collect(maps.Keys(t.monitoredPods)), map[netip.Addr]string{}
+	for address, client := range t.monitoredPods {
+		filter.Namespaces[address] = client.Namespace
+		if client.RecordOnly {
+			filter.Undelayed = append(filter.Undelayed, address)
 		}
 	}
-	return dnsTap.SetFilter(a)
+	return dnsTap.SetFilter(filter)
 }
 
 // Run keeps a DNS tap running whenever there are monitored pods, until ctx is canceled. If the tap fails, Run opens a
@@ -256,12 +256,12 @@ func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
 }
 
 // recordMissed records a response that the tap did not inspect, if a rule depends on the pod's responses.
-func (t *Tracker) recordMissed(u dns.MissedResponse) {
+func (t *Tracker) recordMissed(missed dns.MissedResponse) {
 	t.mu.Lock()
-	pod := t.monitoredPods[u.Pod]
+	pod := t.monitoredPods[missed.Pod]
 	t.mu.Unlock()
 	if !pod.RecordOnly {
-		t.missedResponses.record(missedResponse{u, pod.Namespace})
+		t.missedResponses.record(missedResponse{missed, pod.Namespace})
 	}
 }
 

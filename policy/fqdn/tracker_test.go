@@ -49,10 +49,10 @@ func (s *fakeSets) Delete(elements []ruleset.ElementChange) error {
 // fakeTap sends the pods of each filter to podUpdates, and closes that channel on Close.
 type fakeTap struct{ podUpdates chan []netip.Addr }
 
-func (f *fakeTap) SetFilter(a dns.CaptureFilter) error { f.podUpdates <- a.Pods; return nil }
-func (f *fakeTap) Run(ctx context.Context) error       { <-ctx.Done(); return nil }
-func (f *fakeTap) Close() error                        { close(f.podUpdates); return nil }
-func (*fakeTap) CatchUp(context.Context)               {}
+func (f *fakeTap) SetFilter(filter dns.CaptureFilter) error { f.podUpdates <- filter.Pods; return nil }
+func (f *fakeTap) Run(ctx context.Context) error            { <-ctx.Done(); return nil }
+func (f *fakeTap) Close() error                             { close(f.podUpdates); return nil }
+func (*fakeTap) CatchUp(context.Context)                    {}
 
 func (*fakeTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
@@ -60,35 +60,35 @@ func (*fakeTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { 
 // whose rules name the given domains.
 func dualStackMonitoredPod(domains ...policy.Domain) map[netip.Addr]compile.DNSClient {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
-	l := compile.DNSClient{Addresses: []netip.Addr{four, six}, Domains: domains}
-	return map[netip.Addr]compile.DNSClient{four: l, six: l}
+	client := compile.DNSClient{Addresses: []netip.Addr{four, six}, Domains: domains}
+	return map[netip.Addr]compile.DNSClient{four: client, six: client}
 }
 
 // TestTapIsOpenOnlyWhilePodsAreMonitored also checks that an unchanged set of pods does not update the tap.
 func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	opened := make(chan *fakeTap, 8)
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
+	tracker := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) {
 		e := &fakeTap{make(chan []netip.Addr, 8)}
 		opened <- e
 		return e, nil
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- l.Run(ctx) }()
-	l.SetClients(nil)
+	go func() { done <- tracker.Run(ctx) }()
+	tracker.SetClients(nil)
 	select {
 	case <-opened:
 		t.Error("a tap was opened without monitored pods")
 	default:
 	}
 	for range 2 {
-		l.SetClients(dualStackMonitoredPod("example.com"))
+		tracker.SetClients(dualStackMonitoredPod("example.com"))
 		filter := <-opened
 		if got := <-filter.podUpdates; len(got) != 2 {
 			t.Errorf("got monitored IPs %v, want two", got)
 		}
-		l.SetClients(dualStackMonitoredPod("example.com"))
-		l.SetClients(map[netip.Addr]compile.DNSClient{})
+		tracker.SetClients(dualStackMonitoredPod("example.com"))
+		tracker.SetClients(map[netip.Addr]compile.DNSClient{})
 		if got, exists := <-filter.podUpdates; exists {
 			t.Errorf("got filter update %v, want the tap to be closed", got)
 		}
@@ -107,9 +107,9 @@ func (*brokenTap) CatchUp(context.Context) {}
 
 func (*brokenTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
-func (b *brokenTap) SetFilter(a dns.CaptureFilter) error {
+func (b *brokenTap) SetFilter(filter dns.CaptureFilter) error {
 	select {
-	case b.podUpdates <- a.Pods:
+	case b.podUpdates <- filter.Pods:
 		return nil
 	default:
 		return errors.New("netlink: no room")
@@ -124,17 +124,17 @@ func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 	taps <- broken // accepts the first filter and rejects the second
 	taps <- broken // rejects even its initial filter
 	taps <- working
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return <-taps, nil })
+	tracker := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return <-taps, nil })
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- l.Run(ctx) }()
+	go func() { done <- tracker.Run(ctx) }()
 	pod, other := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6")
-	l.SetClients(map[netip.Addr]compile.DNSClient{pod: {}})
+	tracker.SetClients(map[netip.Addr]compile.DNSClient{pod: {}})
 	for len(broken.podUpdates) == 0 {
 		runtime.Gosched()
 	}
 	both := map[netip.Addr]compile.DNSClient{pod: {}, other: {}}
-	l.SetClients(both)
+	tracker.SetClients(both)
 	got := <-working.podUpdates
 	slices.SortFunc(got, netip.Addr.Compare)
 	if d := cmp.Diff([]netip.Addr{pod, other}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
@@ -150,21 +150,21 @@ func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 // TTL plus the grace period, and at most maxEntriesPerPod of them.
 func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
 	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
-	l := New(slog.New(slog.DiscardHandler), p, nil)
-	l.SetClients(dualStackMonitoredPod("*.example.com", "www.example.com"))
+	tracker := New(slog.New(slog.DiscardHandler), p, nil)
+	tracker.SetClients(dualStackMonitoredPod("*.example.com", "www.example.com"))
 	pod := netip.MustParseAddr("10.244.1.5")
 	six, four := netip.MustParseAddr("2001:db8::7"), netip.MustParseAddr("203.0.113.7")
 	records := []dns.Record{
 		{Name: "www.example.com", Address: six, TTL: 30 * time.Second}, {Name: "a.example.com", Address: four, TTL: 1000 * time.Hour},
 		{Name: "example.com", Address: four, TTL: time.Second},
 	}
-	l.handleResponse(t.Context(), pod, records)
-	l.handleResponse(t.Context(), netip.MustParseAddr("10.244.1.6"), records)
+	tracker.handleResponse(t.Context(), pod, records)
+	tracker.handleResponse(t.Context(), netip.MustParseAddr("10.244.1.6"), records)
 	if d := cmp.Diff(map[time.Duration]int{90 * time.Second: 2, 24*time.Hour + time.Minute: 1}, p.addedByTimeout); d != "" {
 		t.Errorf("learned (-want +got)\n%s", d)
 	}
-	resolveMany(t, l, pod, manyRecords(0, 2*maxEntriesPerPod))
-	resolveMany(t, l, pod, manyRecords(0, 10))
+	resolveMany(t, tracker, pod, manyRecords(0, 2*maxEntriesPerPod))
+	resolveMany(t, tracker, pod, manyRecords(0, 10))
 	if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-3+10 {
 		t.Errorf("wrote %d elements for a flood and a refresh, want %d", got, maxEntriesPerPod-3+10)
 	}
@@ -174,13 +174,13 @@ func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
 // pod with the same IP.
 func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
 	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
-	l := New(slog.New(slog.DiscardHandler), p, nil)
+	tracker := New(slog.New(slog.DiscardHandler), p, nil)
 	pod := netip.MustParseAddr("10.244.1.5")
 	at := func(name string, domains ...policy.Domain) map[netip.Addr]compile.DNSClient {
 		return map[netip.Addr]compile.DNSClient{pod: {Interface: name, Addresses: []netip.Addr{pod}, Domains: domains}}
 	}
 	records := []dns.Record{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}}
-	l.SetClients(at("kith1", "www.example.com"))
+	tracker.SetClients(at("kith1", "www.example.com"))
 	for name, c := range map[string]struct {
 		next map[netip.Addr]compile.DNSClient
 		want int
@@ -189,10 +189,10 @@ func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
 		"another pod":         {at("kith2", "www.example.com"), 1},
 		"no pod":              {nil, 1},
 	} {
-		l.SetClients(at("kith1", "www.example.com"))
-		l.handleResponse(t.Context(), pod, records)
+		tracker.SetClients(at("kith1", "www.example.com"))
+		tracker.handleResponse(t.Context(), pod, records)
 		p.removedCount = 0
-		if l.SetClients(c.next); p.removedCount != c.want {
+		if tracker.SetClients(c.next); p.removedCount != c.want {
 			t.Errorf("%s: removed %d elements, want %d", name, p.removedCount, c.want)
 		}
 	}
@@ -214,9 +214,9 @@ func manyRecords(start, n int) []dns.Record {
 }
 
 // resolveMany delivers records to a pod in responses of a realistic size.
-func resolveMany(t *testing.T, l *Tracker, pod netip.Addr, records []dns.Record) {
+func resolveMany(t *testing.T, tracker *Tracker, pod netip.Addr, records []dns.Record) {
 	for response := range slices.Chunk(records, 250) {
-		l.handleResponse(t.Context(), pod, response)
+		tracker.handleResponse(t.Context(), pod, response)
 	}
 }
 
@@ -226,33 +226,33 @@ func resolveMany(t *testing.T, l *Tracker, pod netip.Addr, records []dns.Record)
 func TestFullCacheRateLimitsWarningsAndExpiryScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, logged := &fakeSets{addedByTimeout: map[time.Duration]int{}}, lineCounter(0)
-		l := New(slog.New(slog.NewTextHandler(&logged, nil)), p, nil)
-		l.SetClients(dualStackMonitoredPod("*.example.com"))
+		tracker := New(slog.New(slog.NewTextHandler(&logged, nil)), p, nil)
+		tracker.SetClients(dualStackMonitoredPod("*.example.com"))
 		pod := netip.MustParseAddr("10.244.1.5")
-		resolveMany(t, l, pod, manyRecords(0, maxEntriesPerPod-1))
+		resolveMany(t, tracker, pod, manyRecords(0, maxEntriesPerPod-1))
 		unseen := compiletest.AnswerElement("*.example.com", pod, pod)
-		for _, known := range l.podCaches {
+		for _, known := range tracker.podCaches {
 			// plant an expired entry: if it disappears, the cache was scanned
 			known.entries[unseen] = cacheEntry{expiresAt: time.Now().Add(-time.Hour)}
 		}
 		for i := range 100 {
-			l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod+75*i, 75))
+			tracker.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod+75*i, 75))
 		}
 		if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-1 || logged != 1 {
 			t.Errorf("flood: got %d elements and %d log lines, want %d and 1", got, logged, maxEntriesPerPod-1)
 		}
 		time.Sleep(ttlGrace)
-		l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
+		tracker.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
 		if logged != 2 {
 			t.Errorf("%d lines logged after a minute, want 2", logged)
 		}
-		for _, known := range l.podCaches {
+		for _, known := range tracker.podCaches {
 			if _, there := known.entries[unseen]; !there {
 				t.Error("scanned for expired entries before any could have expired")
 			}
 		}
 		time.Sleep(time.Nanosecond)
-		l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
+		tracker.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
 		if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-1+75 {
 			t.Errorf("after expiry: got %d elements in total, want %d", got, maxEntriesPerPod-1+75)
 		}
@@ -284,13 +284,13 @@ func TestLongestTTLWins(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
-				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.SetClients(dualStackMonitoredPod("*.example.com"))
+				tracker := New(slog.New(slog.DiscardHandler), p, nil)
+				tracker.SetClients(dualStackMonitoredPod("*.example.com"))
 				for i, a := range c.responses {
 					if p.learnErr = nil; i < c.failedWrites {
 						p.learnErr = errors.New("no room")
 					}
-					l.handleResponse(t.Context(), a.to, a.records)
+					tracker.handleResponse(t.Context(), a.to, a.records)
 					time.Sleep(time.Second)
 				}
 				if d := cmp.Diff(c.want, p.addedByTimeout); d != "" {
@@ -322,20 +322,20 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
-				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.SetClients(dualStackMonitoredPod("a.example", "b.example", "c.example"))
-				l.handleResponse(t.Context(), pod, all)
-				l.SetClients(dualStackMonitoredPod("a.example", "b.example"))
+				tracker := New(slog.New(slog.DiscardHandler), p, nil)
+				tracker.SetClients(dualStackMonitoredPod("a.example", "b.example", "c.example"))
+				tracker.handleResponse(t.Context(), pod, all)
+				tracker.SetClients(dualStackMonitoredPod("a.example", "b.example"))
 				time.Sleep(ttlGrace)
 				clear(p.addedByTimeout)
-				l.Restore(t.Context(), c.lost)
+				tracker.Restore(t.Context(), c.lost)
 				if d := cmp.Diff(c.want, p.addedByTimeout); d != "" {
 					t.Errorf("learned again (-want +got)\n%s", d)
 				}
 				clear(p.addedByTimeout)
-				l.SetClients(dualStackMonitoredPod("a.example", "b.example", "c.example"))
+				tracker.SetClients(dualStackMonitoredPod("a.example", "b.example", "c.example"))
 				old := []dns.Record{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
-				l.handleResponse(t.Context(), pod, old)
+				tracker.handleResponse(t.Context(), pod, old)
 				want := c.wantLaterWrites + 1 // the regained domain also gets an element for open connections
 				if got := p.addedByTimeout[time.Hour]; got != want || len(p.addedByTimeout) > 1 {
 					t.Errorf("after shorter records: got writes %v, want %d", p.addedByTimeout, want)

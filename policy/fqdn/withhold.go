@@ -24,12 +24,12 @@ const (
 func (t *Tracker) withholdUntilNextAgent(dnsTap DNSTap) {
 	t.mu.Lock()
 	names := map[netip.Addr][]policy.Domain{}
-	for address, l := range t.monitoredPods {
+	for address, client := range t.monitoredPods {
 		var answers recentAnswers
-		if cache := t.podCaches[l.Interface]; cache != nil {
+		if cache := t.podCaches[client.Interface]; cache != nil {
 			answers = cache.recentAnswers
 		}
-		if unsafe := answers.unsafeNames(l, time.Now()); len(unsafe) > 0 {
+		if unsafe := answers.unsafeNames(client, time.Now()); len(unsafe) > 0 {
 			names[address] = unsafe
 		}
 	}
@@ -43,19 +43,19 @@ func (t *Tracker) withholdUntilNextAgent(dnsTap DNSTap) {
 
 // unsafeNames returns the names that the rules of l allow, and whose next answer probably has IPs that the kernel does
 // not allow. That is the case unless the name's IPs are stable, and stay allowed for withholdTimeout.
-func (a recentAnswers) unsafeNames(l compile.DNSClient, now time.Time) []policy.Domain {
+func (a recentAnswers) unsafeNames(client compile.DNSClient, now time.Time) []policy.Domain {
 	type nameInFamily struct {
 		name policy.Domain
 		is4  bool
 	}
 	isRuleName, lastQueried := map[policy.Domain]bool{}, map[nameInFamily]time.Time{}
-	for _, d := range slices.Concat(l.Domains, l.NamespaceDomains) {
+	for _, d := range slices.Concat(client.Domains, client.NamespaceDomains) {
 		if !strings.HasPrefix(string(d), "*") {
 			isRuleName[d] = true
 		}
 	}
 	for answer, times := range a {
-		if len(l.AnswerElements(answer.name, answer.address)) > 0 {
+		if len(client.AnswerElements(answer.name, answer.address)) > 0 {
 			isRuleName[times.queriedName(answer)] = true
 		}
 		if key := (nameInFamily{answer.name, answer.address.Is4()}); times.queriedAt.After(lastQueried[key]) {

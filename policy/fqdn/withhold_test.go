@@ -29,17 +29,17 @@ func (w *withholdingTap) Withhold(names map[netip.Addr][]policy.Domain, _ time.D
 func TestStoppingAgentWithholdsAnswersThatWouldBeBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dnsTap := &withholdingTap{fakeTap: fakeTap{make(chan []netip.Addr, 8)}}
-		l := New(slog.New(slog.DiscardHandler), &fakeSets{addedByTimeout: map[time.Duration]int{}}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return dnsTap, nil })
+		tracker := New(slog.New(slog.DiscardHandler), &fakeSets{addedByTimeout: map[time.Duration]int{}}, func(dns.ResponseFunc, func(dns.MissedResponse)) (DNSTap, error) { return dnsTap, nil })
 		ctx, stop := context.WithCancel(t.Context())
-		go func() { _ = l.Run(ctx) }()
-		l.SetClients(dualStackMonitoredPod("*.example.com", "new.example.org"))
+		go func() { _ = tracker.Run(ctx) }()
+		tracker.SetClients(dualStackMonitoredPod("*.example.com", "new.example.org"))
 		pod := netip.MustParseAddr("10.244.1.5")
 		resolve := func(address string, chain ...policy.Domain) {
 			var records []dns.Record
 			for _, name := range chain {
 				records = append(records, dns.Record{Name: name, Address: netip.MustParseAddr(address)})
 			}
-			l.handleResponse(ctx, pod, records)
+			tracker.handleResponse(ctx, pod, records)
 			time.Sleep(time.Second)
 		}
 		resolve("203.0.113.1", "expired.example.com")
@@ -60,15 +60,15 @@ func TestStoppingAgentWithholdsAnswersThatWouldBeBlocked(t *testing.T) {
 }
 
 func TestPodWithoutRulesIsNeitherDelayedNorReported(t *testing.T) {
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
+	tracker := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
 	pod := netip.MustParseAddr("10.244.1.5")
-	l.SetClients(map[netip.Addr]compile.DNSClient{pod: {Addresses: []netip.Addr{pod}, RecordOnly: true}})
+	tracker.SetClients(map[netip.Addr]compile.DNSClient{pod: {Addresses: []netip.Addr{pod}, RecordOnly: true}})
 	var filter filterTap
-	if err := l.applyFilter(&filter); err != nil || !slices.Equal(filter.audience.Undelayed, []netip.Addr{pod}) {
+	if err := tracker.applyFilter(&filter); err != nil || !slices.Equal(filter.audience.Undelayed, []netip.Addr{pod}) {
 		t.Errorf("got the filter %+v and the error %v, want an undelayed pod", filter.audience, err)
 	}
-	l.recordMissed(dns.MissedResponse{Pod: pod, RateLimited: true})
-	if got := agentapi.ProblemTexts(l.Diagnostics()); len(got) > 0 {
+	tracker.recordMissed(dns.MissedResponse{Pod: pod, RateLimited: true})
+	if got := agentapi.ProblemTexts(tracker.Diagnostics()); len(got) > 0 {
 		t.Errorf("got the problems %q", got)
 	}
 }
@@ -78,4 +78,4 @@ type filterTap struct {
 	audience dns.CaptureFilter
 }
 
-func (f *filterTap) SetFilter(a dns.CaptureFilter) error { f.audience = a; return nil }
+func (f *filterTap) SetFilter(filter dns.CaptureFilter) error { f.audience = filter; return nil }

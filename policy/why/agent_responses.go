@@ -28,30 +28,32 @@ func (r agentResponses) first() Response { return r.byIndex(0) }
 func (r agentResponses) last() Response  { return r.byIndex(len(r.requests) - 1) }
 
 func (r agentResponses) byNode(node string) Response {
-	return r.byIndex(slices.IndexFunc(r.requests, func(a Request) bool { return a.Node == node }))
+	return r.byIndex(slices.IndexFunc(r.requests, func(request Request) bool { return request.Node == node }))
 }
 
 // hasNodeChecks reports whether the agent responded with checks of its node.
-func (a Response) hasNodeChecks() bool { return a.NodeTrace != nil && len(a.NodeTrace.Checks) > 0 }
+func (response Response) hasNodeChecks() bool {
+	return response.NodeTrace != nil && len(response.NodeTrace.Checks) > 0
+}
 
-func (a Response) checksOfKind(kinds ...agentapi.CheckKind) []agentapi.Check {
-	if a.NodeTrace == nil {
+func (response Response) checksOfKind(kinds ...agentapi.CheckKind) []agentapi.Check {
+	if response.NodeTrace == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(a.NodeTrace.Checks), func(c agentapi.Check) bool { return !slices.Contains(kinds, c.Kind) })
+	return slices.DeleteFunc(slices.Clone(response.NodeTrace.Checks), func(c agentapi.Check) bool { return !slices.Contains(kinds, c.Kind) })
 }
 
 // isDivertedInSourcePod reports whether the connection may not leave its pod through Kith's interface. The node's
 // predictions then may not apply.
-func (a Response) isDivertedInSourcePod() bool {
-	return slices.ContainsFunc(a.checksOfKind(agentapi.CheckSource), func(c agentapi.Check) bool { return c.Result == agentapi.CheckDiverted })
+func (response Response) isDivertedInSourcePod() bool {
+	return slices.ContainsFunc(response.checksOfKind(agentapi.CheckSource), func(c agentapi.Check) bool { return c.Result == agentapi.CheckDiverted })
 }
 
 // applyChecks updates the hop's verdict and notes from an agent's checks of the given kinds.
-func (s *Hop) applyChecks(a Response, kinds ...agentapi.CheckKind) {
-	checks := a.checksOfKind(kinds...)
-	if !a.hasNodeChecks() || len(checks) == 0 && slices.Contains(kinds, agentapi.CheckRoute) && a.mayHaveSkippedChecks() {
-		s.markUnclear("")
+func (hop *Hop) applyChecks(response Response, kinds ...agentapi.CheckKind) {
+	checks := response.checksOfKind(kinds...)
+	if !response.hasNodeChecks() || len(checks) == 0 && slices.Contains(kinds, agentapi.CheckRoute) && response.mayHaveSkippedChecks() {
+		hop.markUnclear("")
 	}
 	var passed []string
 	for _, c := range checks {
@@ -59,39 +61,39 @@ func (s *Hop) applyChecks(a Response, kinds ...agentapi.CheckKind) {
 		case agentapi.CheckPassed:
 			passed = append(passed, c.Detail)
 		case agentapi.CheckFailed:
-			s.markBlocked(s.Node + ": " + s.addNote("%s", c.Detail))
+			hop.markBlocked(hop.Node + ": " + hop.addNote("%s", c.Detail))
 			if c.Kind == agentapi.CheckFirewall {
 				// Obstacles has the description of the firewall, including how to fix it.
-				s.Notes = append(s.Notes, a.NodeTrace.Obstacles...)
+				hop.Notes = append(hop.Notes, response.NodeTrace.Obstacles...)
 			}
 		case agentapi.CheckDiverted:
-			s.markDiverted(s.Node + ": " + s.addNote("%s", c.Detail))
+			hop.markDiverted(hop.Node + ": " + hop.addNote("%s", c.Detail))
 		default:
-			s.markUnclear(s.Node + ": " + s.addNote("%s", c.Detail))
+			hop.markUnclear(hop.Node + ": " + hop.addNote("%s", c.Detail))
 		}
 	}
-	if s.Checks = append(s.Checks, checks...); len(passed) > 0 && s.Verdict != Blocked {
-		s.addNote("verified: %s", strings.Join(passed, ", "))
+	if hop.Checks = append(hop.Checks, checks...); len(passed) > 0 && hop.Verdict != Blocked {
+		hop.addNote("verified: %s", strings.Join(passed, ", "))
 	}
 }
 
 // mayHaveSkippedChecks reports whether the agent may have skipped the remaining checks because an earlier check did not
 // pass.
-func (a Response) mayHaveSkippedChecks() bool {
-	return slices.ContainsFunc(a.NodeTrace.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
+func (response Response) mayHaveSkippedChecks() bool {
+	return slices.ContainsFunc(response.NodeTrace.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
 }
 
 // markIfUnverified marks the hop s as Unclear and adds a note, if the agent of the hop's node did not respond or sent no
 // checks of the node.
-func (r agentResponses) markIfUnverified(s *Hop, a Response) {
+func (r agentResponses) markIfUnverified(hop *Hop, response Response) {
 	switch {
-	case a.NodeTrace == nil:
-		s.markUnclear(s.addNote("node %s was not checked: %s%s", s.Node, a.Error, r.nodeConditionsSuffix(s.Node)))
-		if r.respondsToTunnelProbes(s.Node) {
-			s.addNote("%s responds to tunnel probes; if its kubelet accepts no connections, its conntrack table may be full", s.Node)
+	case response.NodeTrace == nil:
+		hop.markUnclear(hop.addNote("node %s was not checked: %s%s", hop.Node, response.Error, r.nodeConditionsSuffix(hop.Node)))
+		if r.respondsToTunnelProbes(hop.Node) {
+			hop.addNote("%s responds to tunnel probes; if its kubelet accepts no connections, its conntrack table may be full", hop.Node)
 		}
-	case !a.hasNodeChecks():
-		s.markUnclear(s.addNote("the agent on %s did not check routes, interfaces and NAT rules", s.Node))
+	case !response.hasNodeChecks():
+		hop.markUnclear(hop.addNote("the agent on %s did not check routes, interfaces and NAT rules", hop.Node))
 	}
 }
 
@@ -105,9 +107,9 @@ func (r agentResponses) nodeConditionsSuffix(node string) string {
 
 // respondsToTunnelProbes reports whether any agent currently gets responses to its tunnel probes from node.
 func (r agentResponses) respondsToTunnelProbes(node string) bool {
-	return slices.ContainsFunc(r.responses, func(a Response) bool {
-		return a.Report != nil && slices.ContainsFunc(a.Report.TunnelPaths, func(w agentapi.TunnelPath) bool {
-			return w.Node == node && w.SilentSince.IsZero() && w.RoundTrip > 0
+	return slices.ContainsFunc(r.responses, func(response Response) bool {
+		return response.Report != nil && slices.ContainsFunc(response.Report.TunnelPaths, func(path agentapi.TunnelPath) bool {
+			return path.Node == node && path.SilentSince.IsZero() && path.RoundTrip > 0
 		})
 	})
 }

@@ -28,13 +28,13 @@ func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 			network := compile.Network{Node: n.Name, Nodes: c.Nodes}
 			local[n.Name] = sim.ForNode(network, compiletest.NodeInput(c, n.Name).Attachments, compiletest.MemoryTable(compiletest.NodeRuleset(c, n.Name)))
 		}
-		w := Snapshot{Cluster: c}
+		snap := Snapshot{Cluster: c}
 		for _, p := range c.Pods {
-			w.Pods = append(w.Pods, Pod{PodKey: p.Key(), Labels: p.Labels, Addresses: p.Addresses, Ready: true})
+			snap.Pods = append(snap.Pods, Pod{PodKey: p.Key(), Labels: p.Labels, Addresses: p.Addresses, Ready: true})
 		}
 		for range 40 {
 			f := random.Flow(r, c)
-			trace := w.choosePath(Trace{}, []connectionPath{{from: w.endpointAt(f.Source), to: w.endpointAt(f.Destination), egressFlow: f, ingressFlow: f}})
+			trace := snap.choosePath(Trace{}, []connectionPath{{from: snap.endpointAt(f.Source), to: snap.endpointAt(f.Destination), egressFlow: f, ingressFlow: f}})
 			for _, end := range []*endpoint{&trace.path.from, &trace.path.to} {
 				i := slices.IndexFunc(c.Nodes, func(n policy.Node) bool {
 					return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(end.address) })
@@ -44,9 +44,9 @@ func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 				}
 			}
 			var responses []Response
-			for _, a := range trace.Requests() {
+			for _, request := range trace.Requests() {
 				requests++
-				passes, by, err := local[a.Node].IsDelivered(f)
+				passes, by, err := local[request.Node].IsDelivered(f)
 				if err != nil {
 					t.Fatal(err)
 				}

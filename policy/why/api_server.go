@@ -29,22 +29,22 @@ func (trace Trace) IsFromAPIServer() bool { return trace.query.From.IsAPIServer(
 
 // withAPIService adds the Service default/kubernetes, for a user who may not read it. Its backends are the cluster's
 // API server endpoints, which may be placeholders. Its ClusterIP is unknown.
-func (w Snapshot) withAPIService() Snapshot {
+func (snap Snapshot) withAPIService() Snapshot {
 	s := Service{
 		PodKey: identity.PodKey{Namespace: apiServiceNamespace, Name: apiServiceName},
 		Ports:  []ServicePort{{Name: "https", Protocol: identity.TCP, Number: policy.APIServicePort}},
 	}
-	for _, e := range w.Cluster.APIServer {
+	for _, e := range snap.Cluster.APIServer {
 		s.Backends = append(s.Backends, Backend{PortName: "https", Address: e.Addr(), Number: e.Port(), Ready: true})
 	}
-	w.Services = append(slices.Clip(w.Services), s)
-	return w
+	snap.Services = append(slices.Clip(snap.Services), s)
+	return snap
 }
 
 // apiServerEndpoints returns the endpoints from which the API server connects to webhooks.
-func (w Snapshot) apiServerEndpoints() (all []endpoint) {
-	for _, e := range w.Cluster.APIServer {
-		server := w.endpointAt(e.Addr())
+func (snap Snapshot) apiServerEndpoints() (all []endpoint) {
+	for _, e := range snap.Cluster.APIServer {
+		server := snap.endpointAt(e.Addr())
 		server.isAPIServer = true
 		all = append(all, server)
 	}

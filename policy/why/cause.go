@@ -12,10 +12,10 @@ import (
 // overallVerdict returns the verdict of a whole trace, with the kind of the deciding hop and its cause. The deciding
 // hop is the first hop that stops the connection, or else the first Unclear hop that has a cause.
 func overallVerdict(all []Hop) (v Verdict, at HopKind, cause string) {
-	if i := slices.IndexFunc(all, func(s Hop) bool { return s.Verdict == Blocked }); i >= 0 {
+	if i := slices.IndexFunc(all, func(hop Hop) bool { return hop.Verdict == Blocked }); i >= 0 {
 		return Blocked, all[i].Kind, cmp.Or(all[i].cause, all[i].Summary)
 	}
-	if i := slices.IndexFunc(all, func(s Hop) bool { return s.Verdict == Unclear && s.cause != "" }); i >= 0 {
+	if i := slices.IndexFunc(all, func(hop Hop) bool { return hop.Verdict == Unclear && hop.cause != "" }); i >= 0 {
 		return Unclear, all[i].Kind, all[i].cause
 	}
 	return Passes, "", ""
@@ -28,8 +28,8 @@ const maxRecentFlows = 4
 // previously had one of the IPs.
 func (c *connectionPath) recentFlows(responses []Response) []flow.Record {
 	var all []flow.Record
-	for _, a := range responses {
-		for _, r := range a.Flows {
+	for _, response := range responses {
+		for _, r := range response.Flows {
 			if r.Lost == 0 && c.from.matchesRecord(r.Source) && c.to.matchesRecord(r.Destination) {
 				all = append(all, r)
 			}

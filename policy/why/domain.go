@@ -36,8 +36,8 @@ func (c *connectionPath) withDNSAnswer(cluster policy.Cluster, domain policy.Dom
 // node's kernel knows which names the pod has resolved. If the kernel's verdict p allows traffic that only a domain
 // name rule could allow, the pod must have resolved that name, so the egress decision is recomputed with that DNS
 // answer.
-func (c connectionPath) withInferredDNSAnswer(p *agentapi.NodeTrace) *connectionPath {
-	if p == nil || !p.Accepted || c.Egress.Allowed || c.from.pod == nil {
+func (c connectionPath) withInferredDNSAnswer(trace *agentapi.NodeTrace) *connectionPath {
+	if trace == nil || !trace.Accepted || c.Egress.Allowed || c.from.pod == nil {
 		return &c
 	}
 	for _, pol := range c.cluster.Policies {

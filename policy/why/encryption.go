@@ -13,25 +13,25 @@ const (
 
 // encryption determines whether the connection is encrypted, from the route lookups of the nodes that send or forward
 // it.
-func (c *connectionPath) encryption(h agentResponses) Encryption {
+func (c *connectionPath) encryption(agents agentResponses) Encryption {
 	switch {
-	case h.first().isDroppedInPodRange():
+	case agents.first().isDroppedInPodRange():
 		return "" // no packet leaves the node
 	case c.hasAPIServerPlaceholder():
 		return EncryptionUnknown
 	case c.from.node == "" || c.to.node == "":
 		return Unencrypted
-	case h.first().isDivertedInSourcePod():
+	case agents.first().isDivertedInSourcePod():
 		return EncryptionUnknown
 	case c.from.node == c.to.node && (c.dnatNode == "" || c.dnatNode == c.from.node):
 		return SameNode
 	}
 	result := Encrypted
-	for i := range len(h.requests) - 1 {
-		switch p := h.byIndex(i).NodeTrace; {
-		case p == nil || p.Encrypted == nil:
+	for i := range len(agents.requests) - 1 {
+		switch trace := agents.byIndex(i).NodeTrace; {
+		case trace == nil || trace.Encrypted == nil:
 			result = EncryptionUnknown
-		case !*p.Encrypted:
+		case !*trace.Encrypted:
 			return Unencrypted
 		}
 	}

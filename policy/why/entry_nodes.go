@@ -28,17 +28,17 @@ type EntryResult struct {
 //
 // Nodes that are not Ready or are labeled as excluded come last. MetalLB ignores the condition, and with
 // --ignore-exclude-lb also the label (speaker/layer2_controller.go). kube-vip's elections ignore both.
-func (w Snapshot) eligibleNodes(c *connectionPath) []string {
+func (snap Snapshot) eligibleNodes(c *connectionPath) []string {
 	a := c.service
 	var names, unlikely []string
-	for _, n := range w.Cluster.Nodes {
+	for _, n := range snap.Cluster.Nodes {
 		_, isExcluded := n.Labels[excludedFromLoadBalancers]
 		hasEndpoint := slices.ContainsFunc(a.Backends, func(b Backend) bool { return b.Ready && b.Node == n.Name })
 		switch {
 		case a.IsLoadBalancer && a.ExternalTrafficLocal && !hasEndpoint:
 		case n.Name == c.to.node:
 			names = slices.Insert(names, 0, n.Name)
-		case isExcluded || slices.Contains(w.NotReady, n.Name):
+		case isExcluded || slices.Contains(snap.NotReady, n.Name):
 			unlikely = append(unlikely, n.Name)
 		default:
 			names = append(names, n.Name)
@@ -49,15 +49,15 @@ func (w Snapshot) eligibleNodes(c *connectionPath) []string {
 
 // planEntryNodes returns j with a trace through each eligible node, if its path starts at an IP that is on no node. all
 // holds the paths from which that path was chosen.
-func (w Snapshot) planEntryNodes(trace Trace, all []connectionPath) Trace {
-	if !trace.path.hasUnknownEntryNode() || trace.path.dialsAddressBehindNAT() || w.Gaps.IncompleteIPs {
+func (snap Snapshot) planEntryNodes(trace Trace, all []connectionPath) Trace {
+	if !trace.path.hasUnknownEntryNode() || trace.path.dialsAddressBehindNAT() || snap.Gaps.IncompleteIPs {
 		return trace
 	}
 	if len(trace.path.excludingSourceRanges()) > 0 { // kube-proxy drops the client on every node
 		return trace
 	}
 	frontends := slices.CompactFunc(slices.Clone(all), func(a, b connectionPath) bool { return a.dialedAddr == b.dialedAddr })
-	trace.entryNodes = w.eligibleNodes(trace.path)
+	trace.entryNodes = snap.eligibleNodes(trace.path)
 	for _, node := range trace.entryNodes[:min(len(trace.entryNodes), maxEntryNodes)] {
 		through := Trace{query: trace.query, nodeConditions: trace.nodeConditions, gaps: trace.gaps, source: trace.source}
 		var paths []connectionPath
@@ -70,11 +70,11 @@ func (w Snapshot) planEntryNodes(trace Trace, all []connectionPath) Trace {
 			if a.node == "" {
 				a.node, a.isNodeAssumed = node, true
 			}
-			more, end := w.servicePaths(a, trace.path.from)
+			more, end := snap.servicePaths(a, trace.path.from)
 			paths, through.failedHops = append(paths, more...), []Hop{end}
 		}
 		if len(paths) > 0 {
-			through = w.choosePath(through, paths)
+			through = snap.choosePath(through, paths)
 		}
 		trace.entryTraces = append(trace.entryTraces, through)
 	}
@@ -113,7 +113,7 @@ func (trace Trace) CompareNodes(results []Result) (r Result, shown int) {
 		r.Cause = strings.TrimSuffix(summary+": "+r.Cause, ": ")
 	}
 	r.Partial = r.Verdict == Blocked && slices.ContainsFunc(results, func(each Result) bool { return each.Partial })
-	if i := slices.IndexFunc(r.Hops, func(s Hop) bool { return s.Kind == HopService }); i >= 0 {
+	if i := slices.IndexFunc(r.Hops, func(hop Hop) bool { return hop.Kind == HopService }); i >= 0 {
 		r.Hops = slices.Clone(r.Hops)
 		r.Hops[i].Notes = append(slices.Clip(r.Hops[i].Notes), summary)
 	}

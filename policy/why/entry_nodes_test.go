@@ -12,13 +12,13 @@ import (
 func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 	type changes = []func(*Snapshot)
 	onlyNodes, onlyClients := admitOnly("192.0.2.0/24"), admitOnly("203.0.113.0/24")
-	local := func(w *Snapshot) { w.Services[0].ExternalTrafficLocal = true }
-	externalIP := func(w *Snapshot) { w.Services[0].IsLoadBalancer = false }
-	down := func(w *Snapshot) { w.NotReady = []string{"n-1"} }
-	excluded := func(w *Snapshot) { w.Cluster.Nodes[0].Labels = map[string]string{excludedFromLoadBalancers: ""} }
-	large := func(w *Snapshot) {
+	local := func(snap *Snapshot) { snap.Services[0].ExternalTrafficLocal = true }
+	externalIP := func(snap *Snapshot) { snap.Services[0].IsLoadBalancer = false }
+	down := func(snap *Snapshot) { snap.NotReady = []string{"n-1"} }
+	excluded := func(snap *Snapshot) { snap.Cluster.Nodes[0].Labels = map[string]string{excludedFromLoadBalancers: ""} }
+	large := func(snap *Snapshot) {
 		for i := range maxEntryNodes {
-			w.Cluster.Nodes = append(w.Cluster.Nodes, policy.Node{Name: fmt.Sprint("m-", i), Addresses: kithtest.Addrs(fmt.Sprint("192.0.2.", 10+i))})
+			snap.Cluster.Nodes = append(snap.Cluster.Nodes, policy.Node{Name: fmt.Sprint("m-", i), Addresses: kithtest.Addrs(fmt.Sprint("192.0.2.", 10+i))})
 		}
 	}
 	for name, tt := range map[string]struct {
@@ -36,12 +36,12 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 		"node is excluded":  {changes{onlyClients, excluded}, Unclear, "it passes through n-2, and stops through n-1"},
 		"many nodes":        {changes{admitOnly("198.51.100.0/24"), large}, Unclear, "only 32 of 34 eligible nodes"},
 	} {
-		w := dualStackCluster()
-		w.SecondaryIPOwners = nil
+		snap := dualStackCluster()
+		snap.SecondaryIPOwners = nil
 		for _, change := range tt.changes {
-			change(&w)
+			change(&snap)
 		}
-		trace := mustPlan(t, w, "203.0.113.7", "192.0.2.100:80")
+		trace := mustPlan(t, snap, "203.0.113.7", "192.0.2.100:80")
 		var results []Result
 		for _, through := range trace.ThroughEachNode() {
 			results = append(results, completeHealthy(through))
@@ -55,10 +55,10 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 
 // TestClientOutsideTheSourceRangesIsTracedOnce matters in a large cluster, where untraced nodes leave a verdict unknown.
 func TestClientOutsideTheSourceRangesIsTracedOnce(t *testing.T) {
-	w := dualStackCluster()
-	w.SecondaryIPOwners, w.Services[0].SourceRanges = nil, kithtest.Prefixes("198.51.100.0/24")
+	snap := dualStackCluster()
+	snap.SecondaryIPOwners, snap.Services[0].SourceRanges = nil, kithtest.Prefixes("198.51.100.0/24")
 	for client, want := range map[string]int{"203.0.113.7": 0, "198.51.100.7": 2} {
-		if got := len(mustPlan(t, w, client, "192.0.2.100:80").ThroughEachNode()); got != want {
+		if got := len(mustPlan(t, snap, client, "192.0.2.100:80").ThroughEachNode()); got != want {
 			t.Errorf("%s: got traces through %d nodes, want %d", client, got, want)
 		}
 	}

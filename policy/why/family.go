@@ -57,29 +57,29 @@ func (s *Service) families() []Family {
 }
 
 // destinationFamilies returns the families in which the destination of q has an IP, with its primary family first.
-func (w Snapshot) destinationFamilies(q Query, from []endpoint) []Family {
-	if s, err := w.findService(q.To); q.To.Kind == kindService && len(q.To.Resolved) == 0 && err == nil {
+func (snap Snapshot) destinationFamilies(q Query, from []endpoint) []Family {
+	if s, err := snap.findService(q.To); q.To.Kind == kindService && len(q.To.Resolved) == 0 && err == nil {
 		return s.families()
 	}
-	to, _, _ := w.resolveTarget(q.To) // findPaths reports a target without IPs
+	to, _, _ := snap.resolveTarget(q.To) // findPaths reports a target without IPs
 	var addresses []netip.Addr
 	for _, e := range to {
 		addresses = append(addresses, e.address)
 	}
 	all := familiesOf(addresses)
-	if q.To.Kind == kindNode && len(all) > 1 && w.primaryFamilyOfNodePort(q, from) == all[1] {
+	if q.To.Kind == kindNode && len(all) > 1 && snap.primaryFamilyOfNodePort(q, from) == all[1] {
 		slices.Reverse(all)
 	}
 	return all
 }
 
 // primaryFamilyOfNodePort returns the primary family of the hostPort or Service behind a node's port, or "".
-func (w Snapshot) primaryFamilyOfNodePort(q Query, from []endpoint) Family {
-	if paths := w.hostPortPaths(q, from); len(paths) > 0 {
+func (snap Snapshot) primaryFamilyOfNodePort(q Query, from []endpoint) Family {
+	if paths := snap.hostPortPaths(q, from); len(paths) > 0 {
 		return familyOf(paths[0].to.address)
 	}
-	for _, address := range w.primaryAddresses(q.To) {
-		if a, _, _ := w.findServiceAccess(Target{Address: address}, q.Port); a != nil && len(a.ClusterIPs) > 0 {
+	for _, address := range snap.primaryAddresses(q.To) {
+		if a, _, _ := snap.findServiceAccess(Target{Address: address}, q.Port); a != nil && len(a.ClusterIPs) > 0 {
 			return familyOf(a.ClusterIPs[0])
 		}
 	}
@@ -88,16 +88,16 @@ func (w Snapshot) primaryFamilyOfNodePort(q Query, from []endpoint) Family {
 
 // planEachFamily completes j for each family that both ends have. It returns the trace in the destination's primary
 // family, unless the policies deny only the other family.
-func (w Snapshot) planEachFamily(trace Trace, from []endpoint) (Trace, error) {
+func (snap Snapshot) planEachFamily(trace Trace, from []endpoint) (Trace, error) {
 	var all []Trace
-	families := w.destinationFamilies(trace.query, from)
+	families := snap.destinationFamilies(trace.query, from)
 	for _, family := range families {
 		sources := slices.DeleteFunc(slices.Clone(from), func(e endpoint) bool { return familyOf(e.address) != family })
 		if len(sources) == 0 {
 			continue
 		}
 		trace.source = sources[0].address
-		planned, err := w.planFrom(trace, sources)
+		planned, err := snap.planFrom(trace, sources)
 		if err != nil {
 			return planned, err
 		}
@@ -105,11 +105,11 @@ func (w Snapshot) planEachFamily(trace Trace, from []endpoint) (Trace, error) {
 	}
 	switch {
 	case len(all) == 0:
-		if reason := w.unlistedSourceReason(trace.query.From, from, families); reason != "" {
+		if reason := snap.unlistedSourceReason(trace.query.From, from, families); reason != "" {
 			trace.failedHops = []Hop{{Kind: HopSource, Verdict: Unclear, Summary: reason, cause: reason}}
 			return trace, nil
 		}
-		return w.planFrom(trace, from)
+		return snap.planFrom(trace, from)
 	case len(all) == 1:
 		return all[0], nil
 	case all[1].IsDenied() && !all[0].IsDenied():
@@ -121,17 +121,17 @@ func (w Snapshot) planEachFamily(trace Trace, from []endpoint) (Trace, error) {
 
 // unlistedSourceReason explains why a source without a known IP in the destination's families may still connect, or
 // returns "". A node has a mesh IP in each pod CIDR, whichever addresses its Node lists.
-func (w Snapshot) unlistedSourceReason(t Target, from []endpoint, families []Family) string {
+func (snap Snapshot) unlistedSourceReason(t Target, from []endpoint, families []Family) string {
 	if len(from) == 0 {
 		return fmt.Sprintf("the status of %s lists no IP address", t.Text)
 	}
 	source := from[0]
 	usesHostNetwork := t.Kind == kindNode || source.pod != nil && source.pod.HostNetwork
-	i := slices.IndexFunc(w.Cluster.Nodes, func(n policy.Node) bool { return n.Name == source.node })
+	i := slices.IndexFunc(snap.Cluster.Nodes, func(n policy.Node) bool { return n.Name == source.node })
 	if !usesHostNetwork || i < 0 {
 		return ""
 	}
-	for _, cidr := range w.Cluster.Nodes[i].PodCIDRs {
+	for _, cidr := range snap.Cluster.Nodes[i].PodCIDRs {
 		if family := familyOf(cidr.Addr()); slices.Contains(families, family) {
 			return fmt.Sprintf("the status of %s lists no %s address, but the node has one: see the kubelet's --node-ip", t.Text, family)
 		}
@@ -187,15 +187,15 @@ func (r Result) FamiliesDiffer() bool {
 
 // explainMissingPodCIDR stops the connection at the first hop of the node that must send it into the tunnel, if that
 // node has no pod CIDR of its family. The node then has no mesh IP, and its peers accept no other source.
-func (c *connectionPath) explainMissingPodCIDR(hops []Hop, h agentResponses) {
+func (c *connectionPath) explainMissingPodCIDR(hops []Hop, agents agentResponses) {
 	family := familyOf(c.to.address)
 	lacksFamily := func(n policy.Node) bool {
 		return n.Name == c.sendingNode && len(n.PodCIDRs) == 1 && familyOf(n.PodCIDRs[0].Addr()) != family
 	}
-	if h.gaps.IncompleteIPs || !c.usesTunnel() || !slices.ContainsFunc(c.cluster.Nodes, lacksFamily) {
+	if agents.gaps.IncompleteIPs || !c.usesTunnel() || !slices.ContainsFunc(c.cluster.Nodes, lacksFamily) {
 		return
 	}
-	i := slices.IndexFunc(hops, func(s Hop) bool { return s.Node == c.sendingNode && s.Kind != HopFirewall })
+	i := slices.IndexFunc(hops, func(hop Hop) bool { return hop.Node == c.sendingNode && hop.Kind != HopFirewall })
 	if i >= 0 && !hops[i].diverted {
 		hops[i].Verdict = Blocked
 		hops[i].cause = hops[i].addNote("node %s has no %s pod CIDR, so it cannot reach pods over %[2]s: see docs/install/dual-stack.md", c.sendingNode, family)

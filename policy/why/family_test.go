@@ -17,39 +17,39 @@ import (
 // load balancer IPs are on n-1.
 func dualStackCluster() Snapshot {
 	addrs := kithtest.Addrs
-	w := Snapshot{Cluster: policy.Cluster{
+	snap := Snapshot{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Nodes: []policy.Node{
 			{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Addresses: addrs("192.0.2.1", "2001:db8::1"), MeshIPs: addrs("10.244.1.1", "fd00:1::1")},
 			{Name: "n-2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24", "fd00:2::/64"), Addresses: addrs("192.0.2.2", "2001:db8::2"), MeshIPs: addrs("10.244.2.1", "fd00:2::1")},
 		},
 	}}
-	w.Pods = []Pod{
+	snap.Pods = []Pod{
 		{PodKey: shopPodKey("web"), Node: "n-1", Ready: true, Addresses: addrs("10.244.1.5", "fd00:1::5")},
 		{PodKey: shopPodKey("api"), Node: "n-2", Ready: true, Addresses: addrs("10.244.2.7", "fd00:2::7")},
 	}
-	for _, p := range w.Pods {
-		w.Cluster.Pods = append(w.Cluster.Pods, identity.Pod{Namespace: p.Namespace, Name: p.Name, Labels: map[string]string{"app": p.Name}, Addresses: p.Addresses})
+	for _, p := range snap.Pods {
+		snap.Cluster.Pods = append(snap.Cluster.Pods, identity.Pod{Namespace: p.Namespace, Name: p.Name, Labels: map[string]string{"app": p.Name}, Addresses: p.Addresses})
 	}
 	vips := addrs("192.0.2.100", "2001:db8::100")
-	w.SecondaryIPOwners = map[netip.Addr][]string{vips[0]: {"n-1"}, vips[1]: {"n-1"}}
+	snap.SecondaryIPOwners = map[netip.Addr][]string{vips[0]: {"n-1"}, vips[1]: {"n-1"}}
 	s := Service{
 		PodKey: shopPodKey("api"), ClusterIPs: addrs("10.96.0.7", "fd00:96::7"), IsLoadBalancer: true, ExternalIPs: vips, LoadBalancerVIPs: vips,
 		Ports: []ServicePort{{Protocol: identity.TCP, Number: 80, TargetPort: "8080", NodePort: 30080}},
 	}
-	for _, a := range w.Pods[1].Addresses {
+	for _, a := range snap.Pods[1].Addresses {
 		s.Backends = append(s.Backends, Backend{Address: a, Number: 8080, Node: "n-2", Ready: true})
 	}
-	w.Services = []Service{s}
-	return w
+	snap.Services = []Service{s}
+	return snap
 }
 
 // admitOnly returns a change that isolates the pod api for ingress, except from one CIDR.
 func admitOnly(cidr string) func(*Snapshot) {
-	return func(w *Snapshot) {
+	return func(snap *Snapshot) {
 		p := shopCluster().Cluster.Policies[0]
 		p.Ingress = &policy.Rules{{AllPorts: true, Peers: []policy.Peer{{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix(cidr)}}}}}
-		w.Cluster.Policies = []policy.Policy{p}
+		snap.Cluster.Policies = []policy.Policy{p}
 	}
 }
 
@@ -67,8 +67,8 @@ func completeHealthy(trace Trace) Result { return trace.Complete(healthyResponse
 
 func TestVerdictCoversBothFamilies(t *testing.T) {
 	unchanged := func(*Snapshot) {}
-	ipv6First := func(w *Snapshot) { slices.Reverse(w.Services[0].ClusterIPs) }
-	ipv6Only := func(w *Snapshot) { w.Services[0].ClusterIPs = w.Services[0].ClusterIPs[1:] }
+	ipv6First := func(snap *Snapshot) { slices.Reverse(snap.Services[0].ClusterIPs) }
+	ipv6Only := func(snap *Snapshot) { snap.Services[0].ClusterIPs = snap.Services[0].ClusterIPs[1:] }
 	for _, tt := range []struct {
 		name, to       string
 		change         func(*Snapshot)
@@ -86,9 +86,9 @@ func TestVerdictCoversBothFamilies(t *testing.T) {
 		{"IPv6 denied", "api:8080", admitOnly("0.0.0.0/0"), completeHealthy, Unclear, "IPv6 stops, IPv4 passes", "isolated"},
 		{"two causes", "api:8080", admitOnly("::/0"), completeAtIPv4Listener, Blocked, "IPv4 stops, IPv6 stops", "does not listen"},
 	} {
-		w := dualStackCluster()
-		tt.change(&w)
-		trace := mustPlan(t, w, "web", tt.to)
+		snap := dualStackCluster()
+		tt.change(&snap)
+		trace := mustPlan(t, snap, "web", tt.to)
 		r := tt.arrive(trace)
 		if other, exists := trace.OtherFamily(); exists {
 			r = r.WithOtherFamily(tt.arrive(other))
@@ -106,9 +106,9 @@ func TestVerdictCoversBothFamilies(t *testing.T) {
 }
 
 func TestProbeIsComparedWithItsOwnFamily(t *testing.T) {
-	w := dualStackCluster()
-	admitOnly("::/0")(&w)
-	trace := mustPlan(t, w, "web", "api:8080")
+	snap := dualStackCluster()
+	admitOnly("::/0")(&snap)
+	trace := mustPlan(t, snap, "web", "api:8080")
 	other, _ := trace.OtherFamily()
 	r := trace.CompleteWithProbe(completeHealthy(trace).WithOtherFamily(completeHealthy(other)), agentapi.Probe{Outcome: agentapi.ProbeFailed})
 	if r.Probe.Predicted != Blocked || r.AtHop != HopIngress {
@@ -143,18 +143,18 @@ func TestNodeMayConnectFromAnUnlistedIP(t *testing.T) {
 		{"node/n-1", "[fd00:96::7]:80", 1, 1, Blocked},
 		{"192.0.2.1", "[fd00:96::7]:80", 1, 2, Blocked},
 	} {
-		w := dualStackCluster()
-		n := &w.Cluster.Nodes[0]
+		snap := dualStackCluster()
+		n := &snap.Cluster.Nodes[0]
 		n.Addresses, n.PodCIDRs = n.Addresses[:tt.listedIPs], n.PodCIDRs[:tt.podCIDRs]
-		if r := completeHealthy(mustPlan(t, w, tt.from, tt.to)); r.Verdict != tt.want {
+		if r := completeHealthy(mustPlan(t, snap, tt.from, tt.to)); r.Verdict != tt.want {
 			t.Errorf("%+v: got %s", tt, resultText(r))
 		}
 	}
 }
 
 func TestPlaceholderIsNotReportedAsTheSourceIP(t *testing.T) {
-	w, from := dualStackCluster().WithUnreadable(Target{Namespace: "den", Name: "thief"})
-	trace, err := w.Plan(Query{From: from, To: Target{Namespace: "shop", Name: "api"}, Port: Port{Number: 8080}})
+	snap, from := dualStackCluster().WithUnreadable(Target{Namespace: "den", Name: "thief"})
+	trace, err := snap.Plan(Query{From: from, To: Target{Namespace: "shop", Name: "api"}, Port: Port{Number: 8080}})
 	if err != nil {
 		t.Fatal(err)
 	}

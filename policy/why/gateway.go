@@ -29,44 +29,44 @@ func (c *connectionPath) gatewayUse(source Response) *agentapi.EgressPath {
 
 // gatewayHop returns the hop for an egress gateway, and how the connection uses that gateway. The gateway's own
 // response takes precedence over that of the source's node.
-func (c *connectionPath) gatewayHop(h agentResponses) (Hop, agentapi.EgressPath) {
-	source := h.first()
+func (c *connectionPath) gatewayHop(agents agentResponses) (Hop, agentapi.EgressPath) {
+	source := agents.first()
 	use := *c.gatewayUse(source)
-	s := Hop{Kind: HopGateway, Node: c.from.node, Verdict: Passes}
+	hop := Hop{Kind: HopGateway, Node: c.from.node, Verdict: Passes}
 	if use.Failure == "" {
-		s.applyChecks(source, agentapi.CheckGateway, agentapi.CheckTunnel)
+		hop.applyChecks(source, agentapi.CheckGateway, agentapi.CheckTunnel)
 	}
 	if at := source.Gateway; at != nil {
-		s.Node = use.Node
+		hop.Node = use.Node
 		switch {
 		case at.NodeTrace == nil:
-			h.markIfUnverified(&s, *at)
+			agents.markIfUnverified(&hop, *at)
 		case c.to.node == use.Node: // the gateway delivers the packet to itself
 		case at.NodeTrace.EgressGateway == nil:
 			use.Failure = fmt.Sprintf("gateway %s does not know that the pod is selected; check and upgrade its agent", use.Node)
 		default:
 			if use = *at.NodeTrace.EgressGateway; use.Failure == "" {
-				s.applyChecks(*at, agentapi.CheckGateway, agentapi.CheckNAT, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
+				hop.applyChecks(*at, agentapi.CheckGateway, agentapi.CheckNAT, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
 			}
 		}
 	}
-	s.Summary = fmt.Sprintf("EgressGateway %s: leaves through %s, and the destination sees %s", use.Name, use.Node, use.Source)
+	hop.Summary = fmt.Sprintf("EgressGateway %s: leaves through %s, and the destination sees %s", use.Name, use.Node, use.Source)
 	if c.to.node == use.Node {
-		s.Summary = fmt.Sprintf("EgressGateway %s: goes to its gateway %s", use.Name, use.Node)
+		hop.Summary = fmt.Sprintf("EgressGateway %s: goes to its gateway %s", use.Name, use.Node)
 	}
 	if source.isDivertedInSourcePod() {
-		s.Summary = fmt.Sprintf("EgressGateway %s may be bypassed: it covers only what leaves the pod through Kith's interface", use.Name)
+		hop.Summary = fmt.Sprintf("EgressGateway %s may be bypassed: it covers only what leaves the pod through Kith's interface", use.Name)
 	}
 	if warning := source.NodeTrace.EgressGateway.Warning; warning != "" {
-		s.markUnclear(s.addNote("%s", warning))
+		hop.markUnclear(hop.addNote("%s", warning))
 	}
 	if c.to.node != "" {
-		s.markDiverted(s.addNote("%s is a secondary address of %s, and the path from the gateway to it was not checked", c.to.address, c.to.node))
+		hop.markDiverted(hop.addNote("%s is a secondary address of %s, and the path from the gateway to it was not checked", c.to.address, c.to.node))
 	}
 	if use.Failure != "" {
 		use = agentapi.EgressPath{Name: use.Name, Node: use.Node, Failure: use.Failure}
-		s.Summary = fmt.Sprintf("EgressGateway %s: %s", use.Name, use.Failure)
-		s.markBlocked(s.Summary)
+		hop.Summary = fmt.Sprintf("EgressGateway %s: %s", use.Name, use.Failure)
+		hop.markBlocked(hop.Summary)
 	}
-	return s, use
+	return hop, use
 }

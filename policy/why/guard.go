@@ -9,25 +9,25 @@ import (
 )
 
 // guardCause returns why the node drops the flow whatever the policies say, or "".
-func (a Response) guardCause() compile.DropCause {
-	if a.NodeTrace == nil {
+func (response Response) guardCause() compile.DropCause {
+	if response.NodeTrace == nil {
 		return ""
 	}
-	return compile.DropCause(a.NodeTrace.GuardCause)
+	return compile.DropCause(response.NodeTrace.GuardCause)
 }
 
 // explainGuard updates the hop s of a node that drops the connection whatever the policies say.
-func (c *connectionPath) explainGuard(s *Hop, a Response) {
-	cause := a.guardCause()
+func (c *connectionPath) explainGuard(hop *Hop, response Response) {
+	cause := response.guardCause()
 	e := guards.Explain(cause)
-	s.Kernel = &KernelVerdict{DroppedBy: a.NodeTrace.DroppedBy, GuardCause: string(cause)}
-	s.markBlocked(s.addNote("Kith drops it on %s: %s", s.Node, e.Reason))
-	s.addNote("remedy: %s", e.Remedy)
+	hop.Kernel = &KernelVerdict{DroppedBy: response.NodeTrace.DroppedBy, GuardCause: string(cause)}
+	hop.markBlocked(hop.addNote("Kith drops it on %s: %s", hop.Node, e.Reason))
+	hop.addNote("remedy: %s", e.Remedy)
 }
 
 // isDroppedInPodRange reports whether the node drops the destination as a pod IP that no Node has.
-func (a Response) isDroppedInPodRange() bool {
-	return a.guardCause() == compile.NodeDeleted || a.guardCause() == compile.NodeUnknown
+func (response Response) isDroppedInPodRange() bool {
+	return response.guardCause() == compile.NodeDeleted || response.guardCause() == compile.NodeUnknown
 }
 
 // isFromDeletedNode reports whether the source pod has outlived its Node, as it does for about a minute.

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/why/guards"
 )
 
-func (a Response) dropByGuard(cause compile.DropCause) {
-	a.NodeTrace.Accepted, a.NodeTrace.GuardCause = false, string(cause)
+func (response Response) dropByGuard(cause compile.DropCause) {
+	response.NodeTrace.Accepted, response.NodeTrace.GuardCause = false, string(cause)
 }
 
 func TestDropByAGuardHasAReasonAndARemedyButNoAlarm(t *testing.T) {
@@ -46,15 +46,15 @@ func TestIPInThePodRangeIsNotOutsideTheCluster(t *testing.T) {
 }
 
 func TestPodOfADeletedNodeHasNoTunnel(t *testing.T) {
-	w := clusterWithoutPolicies()
-	w.Cluster.Nodes = w.Cluster.Nodes[1:]
+	snap := clusterWithoutPolicies()
+	snap.Cluster.Nodes = snap.Cluster.Nodes[1:]
 	for _, to := range []string{"api-0:8080", "node/n-2:10250"} {
-		trace := mustPlan(t, w, "deploy/web", to)
+		trace := mustPlan(t, snap, "deploy/web", to)
 		if r := trace.Complete(healthyResponses(trace), time.Time{}); r.Verdict != Blocked || !strings.Contains(r.Cause, "the Node n-1 was deleted") {
 			t.Error(resultText(r))
 		}
 	}
-	trace := mustPlan(t, w, "10.244.9.9", "api-0:8080")
+	trace := mustPlan(t, snap, "10.244.9.9", "api-0:8080")
 	responses := healthyResponses(trace)
 	responses[0].dropByGuard(compile.CleartextIn)
 	if r := trace.Complete(responses, time.Time{}); r.Verdict != Blocked || strings.Contains(resultText(r), "is outside the cluster") {
@@ -97,10 +97,10 @@ func TestIPThatTheSourcesNodeReceivesIsTracedToThatNode(t *testing.T) {
 }
 
 func TestServerOnOneNodeProvesNothingForDeniedPodsOnOtherNodes(t *testing.T) {
-	w := shopCluster()
-	w.Cluster.Policies[1].Subject = labels.SelectorFromSet(labels.Set{"app": "api"}) // it denies egress to the Service
+	snap := shopCluster()
+	snap.Cluster.Policies[1].Subject = labels.SelectorFromSet(labels.Set{"app": "api"}) // it denies egress to the Service
 	for from, isAssumed := range map[string]bool{"api-0": false, "sts/api": true} {
-		trace := mustPlan(t, w, from, "10.96.0.1:80")
+		trace := mustPlan(t, snap, from, "10.96.0.1:80")
 		source := healthyResponses(trace)[0]
 		source.NodeTrace.HasDialedIP = true
 		source.NodeTrace.Checks = []agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckDiverted, Cause: agentapi.CauseUntracked}}

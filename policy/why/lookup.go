@@ -26,24 +26,24 @@ type Lookup struct {
 // and calls [Snapshot.Plan] again.
 func (trace Trace) Lookup() (l Lookup, needed bool) { return trace.lookup, trace.lookup.Name != "" }
 
-func (w Snapshot) isUnresolved(t Target) bool {
-	_, isDomain := w.domain(t)
+func (snap Snapshot) isUnresolved(t Target) bool {
+	_, isDomain := snap.domain(t)
 	return isDomain && len(t.Resolved) == 0
 }
 
 // planLookup completes j for a connection with an unresolved domain name at one end. The first running pod, or the
 // node, at the other end is the client.
-func (w Snapshot) planLookup(trace Trace) (Trace, error) {
-	l := Lookup{OfSource: w.isUnresolved(trace.query.From)}
+func (snap Snapshot) planLookup(trace Trace) (Trace, error) {
+	l := Lookup{OfSource: snap.isUnresolved(trace.query.From)}
 	domain, client, clientHop := trace.query.To, trace.query.From, HopSource
 	if l.OfSource {
 		domain, client, clientHop = client, domain, HopDestination
 	}
-	if l.Name, _ = w.domain(domain); domain.Kind == kindService {
+	if l.Name, _ = snap.domain(domain); domain.Kind == kindService {
 		l.Service = identity.PodKey{Namespace: domain.Namespace, Name: domain.Name}
 	}
-	if !w.isUnresolved(client) {
-		all, reason, err := w.resolveTarget(client)
+	if !snap.isUnresolved(client) {
+		all, reason, err := snap.resolveTarget(client)
 		if err != nil || reason != "" {
 			return trace.blockedAt(clientHop, reason), err
 		}
@@ -61,14 +61,14 @@ func (w Snapshot) planLookup(trace Trace) (Trace, error) {
 
 // resolvedPaths returns the paths to all IPs of a domain name. Each IP may belong to a Service, a pod, a node or an
 // external host. If there is no path, it returns the hop at which the connection stops.
-func (w Snapshot) resolvedPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
+func (snap Snapshot) resolvedPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	staysLocal := func(a netip.Addr) bool { return a.IsLoopback() || a.IsUnspecified() }
 	addresses := slices.DeleteFunc(slices.Clone(q.To.Resolved), staysLocal)
 	if len(addresses) == 0 {
 		return nil, end, fmt.Errorf("%s resolves to %s: traffic to it never leaves the pod or node", q.To.Name, q.To.Resolved[0])
 	}
 	for _, a := range addresses {
-		paths, hop, err := w.findPaths(Query{From: q.From, To: Target{Address: a}, Port: q.Port}, from)
+		paths, hop, err := snap.findPaths(Query{From: q.From, To: Target{Address: a}, Port: q.Port}, from)
 		if err != nil {
 			return nil, hop, err
 		}

@@ -25,12 +25,12 @@ func domainPeer(name policy.Domain) policy.Peer { return policy.Peer{Domains: []
 
 // shopWithRules returns the test cluster with an API server, and one policy that has the rules in both directions.
 func shopWithRules(rules policy.Rules) Snapshot {
-	w := shopCluster()
-	w.Cluster.Policies = []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}}
-	w.Cluster.APIServer = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.2:6443")}
-	w = w.withAPIService()
-	w.Services[len(w.Services)-1].ClusterIPs = kithtest.Addrs("10.96.7.1")
-	return w
+	snap := shopCluster()
+	snap.Cluster.Policies = []policy.Policy{{Namespace: "shop", Name: "p", Subject: labels.Everything(), Ingress: &rules, Egress: &rules}}
+	snap.Cluster.APIServer = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.2:6443")}
+	snap = snap.withAPIService()
+	snap.Services[len(snap.Services)-1].ClusterIPs = kithtest.Addrs("10.96.7.1")
+	return snap
 }
 
 func TestDenialIsExplainedWithTheRuleThatWasMeant(t *testing.T) {

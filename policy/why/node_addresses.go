@@ -12,20 +12,20 @@ import (
 )
 
 // nodeWithInterface returns the node to which the network delivers packets for an IP, or "" if that is not known.
-func (w Snapshot) nodeWithInterface(a netip.Addr) string {
-	if i := slices.IndexFunc(w.Cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Addresses, a) }); i >= 0 {
-		return w.Cluster.Nodes[i].Name
+func (snap Snapshot) nodeWithInterface(a netip.Addr) string {
+	if i := slices.IndexFunc(snap.Cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Addresses, a) }); i >= 0 {
+		return snap.Cluster.Nodes[i].Name
 	}
-	if ownerNodes := w.SecondaryIPOwners[a]; len(ownerNodes) == 1 {
+	if ownerNodes := snap.SecondaryIPOwners[a]; len(ownerNodes) == 1 {
 		return ownerNodes[0]
 	}
 	return ""
 }
 
 // primaryAddresses returns the first IP of each family of the node that t names.
-func (w Snapshot) primaryAddresses(t Target) (all []netip.Addr) {
+func (snap Snapshot) primaryAddresses(t Target) (all []netip.Addr) {
 	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-		if a := w.nodeAddress(t.Name, family); t.Kind == kindNode && a != family {
+		if a := snap.nodeAddress(t.Name, family); t.Kind == kindNode && a != family {
 			all = append(all, a)
 		}
 	}
@@ -42,16 +42,16 @@ func (e endpoint) asSeenFrom(node string) endpoint {
 
 // withSecondaryAddresses adapts a path to the secondary addresses at its ends, and returns the cluster in which its
 // policies must be evaluated. Only the node that has such an address knows it as a node's.
-func (w Snapshot) withSecondaryAddresses(c *connectionPath) policy.Cluster {
-	for _, e := range []endpoint{c.from, c.to, w.endpointAt(c.dialedAddr.Addr()).asSeenFrom(c.from.node)} {
+func (snap Snapshot) withSecondaryAddresses(c *connectionPath) policy.Cluster {
+	for _, e := range []endpoint{c.from, c.to, snap.endpointAt(c.dialedAddr.Addr()).asSeenFrom(c.from.node)} {
 		if len(e.ownerNodes) > 1 && (c.service == nil || c.service.frontendType != viaExternalIP) {
 			c.assumption = fmt.Sprintf("%s is on several nodes (%s), and this trace assumes %s", e.address, strings.Join(e.ownerNodes, ", "), e.node)
 		}
 	}
 	if len(c.from.ownerNodes) > 0 && c.from.node != c.to.node && c.ingressFlow.Source == c.from.address {
-		c.ingressFlow.Source = w.nodeAddress(c.from.node, c.from.address) // the tunnel translates it
+		c.ingressFlow.Source = snap.nodeAddress(c.from.node, c.from.address) // the tunnel translates it
 	}
-	cluster := w.Cluster
+	cluster := snap.Cluster
 	for _, e := range []endpoint{c.from, c.to} {
 		i := slices.IndexFunc(cluster.Nodes, func(n policy.Node) bool { return n.Name == e.node })
 		if len(e.ownerNodes) > 0 && c.from.node == c.to.node && i >= 0 {

@@ -11,12 +11,12 @@ import (
 
 func TestSharedAndFloatingAddresses(t *testing.T) {
 	floating, duplicate := netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("192.0.2.101")
-	w := clusterWithoutPolicies()
-	nodeIP := w.nodeAddress("n-1", floating)
-	w.SecondaryIPOwners = map[netip.Addr][]string{floating: {"n-2"}, duplicate: {"n-1", "n-2"}}
-	for i, s := range w.Services {
+	snap := clusterWithoutPolicies()
+	nodeIP := snap.nodeAddress("n-1", floating)
+	snap.SecondaryIPOwners = map[netip.Addr][]string{floating: {"n-2"}, duplicate: {"n-1", "n-2"}}
+	for i, s := range snap.Services {
 		if len(s.ExternalIPs) > 0 { // as on k3s
-			w.Services[i].ExternalIPs = append(s.ExternalIPs, nodeIP)
+			snap.Services[i].ExternalIPs = append(s.ExternalIPs, nodeIP)
 		}
 	}
 	for _, tt := range []struct {
@@ -32,7 +32,7 @@ func TestSharedAndFloatingAddresses(t *testing.T) {
 		{floating.String() + ":30080", Passes, "shop/api"},
 		{duplicate.String() + ":22", Unclear, "is on several nodes"},
 	} {
-		trace := mustPlan(t, w, "203.0.113.7", tt.to)
+		trace := mustPlan(t, snap, "203.0.113.7", tt.to)
 		if r := trace.Complete(healthyResponses(trace), time.Time{}); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
 			t.Errorf("%+v: got:\n%s", tt, resultText(r))
 		}
@@ -50,11 +50,11 @@ func TestEncryptedPathToANodePortChecksItsTunnel(t *testing.T) {
 }
 
 func TestDNSQueryToOwnNodeNamesDnsmasq(t *testing.T) {
-	w := clusterWithoutPolicies()
-	pod := w.Pods[0]
+	snap := clusterWithoutPolicies()
+	pod := snap.Pods[0]
 	for _, node := range []string{"n-1", "n-2"} {
 		for _, port := range []string{"53/UDP", "22"} {
-			trace := mustPlan(t, w, pod.Namespace+"/"+pod.Name, "node/"+node+":"+port)
+			trace := mustPlan(t, snap, pod.Namespace+"/"+pod.Name, "node/"+node+":"+port)
 			text := resultText(trace.Complete(healthyResponses(trace), time.Time{}))
 			want := node == pod.Node && port == "53/UDP"
 			if strings.Contains(text, "dnsmasq") != want {

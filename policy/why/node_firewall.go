@@ -12,26 +12,26 @@ func (c *connectionPath) entryIndex() int {
 
 // firewallHop returns the hop for the firewall of the node at which the connection arrives. It returns false if that
 // node has none, or knows the source as one of the cluster's addresses.
-func (c *connectionPath) firewallHop(h agentResponses) (Hop, bool) {
-	checks := h.byIndex(c.entryIndex()).checksOfKind(agentapi.CheckNodeFirewall)
+func (c *connectionPath) firewallHop(agents agentResponses) (Hop, bool) {
+	checks := agents.byIndex(c.entryIndex()).checksOfKind(agentapi.CheckNodeFirewall)
 	if len(checks) == 0 {
 		return Hop{}, false
 	}
-	node := h.requests[c.entryIndex()].Node
-	s := Hop{Kind: HopFirewall, Node: node, Verdict: Passes, Summary: node + ": " + checks[0].Detail, Checks: checks}
+	node := agents.requests[c.entryIndex()].Node
+	hop := Hop{Kind: HopFirewall, Node: node, Verdict: Passes, Summary: node + ": " + checks[0].Detail, Checks: checks}
 	switch {
 	case c.hasUnknownEntryNode():
-		s.markUnclear("")
-		s.addNote("this holds if the load balancer chooses %s, and keeps the client's IP and the port", node)
+		hop.markUnclear("")
+		hop.addNote("this holds if the load balancer chooses %s, and keeps the client's IP and the port", node)
 	case checks[0].Result == agentapi.CheckFailed:
-		s.markBlocked(s.Summary)
+		hop.markBlocked(hop.Summary)
 	case checks[0].Result != agentapi.CheckPassed:
-		s.markUnclear(s.Summary)
+		hop.markUnclear(hop.Summary)
 	}
-	if c.sentFrom.IsValid() && s.Verdict != Passes {
-		s.addNote("%s sends from %s, and has not proved that address to %s", c.from.node, c.sentFrom, node)
+	if c.sentFrom.IsValid() && hop.Verdict != Passes {
+		hop.addNote("%s sends from %s, and has not proved that address to %s", c.from.node, c.sentFrom, node)
 	}
-	return s, true
+	return hop, true
 }
 
 // hasUnknownEntryNode reports whether a load balancer whose IP is on no single node receives the connection. The path

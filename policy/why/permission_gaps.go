@@ -19,21 +19,21 @@ type PermissionGaps struct {
 
 // mayBeUnreadable reports whether the IP of p might belong to a pod, Service or node that the user may not read. Public
 // IPs are assumed to be outside the cluster.
-func (g PermissionGaps) mayBeUnreadable(p endpoint) bool {
+func (g PermissionGaps) mayBeUnreadable(e endpoint) bool {
 	shared := netip.MustParsePrefix("100.64.0.0/10")
-	return g.IncompleteIPs && p.pod == nil && (p.node != "" || p.unassignedKind != "" || p.address.IsPrivate() || shared.Contains(p.address))
+	return g.IncompleteIPs && e.pod == nil && (e.node != "" || e.unassignedKind != "" || e.address.IsPrivate() || shared.Contains(e.address))
 }
 
 // WithUnreadable adds a placeholder for a pod, a workload or the API server in a namespace that the user may not read,
 // so that the other endpoint's policies can still be evaluated. It returns the target that refers to the placeholder.
-func (w Snapshot) WithUnreadable(t Target) (Snapshot, Target) {
+func (snap Snapshot) WithUnreadable(t Target) (Snapshot, Target) {
 	if t.IsAPIServer() {
-		return w.withAPIService(), t.AsAPIServer()
+		return snap.withAPIService(), t.AsAPIServer()
 	}
 	dummies := []netip.Addr{netip.MustParseAddr("192.0.0.8"), netip.MustParseAddr("100::1")}
-	w.Pods = append(slices.Clip(w.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, placeholder: true})
+	snap.Pods = append(slices.Clip(snap.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, placeholder: true})
 	t.Kind = kindPod
-	return w, t
+	return snap, t
 }
 
 func (e endpoint) isPlaceholder() bool { return e.pod != nil && e.pod.placeholder }

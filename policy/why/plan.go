@@ -58,42 +58,42 @@ type Trace struct {
 const maxPaths = 200
 
 // Plan finds the path of the connection in q. It returns an error if a target or port does not exist or is ambiguous.
-func (w Snapshot) Plan(q Query) (Trace, error) {
-	q.From, q.To = w.inferKind(q.From), w.inferKind(q.To)
+func (snap Snapshot) Plan(q Query) (Trace, error) {
+	q.From, q.To = snap.inferKind(q.From), snap.inferKind(q.To)
 	for _, t := range []Target{q.From, q.To} {
 		if t.Address.IsLoopback() {
 			return Trace{}, fmt.Errorf("%s is a loopback address, which Kith does not trace. For a NodePort, use node/NAME:PORT: "+
 				"kube-proxy serves none on ::1, and serves them on 127.0.0.1 only in iptables mode", t.Address)
 		}
 	}
-	trace := Trace{query: q, nodeConditions: w.NodeConditions, gaps: w.Gaps}
-	if w.isUnresolved(q.From) || w.isUnresolved(q.To) {
-		return w.planLookup(trace)
+	trace := Trace{query: q, nodeConditions: snap.NodeConditions, gaps: snap.Gaps}
+	if snap.isUnresolved(q.From) || snap.isUnresolved(q.To) {
+		return snap.planLookup(trace)
 	}
-	from, reason, err := w.resolveTarget(q.From)
+	from, reason, err := snap.resolveTarget(q.From)
 	if err != nil {
 		return trace, err
 	}
 	if reason != "" {
 		return trace.blockedAt(HopSource, reason), nil
 	}
-	if isGroupAddress(q.To.Address) && slices.ContainsFunc(from, func(p endpoint) bool { return p.pod != nil && !p.pod.HostNetwork }) {
+	if isGroupAddress(q.To.Address) && slices.ContainsFunc(from, func(e endpoint) bool { return e.pod != nil && !e.pod.HostNetwork }) {
 		return trace.blockedAt(HopDestination, fmt.Sprintf("Kith does not forward multicast or broadcast packets, such as those to %s", q.To.Address)), nil
 	}
-	return w.planEachFamily(trace, from)
+	return snap.planEachFamily(trace, from)
 }
 
 // planFrom completes j with the paths from the given endpoints.
-func (w Snapshot) planFrom(trace Trace, from []endpoint) (Trace, error) {
+func (snap Snapshot) planFrom(trace Trace, from []endpoint) (Trace, error) {
 	q := trace.query
-	all, end, err := w.findPaths(q, from)
+	all, end, err := snap.findPaths(q, from)
 	if err != nil {
 		return trace, err
 	}
 	switch {
 	case len(all) == 0:
-		trace.fallbackProbe = w.serviceProbe(q, from)
-		if w.isOtherPortOfLoadBalancer(q) {
+		trace.fallbackProbe = snap.serviceProbe(q, from)
+		if snap.isOtherPortOfLoadBalancer(q) {
 			end.Verdict, end.cause = Unclear, end.Summary+", and the host that has this IP was not checked"
 		}
 		trace.failedHops = []Hop{end}
@@ -103,11 +103,11 @@ func (w Snapshot) planFrom(trace Trace, from []endpoint) (Trace, error) {
 	}
 	if s := all[0].service; s != nil && s.frontendType == viaHostPort {
 		q.To = Target{Address: all[0].dialedAddr.Addr()}
-		if others, _, _ := w.pathsWithoutHostPorts(q, from); len(others) > 0 && others[0].service != nil {
-			trace.otherOwner = new(w.choosePath(trace, others))
+		if others, _, _ := snap.pathsWithoutHostPorts(q, from); len(others) > 0 && others[0].service != nil {
+			trace.otherOwner = new(snap.choosePath(trace, others))
 		}
 	}
-	return w.planEntryNodes(w.choosePath(trace, all), all), nil
+	return snap.planEntryNodes(snap.choosePath(trace, all), all), nil
 }
 
 // OtherOwner returns another trace to try, if a hostPort and a Service have the destination's IP and port. The order of
@@ -125,32 +125,32 @@ func isGroupAddress(a netip.Addr) bool {
 
 // findPaths returns every path from the given endpoints to the target of q. If there is none, it returns the hop at
 // which the connection stops.
-func (w Snapshot) findPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
+func (snap Snapshot) findPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	if len(q.To.Resolved) > 0 {
-		return w.resolvedPaths(q, from)
+		return snap.resolvedPaths(q, from)
 	}
-	if all := w.hostPortPaths(q, from); len(all) > 0 {
+	if all := snap.hostPortPaths(q, from); len(all) > 0 {
 		return all, end, nil
 	}
-	if addresses := w.primaryAddresses(q.To); slices.ContainsFunc(addresses, func(a netip.Addr) bool { return w.serviceAt(a, q.Port) != nil }) {
+	if addresses := snap.primaryAddresses(q.To); slices.ContainsFunc(addresses, func(a netip.Addr) bool { return snap.serviceAt(a, q.Port) != nil }) {
 		q.To.Resolved = addresses
-		return w.resolvedPaths(q, from)
+		return snap.resolvedPaths(q, from)
 	}
-	return w.pathsWithoutHostPorts(q, from)
+	return snap.pathsWithoutHostPorts(q, from)
 }
 
-func (w Snapshot) pathsWithoutHostPorts(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
-	a, reason, err := w.findServiceAccess(q.To, q.Port)
+func (snap Snapshot) pathsWithoutHostPorts(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
+	a, reason, err := snap.findServiceAccess(q.To, q.Port)
 	switch {
 	case err != nil:
 		return nil, end, err
 	case a == nil:
-		return w.directPaths(q, from)
+		return snap.directPaths(q, from)
 	case reason != "":
 		return nil, a.blockedHop("%s", reason), nil
 	}
 	for i, f := range from {
-		paths, hop := w.servicePaths(*a, f)
+		paths, hop := snap.servicePaths(*a, f)
 		if all = append(all, paths...); i == 0 {
 			end = hop
 		}
@@ -169,8 +169,8 @@ func (trace Trace) blockedAt(at HopKind, reason string) Trace {
 }
 
 // directPaths returns every path to a target that is not a Service.
-func (w Snapshot) directPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
-	to, reason, err := w.resolveTarget(q.To)
+func (snap Snapshot) directPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
+	to, reason, err := snap.resolveTarget(q.To)
 	if err != nil || reason != "" {
 		return nil, blockedHop(HopDestination, reason), err
 	}
@@ -213,15 +213,15 @@ func (p Port) resolveFor(t endpoint) (Port, error) {
 
 // choosePath evaluates the policies on each path in all, and returns j with the first denied path selected. If no path
 // is denied, it selects the first path.
-func (w Snapshot) choosePath(trace Trace, all []connectionPath) Trace {
+func (snap Snapshot) choosePath(trace Trace, all []connectionPath) Trace {
 	countText, deniedCount := fmt.Sprint(len(all)), 0
 	if len(all) > maxPaths {
 		all, countText = all[:maxPaths], fmt.Sprint("the first ", maxPaths)
 	}
 	for i := range all {
 		c := &all[i]
-		c.invalidPolicies = w.InvalidPolicies
-		c.evaluatePolicies(w.withSecondaryAddresses(c), trace.query.To)
+		c.invalidPolicies = snap.InvalidPolicies
+		c.evaluatePolicies(snap.withSecondaryAddresses(c), trace.query.To)
 		if c.Allowed {
 			continue
 		}
@@ -305,13 +305,13 @@ func (trace Trace) Requests() []Request {
 	}
 	var all []Request
 	addRequest := func(node string, f policy.Flow) {
-		a := Request{node, toAgentFlow(f)}
+		request := Request{node, toAgentFlow(f)}
 		if node == c.dnatNode {
-			a.Flow.Via = c.dialedAddr
+			request.Flow.Via = c.dialedAddr
 		} else {
-			a.Flow.ViaSourceNodePort = c.isToOwnNodePort()
+			request.Flow.ViaSourceNodePort = c.isToOwnNodePort()
 		}
-		all = append(all, a)
+		all = append(all, request)
 	}
 	if c.from.node != "" {
 		addRequest(c.from.node, c.egressFlow)

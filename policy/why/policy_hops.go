@@ -9,90 +9,90 @@ import (
 
 // policyHop returns the egress or ingress hop, which combines the policies' decision with the node's kernel verdict and
 // checks.
-func (c *connectionPath) policyHop(kind HopKind, h agentResponses) Hop {
-	d, f, node, a := c.Egress, c.egressFlow, c.from.node, h.first()
+func (c *connectionPath) policyHop(kind HopKind, agents agentResponses) Hop {
+	d, f, node, response := c.Egress, c.egressFlow, c.from.node, agents.first()
 	if kind == HopIngress {
-		d, f, node, a = c.Ingress, c.ingressFlow, c.to.node, h.last()
+		d, f, node, response = c.Ingress, c.ingressFlow, c.to.node, agents.last()
 	}
-	s := c.hopFromDecision(d, f)
-	s.Kind, s.Node = kind, node
+	hop := c.hopFromDecision(d, f)
+	hop.Kind, hop.Node = kind, node
 	// If both endpoints are on one node, a single agent response covers both. Show its findings only at the ingress
 	// hop, except for a drop that the egress policies explain.
-	shared := len(h.requests) == 1 && c.from.node == c.to.node
-	droppedAtEgress := shared && !c.Egress.Allowed && a.NodeTrace != nil && !a.NodeTrace.Accepted
-	switch p := a.NodeTrace; {
-	case p == nil, c.hasAPIServerPlaceholder(), f.Source == f.Destination && !f.Hairpin:
+	shared := len(agents.requests) == 1 && c.from.node == c.to.node
+	droppedAtEgress := shared && !c.Egress.Allowed && response.NodeTrace != nil && !response.NodeTrace.Accepted
+	switch trace := response.NodeTrace; {
+	case trace == nil, c.hasAPIServerPlaceholder(), f.Source == f.Destination && !f.Hairpin:
 	case shared && droppedAtEgress != (kind == HopEgress): // the other hop shows the kernel's verdict
-	case !p.Accepted && a.guardCause() != "":
-		c.explainGuard(&s, a)
-	case !p.Accepted && c.awaitsDNS(kind, h):
-		s.Kernel = &KernelVerdict{DroppedBy: p.DroppedBy}
-		s.addNote("the kernel will allow %s once %s has received it in a DNS response", c.to.address, c.from.pod)
+	case !trace.Accepted && response.guardCause() != "":
+		c.explainGuard(&hop, response)
+	case !trace.Accepted && c.awaitsDNS(kind, agents):
+		hop.Kernel = &KernelVerdict{DroppedBy: trace.DroppedBy}
+		hop.addNote("the kernel will allow %s once %s has received it in a DNS response", c.to.address, c.from.pod)
 	default:
 		expected := d.Allowed && (!shared || c.Egress.Allowed)
-		s.Kernel = &KernelVerdict{Passes: p.Accepted, DroppedBy: p.DroppedBy, Differs: p.Accepted != expected && len(h.gaps.Unchecked) == 0}
-		if p.Accepted && !expected {
-			s.Verdict, s.cause = Unclear, fmt.Sprintf("the kernel of %s allows traffic that the policies deny", node)
-		} else if !p.Accepted {
-			s.markBlocked(fmt.Sprintf("the kernel of %s drops traffic that the policies allow", node))
+		hop.Kernel = &KernelVerdict{Passes: trace.Accepted, DroppedBy: trace.DroppedBy, Differs: trace.Accepted != expected && len(agents.gaps.Unchecked) == 0}
+		if trace.Accepted && !expected {
+			hop.Verdict, hop.cause = Unclear, fmt.Sprintf("the kernel of %s allows traffic that the policies deny", node)
+		} else if !trace.Accepted {
+			hop.markBlocked(fmt.Sprintf("the kernel of %s drops traffic that the policies allow", node))
 		}
 	}
 	if shared && kind == HopEgress {
-		if !a.hasNodeChecks() {
-			s.markUnclear("")
-		} else if !d.Allowed && a.NodeTrace.Accepted {
-			s.Verdict, s.cause = Unclear, ""
+		if !response.hasNodeChecks() {
+			hop.markUnclear("")
+		} else if !d.Allowed && response.NodeTrace.Accepted {
+			hop.Verdict, hop.cause = Unclear, ""
 		}
-		return s
+		return hop
 	}
-	s.applyChecks(a, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
+	hop.applyChecks(response, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
 	if node != c.dnatNode {
-		s.applyChecks(a, agentapi.CheckNAT)
+		hop.applyChecks(response, agentapi.CheckNAT)
 	}
-	h.markIfUnverified(&s, a)
-	s.Notes = append(s.Notes, c.relevantProblems(a.Report, s.Kernel)...)
-	return s
+	agents.markIfUnverified(&hop, response)
+	hop.Notes = append(hop.Notes, c.relevantProblems(response.Report, hop.Kernel)...)
+	return hop
 }
 
 // hopFromDecision returns a hop whose verdict is based on the policies alone.
 func (c *connectionPath) hopFromDecision(d policy.Decision, f policy.Flow) Hop {
-	s := Hop{Verdict: Passes, Summary: d.Reason, Policy: c.describeDecision(d, f, d.Direction), Notes: c.policyCaveats(f, d)}
+	hop := Hop{Verdict: Passes, Summary: d.Reason, Policy: c.describeDecision(d, f, d.Direction), Notes: c.policyCaveats(f, d)}
 	switch {
 	case c.dependsOnHiddenPeer(d, f):
-		s.Policy.Nearest = nil
-		s.Summary = fmt.Sprintf("the %s rules depend on the labels or IP of a pod that you may not read", d.Direction)
-		s.markUnclear(s.Summary)
+		hop.Policy.Nearest = nil
+		hop.Summary = fmt.Sprintf("the %s rules depend on the labels or IP of a pod that you may not read", d.Direction)
+		hop.markUnclear(hop.Summary)
 	case c.dependsOnUnknownAPIServer(d, f):
-		s.Policy.Nearest = nil
-		s.Summary = fmt.Sprintf("the %s rules depend on the API server's IP or port", d.Direction)
-		s.markUnclear(s.addNote(apiServerUnknownNote))
+		hop.Policy.Nearest = nil
+		hop.Summary = fmt.Sprintf("the %s rules depend on the API server's IP or port", d.Direction)
+		hop.markUnclear(hop.addNote(apiServerUnknownNote))
 	case !d.Allowed && (c.from.isPlaceholder() || c.to.isPlaceholder() || c.hasAPIServerPlaceholder()):
-		s.Verdict, s.Policy.Nearest = Blocked, nil
+		hop.Verdict, hop.Policy.Nearest = Blocked, nil
 	case !d.Allowed:
-		s.Verdict = Blocked
-		c.noteServicePort(&s, d.Direction, f)
-		if n := s.Policy.Nearest; n != nil && len(n.Mismatches) == 1 {
-			s.cause = s.Summary + ": " + n.Mismatches[0]
+		hop.Verdict = Blocked
+		c.noteServicePort(&hop, d.Direction, f)
+		if n := hop.Policy.Nearest; n != nil && len(n.Mismatches) == 1 {
+			hop.cause = hop.Summary + ": " + n.Mismatches[0]
 		}
 		if remedy := c.snatRemedy(); remedy != "" {
-			s.cause = s.Summary + ": " + s.addNote("%s", remedy)
+			hop.cause = hop.Summary + ": " + hop.addNote("%s", remedy)
 		}
 	case d.Policy != (policy.Name{}) && d.Tier == policy.NetworkPolicy.String():
-		s.Summary += " allows it"
+		hop.Summary += " allows it"
 	}
 	if would, differs := c.cluster.DecideAsIfEnforced(f, d); differs {
-		s.addNote("if the policies in audit mode were enforced: %s", would.Reason)
+		hop.addNote("if the policies in audit mode were enforced: %s", would.Reason)
 	}
 	if d.Direction == policy.Egress && c.resolvedDomain != "" {
-		s.addNote("%s has resolved %s to %s", c.from.pod, c.resolvedDomain, c.to.address)
+		hop.addNote("%s has resolved %s to %s", c.from.pod, c.resolvedDomain, c.to.address)
 	}
-	return s
+	return hop
 }
 
 // awaitsDNS reports whether a kernel drop at this hop is expected: only a domain name rule allows the connection, and
 // the source pod may not have looked up the name yet.
-func (c *connectionPath) awaitsDNS(kind HopKind, h agentResponses) bool {
-	return (kind == HopEgress || len(h.requests) == 1 && c.Allowed) && c.allowedOnlyByDomain()
+func (c *connectionPath) awaitsDNS(kind HopKind, agents agentResponses) bool {
+	return (kind == HopEgress || len(agents.requests) == 1 && c.Allowed) && c.allowedOnlyByDomain()
 }
 
 // allowedOnlyByDomain reports whether egress is allowed only because the source is assumed to have resolved a domain

@@ -46,14 +46,14 @@ func newProbeRequest(from endpoint, protocol identity.Protocol, to netip.AddrPor
 
 // serviceProbe returns the request for a real connection attempt to a Service for which the trace found no path. It
 // returns nil if no attempt is possible.
-func (w Snapshot) serviceProbe(q Query, from []endpoint) *Request {
-	a, _, err := w.findServiceAccess(q.To, q.Port)
+func (snap Snapshot) serviceProbe(q Query, from []endpoint) *Request {
+	a, _, err := snap.findServiceAccess(q.To, q.Port)
 	if a == nil || err != nil {
 		return nil
 	}
 	a.port.Number = cmp.Or(a.port.Number, q.Port.Number)
 	for _, f := range from {
-		if to := w.frontendAddr(*a, f.address); f.node != "" && to.IsValid() && to.Addr().Is4() == f.address.Is4() {
+		if to := snap.frontendAddr(*a, f.address); f.node != "" && to.IsValid() && to.Addr().Is4() == f.address.Is4() {
 			return new(newProbeRequest(f, cmp.Or(a.port.Protocol, q.Port.Protocol, identity.TCP), to))
 		}
 	}
@@ -65,13 +65,13 @@ func (w Snapshot) serviceProbe(q Query, from []endpoint) *Request {
 func (trace Trace) CompleteWithProbe(r Result, outcome agentapi.Probe) Result {
 	r = r.withoutOtherFamily()
 	r.Hops = slices.Clone(r.Hops)
-	for i, s := range r.Hops {
-		r.Hops[i].Summary = cmp.Or(s.summaryAfterProbe, s.Summary)
+	for i, hop := range r.Hops {
+		r.Hops[i].Summary = cmp.Or(hop.summaryAfterProbe, hop.Summary)
 	}
 	request, _ := trace.ProbeRequest()
 	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedHop: r.AtHop, PredictedCause: r.Cause}
 	r.Probe = p
-	unresolved := slices.ContainsFunc(r.Hops, func(s Hop) bool { return s.Kernel != nil && !s.Kernel.Passes }) && trace.path.allowedOnlyByDomain()
+	unresolved := slices.ContainsFunc(r.Hops, func(hop Hop) bool { return hop.Kernel != nil && !hop.Kernel.Passes }) && trace.path.allowedOnlyByDomain()
 	switch {
 	case p.Outcome == agentapi.ProbeConnected && slices.ContainsFunc(r.Hops, Hop.redirectsToProxy):
 		p.Outcome = agentapi.ProbeInconclusive
@@ -98,6 +98,6 @@ func (trace Trace) CompleteWithProbe(r Result, outcome agentapi.Probe) Result {
 	return trace.withOwnFamily(r)
 }
 
-func (s Hop) redirectsToProxy() bool {
-	return slices.ContainsFunc(s.Checks, func(c agentapi.Check) bool { return c.Proxy })
+func (hop Hop) redirectsToProxy() bool {
+	return slices.ContainsFunc(hop.Checks, func(c agentapi.Check) bool { return c.Proxy })
 }

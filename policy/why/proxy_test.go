@@ -18,10 +18,10 @@ func TestLocalIsAdvisedOnlyWithoutAProxy(t *testing.T) {
 		"load balancer": {true, false, "Local on Service shop/api, unless its load balancer is a proxy", "status indicates"},
 		"proxy":         {true, true, "restrict the clients at the load balancer", "Local"},
 	} {
-		w := dualStackCluster()
-		w.Services[0].IsLoadBalancer, w.Services[0].IsProxied = tt.isLoadBalancer, tt.isProxied
-		admitOnly("203.0.113.0/24")(&w)
-		got := completeHealthy(mustPlan(t, w, "203.0.113.7", "node/n-1:30080")).Cause
+		snap := dualStackCluster()
+		snap.Services[0].IsLoadBalancer, snap.Services[0].IsProxied = tt.isLoadBalancer, tt.isProxied
+		admitOnly("203.0.113.0/24")(&snap)
+		got := completeHealthy(mustPlan(t, snap, "203.0.113.7", "node/n-1:30080")).Cause
 		if !strings.Contains(got, tt.want) || strings.Contains(got, tt.unwanted) {
 			t.Errorf("%s: got %q, want %q without %q", name, got, tt.want, tt.unwanted)
 		}
@@ -29,20 +29,20 @@ func TestLocalIsAdvisedOnlyWithoutAProxy(t *testing.T) {
 }
 
 func TestNoRuleIsSuggestedForAClientBehindAProxy(t *testing.T) {
-	w := dualStackCluster()
-	w.SecondaryIPOwners = nil
-	w.Services[0].IsProxied, w.Services[0].ExternalTrafficLocal = true, true
-	admitOnly("198.51.100.0/24")(&w)
-	got, err := mustPlan(t, w, "203.0.113.7", "192.0.2.100:80").Suggest()
+	snap := dualStackCluster()
+	snap.SecondaryIPOwners = nil
+	snap.Services[0].IsProxied, snap.Services[0].ExternalTrafficLocal = true, true
+	admitOnly("198.51.100.0/24")(&snap)
+	got, err := mustPlan(t, snap, "203.0.113.7", "192.0.2.100:80").Suggest()
 	if err == nil || !strings.Contains(err.Error(), "indicates a proxy") {
 		t.Errorf("got %d suggestions and the error %v, want an error that names the proxy", len(got), err)
 	}
 }
 
 func TestSourceRangesAreNotSaidToBindAProxy(t *testing.T) {
-	w := dualStackCluster()
-	w.Services[0].SourceRanges = kithtest.Prefixes("198.51.100.0/24")
-	trace := mustPlan(t, w, "203.0.113.7", "svc/api")
+	snap := dualStackCluster()
+	snap.Services[0].SourceRanges = kithtest.Prefixes("198.51.100.0/24")
+	trace := mustPlan(t, snap, "203.0.113.7", "svc/api")
 	responses := healthyResponses(trace)
 	responses[0].NodeTrace.Checks = nil
 	responses[0].addCheck(agentapi.CheckNAT, agentapi.CheckFailed)

@@ -68,7 +68,7 @@ type Result struct {
 
 // IsTranslatedAsPlanned reports whether a node's NAT rules were found to lead to the traced Service or hostPort.
 func (r Result) IsTranslatedAsPlanned() bool {
-	return slices.ContainsFunc(r.Hops, func(s Hop) bool { return s.Kind == HopService && s.hasVerifiedDNAT() })
+	return slices.ContainsFunc(r.Hops, func(hop Hop) bool { return hop.Kind == HopService && hop.hasVerifiedDNAT() })
 }
 
 // Hop is one hop of a trace.
@@ -136,13 +136,13 @@ func (trace Trace) Complete(responses []Response, now time.Time) Result {
 		if c.from.node != "" {
 			c = c.withInferredDNSAnswer(responses[0].NodeTrace).withLinkLocalDestination(responses[0].NodeTrace)
 		}
-		h := agentResponses{requests: trace.Requests(), responses: responses, now: now, nodeConditions: trace.nodeConditions, gaps: trace.gaps}
-		r.Hops, r.Encryption = c.buildHops(h), c.encryption(h)
-		if c.gatewayUse(h.first()) != nil && !h.first().isDivertedInSourcePod() {
-			_, use := c.gatewayHop(h)
+		agents := agentResponses{requests: trace.Requests(), responses: responses, now: now, nodeConditions: trace.nodeConditions, gaps: trace.gaps}
+		r.Hops, r.Encryption = c.buildHops(agents), c.encryption(agents)
+		if c.gatewayUse(agents.first()) != nil && !agents.first().isDivertedInSourcePod() {
+			_, use := c.gatewayHop(agents)
 			r.EgressGateway = &use
 		}
-		if hop, _ := c.firewallHop(h); hop.Verdict == Blocked {
+		if hop, _ := c.firewallHop(agents); hop.Verdict == Blocked {
 			responses = responses[:c.entryIndex()+1] // the records of later nodes are those of other connections
 		}
 		r.RecentFlows = c.recentFlows(responses)
@@ -151,32 +151,32 @@ func (trace Trace) Complete(responses []Response, now time.Time) Result {
 	return trace.withOwnFamily(r)
 }
 
-func (c *connectionPath) buildHops(h agentResponses) []Hop {
-	all := []Hop{c.sourceHop(h)}
-	firewall, hasFirewall := c.firewallHop(h)
+func (c *connectionPath) buildHops(agents agentResponses) []Hop {
+	all := []Hop{c.sourceHop(agents)}
+	firewall, hasFirewall := c.firewallHop(agents)
 	if hasFirewall && c.from.node == "" {
 		all = append(all, firewall)
 	}
 	if c.service != nil {
-		all = append(all, c.serviceHop(h))
+		all = append(all, c.serviceHop(agents))
 	}
 	if c.from.node != "" {
-		all = append(all, c.policyHop(HopEgress, h))
+		all = append(all, c.policyHop(HopEgress, agents))
 	}
-	if c.gatewayUse(h.first()) != nil {
-		hop, _ := c.gatewayHop(h)
+	if c.gatewayUse(agents.first()) != nil {
+		hop, _ := c.gatewayHop(agents)
 		all = append(all, hop)
 	}
 	if hasFirewall && c.from.node != "" {
 		all = append(all, firewall)
 	}
-	all = append(all, c.tunnelHops(h)...)
+	all = append(all, c.tunnelHops(agents)...)
 	if c.to.node != "" {
-		all = append(all, c.policyHop(HopIngress, h))
+		all = append(all, c.policyHop(HopIngress, agents))
 	}
-	all = append(all, c.destinationHop(h))
-	c.explainMissingPodCIDR(all, h)
-	if first := slices.IndexFunc(all, func(s Hop) bool { return s.diverted }); first >= 0 {
+	all = append(all, c.destinationHop(agents))
+	c.explainMissingPodCIDR(all, agents)
+	if first := slices.IndexFunc(all, func(hop Hop) bool { return hop.diverted }); first >= 0 {
 		if v, _, cause := overallVerdict(all[first:]); v == Blocked && c.hasUnknownEntryNode() {
 			all[first].cause += fmt.Sprintf("; through %s, it would fail: %s", c.dnatNode, cause)
 		}
@@ -189,30 +189,30 @@ func (c *connectionPath) buildHops(h agentResponses) []Hop {
 
 // markBlocked records that the connection stops at this hop. It does nothing if the hop is already marked as stopped or
 // diverted, so the first reason is kept.
-func (s *Hop) markBlocked(reason string) {
-	if s.Verdict != Blocked && !s.diverted {
-		s.Verdict, s.cause = Blocked, reason
+func (hop *Hop) markBlocked(reason string) {
+	if hop.Verdict != Blocked && !hop.diverted {
+		hop.Verdict, hop.cause = Blocked, reason
 	}
 }
 
 // markUnclear records that the hop could not be verified, and why. It does nothing if the hop stops the connection or
 // already has a cause.
-func (s *Hop) markUnclear(reason string) {
-	if s.Verdict == Passes || s.Verdict == Unclear && s.cause == "" {
-		s.Verdict, s.cause = Unclear, reason
+func (hop *Hop) markUnclear(reason string) {
+	if hop.Verdict == Passes || hop.Verdict == Unclear && hop.cause == "" {
+		hop.Verdict, hop.cause = Unclear, reason
 	}
 }
 
 // markDiverted records that the connection may take another path from this hop on, which makes all later hops unclear.
-func (s *Hop) markDiverted(reason string) {
-	s.Verdict = Unclear
-	s.cause = reason
-	s.diverted = true
+func (hop *Hop) markDiverted(reason string) {
+	hop.Verdict = Unclear
+	hop.cause = reason
+	hop.diverted = true
 }
 
 // addNote appends a line to the hop's notes, and returns it.
-func (s *Hop) addNote(format string, args ...any) string {
+func (hop *Hop) addNote(format string, args ...any) string {
 	text := fmt.Sprintf(format, args...)
-	s.Notes = append(s.Notes, text)
+	hop.Notes = append(hop.Notes, text)
 	return text
 }

@@ -37,18 +37,18 @@ type serviceAccess struct {
 
 // inferKind returns t with its Kind filled in, if the user gave a bare name. A pod of that name takes precedence over a
 // Service. Kind becomes Service for a Service, and stays empty for a pod or a domain name.
-func (w Snapshot) inferKind(t Target) Target {
-	if t.Kind != "" || t.Address.IsValid() || len(t.Resolved) > 0 || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
+func (snap Snapshot) inferKind(t Target) Target {
+	if t.Kind != "" || t.Address.IsValid() || len(t.Resolved) > 0 || slices.ContainsFunc(snap.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
 	}
-	if _, err := w.findService(t); err == nil {
+	if _, err := snap.findService(t); err == nil {
 		t.Kind = kindService
 		return t
 	}
 	// As with a pod's DNS search path, NAME.NS is tried as a Service before it is treated as a domain.
 	inner := t
 	if inner.Name, inner.Namespace, _ = strings.Cut(t.Name, "."); inner.Namespace != "" {
-		if _, err := w.findService(inner); err == nil {
+		if _, err := snap.findService(inner); err == nil {
 			inner.Kind = kindService
 			return inner
 		}
@@ -57,22 +57,22 @@ func (w Snapshot) inferKind(t Target) Target {
 }
 
 // domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
-func (w Snapshot) domain(t Target) (name string, needsLookup bool) {
-	t = w.inferKind(t)
-	if s, err := w.findService(t); t.Kind == kindService && err == nil {
+func (snap Snapshot) domain(t Target) (name string, needsLookup bool) {
+	t = snap.inferKind(t)
+	if s, err := snap.findService(t); t.Kind == kindService && err == nil {
 		return s.ExternalName, s.ExternalName != ""
 	}
-	isPod := slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name })
+	isPod := slices.ContainsFunc(snap.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name })
 	return t.Name, t.Kind == "" && !isPod && strings.Contains(t.Name, ".")
 }
 
-func (w Snapshot) findService(t Target) (*Service, error) {
-	for i, s := range w.Services {
+func (snap Snapshot) findService(t Target) (*Service, error) {
+	for i, s := range snap.Services {
 		if s.Namespace == t.Namespace && s.Name == t.Name {
-			return &w.Services[i], nil
+			return &snap.Services[i], nil
 		}
 	}
-	for _, s := range w.Services {
+	for _, s := range snap.Services {
 		if s.Name == t.Name {
 			return nil, fmt.Errorf("service %s/%s: %w: is it in namespace %s?", t.Namespace, t.Name, ErrNotFound, s.Namespace)
 		}
@@ -81,9 +81,9 @@ func (w Snapshot) findService(t Target) (*Service, error) {
 }
 
 // selectedPods returns the pods that a Service selects.
-func (w Snapshot) selectedPods(s *Service) []Pod {
+func (snap Snapshot) selectedPods(s *Service) []Pod {
 	var out []Pod
-	for _, p := range w.Pods {
+	for _, p := range snap.Pods {
 		if len(s.Selector) > 0 && p.Namespace == s.Namespace && labels.SelectorFromSet(s.Selector).Matches(labels.Set(p.Labels)) {
 			out = append(out, p)
 		}
@@ -93,9 +93,9 @@ func (w Snapshot) selectedPods(s *Service) []Pod {
 
 // findServiceAccess returns the Service, frontend and port that t refers to, or nil if t is not a Service. reason is
 // set if the Service does not accept the requested port.
-func (w Snapshot) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
+func (snap Snapshot) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
 	if t.Kind == kindService {
-		s, err := w.findService(t)
+		s, err := snap.findService(t)
 		if err != nil {
 			return nil, "", err
 		}
@@ -105,16 +105,16 @@ func (w Snapshot) findServiceAccess(t Target, requested Port) (a *serviceAccess,
 		}
 	}
 	if a == nil {
-		if a = w.serviceAt(t.Address, requested); a != nil {
+		if a = snap.serviceAt(t.Address, requested); a != nil {
 			return a, "", nil
 		}
 		// Without a Service for the port, a node's IP leads to the node, even if it is also a load balancer's.
-		if owners := w.servicesAt(t.Address); len(owners) > 0 && (w.endpointAt(t.Address).node == "" || !requested.isSet()) {
+		if owners := snap.servicesAt(t.Address); len(owners) > 0 && (snap.endpointAt(t.Address).node == "" || !requested.isSet()) {
 			a = &owners[0]
 		}
 	}
 	if a == nil {
-		return w.findNodePort(t, requested), "", nil
+		return snap.findNodePort(t, requested), "", nil
 	}
 	if requested.Protocol == icmp && a.frontendType != viaHeadless {
 		return a, "forwards only its own ports and does not respond to ping", nil
@@ -124,23 +124,23 @@ func (w Snapshot) findServiceAccess(t Target, requested Port) (a *serviceAccess,
 }
 
 // servicesAt returns the Services that have an IP. Several may share an external IP, on different ports.
-func (w Snapshot) servicesAt(address netip.Addr) (all []serviceAccess) {
-	for i, s := range w.Services {
+func (snap Snapshot) servicesAt(address netip.Addr) (all []serviceAccess) {
+	for i, s := range snap.Services {
 		if slices.Contains(s.ClusterIPs, address) {
-			all = append(all, serviceAccess{Service: &w.Services[i], address: address})
+			all = append(all, serviceAccess{Service: &snap.Services[i], address: address})
 		} else if slices.Contains(s.ExternalIPs, address) {
-			all = append(all, serviceAccess{Service: &w.Services[i], address: address, frontendType: viaExternalIP, node: w.nodeWithInterface(address)})
+			all = append(all, serviceAccess{Service: &snap.Services[i], address: address, frontendType: viaExternalIP, node: snap.nodeWithInterface(address)})
 		}
 	}
 	return all
 }
 
 // serviceAt returns the Service that has an IP and a port, or nil.
-func (w Snapshot) serviceAt(address netip.Addr, requested Port) *serviceAccess {
-	if requested.Number > 0 && w.endpointAt(address).node != "" {
+func (snap Snapshot) serviceAt(address netip.Addr, requested Port) *serviceAccess {
+	if requested.Number > 0 && snap.endpointAt(address).node != "" {
 		requested.Protocol = max(requested.Protocol, identity.TCP) // as for the node's own ports
 	}
-	for _, a := range w.servicesAt(address) {
+	for _, a := range snap.servicesAt(address) {
 		if reason, _ := a.selectPort(requested); reason == "" && requested.isSet() {
 			return &a
 		}
@@ -149,9 +149,9 @@ func (w Snapshot) serviceAt(address netip.Addr, requested Port) *serviceAccess {
 }
 
 // isOtherPortOfLoadBalancer reports whether q names a Service's external IP, but a port that no Service has there.
-func (w Snapshot) isOtherPortOfLoadBalancer(q Query) bool {
-	owners := w.servicesAt(q.To.Address)
-	return len(owners) > 0 && owners[0].frontendType == viaExternalIP && q.Port.isSet() && w.serviceAt(q.To.Address, q.Port) == nil && w.endpointAt(q.To.Address).node == ""
+func (snap Snapshot) isOtherPortOfLoadBalancer(q Query) bool {
+	owners := snap.servicesAt(q.To.Address)
+	return len(owners) > 0 && owners[0].frontendType == viaExternalIP && q.Port.isSet() && snap.serviceAt(q.To.Address, q.Port) == nil && snap.endpointAt(q.To.Address).node == ""
 }
 
 // selectPort sets a.port to the requested Service port, or to the Service's only port if none was requested. It returns
@@ -179,15 +179,15 @@ func (a *serviceAccess) selectPort(requested Port) (reason string, err error) {
 }
 
 // findNodePort returns the Service that has the requested NodePort, if t is a node. Otherwise it returns nil.
-func (w Snapshot) findNodePort(t Target, requested Port) *serviceAccess {
-	for _, n := range w.Cluster.Nodes {
-		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.IPsForAction(policy.Deny), t.Address) && !slices.Contains(w.SecondaryIPOwners[t.Address], n.Name) {
+func (snap Snapshot) findNodePort(t Target, requested Port) *serviceAccess {
+	for _, n := range snap.Cluster.Nodes {
+		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.IPsForAction(policy.Deny), t.Address) && !slices.Contains(snap.SecondaryIPOwners[t.Address], n.Name) {
 			continue
 		}
-		for i, s := range w.Services {
+		for i, s := range snap.Services {
 			for _, p := range s.Ports {
 				if p.NodePort > 0 && p.NodePort == requested.Number && p.Protocol == max(requested.Protocol, identity.TCP) {
-					return &serviceAccess{Service: &w.Services[i], frontendType: viaNodePort, port: p, address: t.Address, node: n.Name}
+					return &serviceAccess{Service: &snap.Services[i], frontendType: viaNodePort, port: p, address: t.Address, node: n.Name}
 				}
 			}
 		}
@@ -197,7 +197,7 @@ func (w Snapshot) findNodePort(t Target, requested Port) *serviceAccess {
 
 // backendPath returns the path to one backend. A node that forwards NodePort traffic to a pod on another node
 // masquerades it with its own IP.
-func (w Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
+func (snap Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
 	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: a.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
 	if a.frontendType == viaHeadless {
 		f.Hairpin = false
@@ -205,12 +205,12 @@ func (w Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entryNo
 			f.Port = a.port.Number
 		}
 	}
-	c := connectionPath{from: from, to: w.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &a, dialedAddr: netip.AddrPortFrom(b.Address, f.Port)}
+	c := connectionPath{from: from, to: snap.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &a, dialedAddr: netip.AddrPortFrom(b.Address, f.Port)}
 	if a.frontendType == viaHeadless {
 		return c
 	}
 	c.isToTerminatingBackend = !b.Ready
-	c.dialedAddr, c.dnatNode = w.frontendAddr(a, from.address), cmp.Or(entryNode, c.to.node)
+	c.dialedAddr, c.dnatNode = snap.frontendAddr(a, from.address), cmp.Or(entryNode, c.to.node)
 	if from.node == c.dnatNode {
 		// The source's own node performs the DNAT. Policies then see the real source IP: kube-proxy marks the packet
 		// for masquerading, but Kith preserves a pod's IP in the tunnel.
@@ -221,18 +221,18 @@ func (w Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entryNo
 		c.egressFlow.Destination = c.dialedAddr.Addr()
 		c.egressFlow.Port = c.dialedAddr.Port()
 		c.egressFlow.Hairpin = false
-		c.ingressFlow.Source, c.ingressFlow.Hairpin = w.nodeAddress(from.node, from.address), false
+		c.ingressFlow.Source, c.ingressFlow.Hairpin = snap.nodeAddress(from.node, from.address), false
 	}
 	if c.to.node != c.dnatNode {
-		c.ingressFlow.Source = w.nodeAddress(c.dnatNode, from.address)
+		c.ingressFlow.Source = snap.nodeAddress(c.dnatNode, from.address)
 	}
 	return c
 }
 
 // frontendAddr returns the IP and port that a client connects to.
-func (w Snapshot) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
+func (snap Snapshot) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
 	if a.frontendType == viaNodePort || a.frontendType == viaHostPort {
-		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.NodePort)
+		return netip.AddrPortFrom(cmp.Or(a.address, snap.nodeAddress(a.node, client)), a.port.NodePort)
 	}
 	for _, address := range a.ClusterIPs {
 		if address.Is4() == client.Is4() {
@@ -243,15 +243,15 @@ func (w Snapshot) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPor
 }
 
 // hostPortPaths returns the paths to the pod, if any, that exposes the destination's node IP and port as a hostPort.
-func (w Snapshot) hostPortPaths(q Query, from []endpoint) (all []connectionPath) {
-	node := w.endpointAt(q.To.Address)
+func (snap Snapshot) hostPortPaths(q Query, from []endpoint) (all []connectionPath) {
+	node := snap.endpointAt(q.To.Address)
 	if q.To.Kind == kindNode {
 		node = endpoint{node: q.To.Name}
 	}
 	if node.pod != nil || node.unassignedKind != "" {
 		return nil
 	}
-	pods, _ := podEndpoints(w.Pods)
+	pods, _ := podEndpoints(snap.Pods)
 	for _, to := range pods {
 		for _, p := range to.pod.HostPorts {
 			if to.node != node.node || to.pod.HostNetwork || p.Number != q.Port.Number || p.Protocol != max(q.Port.Protocol, identity.TCP) {
@@ -259,9 +259,9 @@ func (w Snapshot) hostPortPaths(q Query, from []endpoint) (all []connectionPath)
 			}
 			a := serviceAccess{frontendType: viaHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, NodePort: p.Number}}
 			for _, f := range from {
-				dialed := w.frontendAddr(a, f.address).Addr()
+				dialed := snap.frontendAddr(a, f.address).Addr()
 				if f.address.Is4() == to.address.Is4() && dialed.Is4() == to.address.Is4() && cmp.Or(p.Address, dialed) == dialed {
-					all = append(all, w.backendPath(a, f, Backend{Address: to.address, Number: p.ContainerPort, Ready: true}, to.node))
+					all = append(all, snap.backendPath(a, f, Backend{Address: to.address, Number: p.ContainerPort, Ready: true}, to.node))
 				}
 			}
 		}

@@ -15,9 +15,9 @@ import (
 // With internalTrafficPolicy: Local, a ClusterIP leads only to endpoints on the client's node. With
 // externalTrafficPolicy: Local, other addresses lead only to endpoints on the receiving node, unless the client is on
 // that node.
-func (w Snapshot) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
+func (snap Snapshot) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
 	if from.node == "" && a.frontendType == viaClusterIP {
-		return w.pathsFromOutside(a, from)
+		return snap.pathsFromOutside(a, from)
 	}
 	family := familyOf(from.address)
 	if a.address.IsValid() && familyOf(a.address) != family {
@@ -38,7 +38,7 @@ func (w Snapshot) servicePaths(a serviceAccess, from endpoint) (all []connection
 		return nil, a.blockedHop("has no endpoint of the source's IP family: its ipFamilies are only %s", own[0])
 	}
 	for _, b := range a.usableBackends(isReachable) {
-		if c := w.backendPath(a, from, b, entryNode); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
+		if c := snap.backendPath(a, from, b, entryNode); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
 			all = append(all, c) // a pod with several ports appears as several backends
 		}
 	}
@@ -52,7 +52,7 @@ func (w Snapshot) servicePaths(a serviceAccess, from endpoint) (all []connection
 	case a.hasUsableBackend():
 		return nil, a.blockedHop("has no %s endpoint: its ready endpoints are all of the other IP family", family)
 	}
-	return nil, a.blockedHop("%s", w.noEndpointsReason(a))
+	return nil, a.blockedHop("%s", snap.noEndpointsReason(a))
 }
 
 // usableBackends returns the backends that get new connections, out of those that match. kube-proxy falls back to
@@ -72,18 +72,18 @@ func (a serviceAccess) hasUsableBackend() bool {
 
 // pathsFromOutside returns the paths from an external host to a Service's ClusterIP or name. For such a host, the name
 // means the Service's external IPs and load balancer IPs.
-func (w Snapshot) pathsFromOutside(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
+func (snap Snapshot) pathsFromOutside(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
 	family := familyOf(from.address)
 	externalIPs := slices.DeleteFunc(slices.Clone(a.ExternalIPs), func(ip netip.Addr) bool { return familyOf(ip) != family })
 	switch {
 	case from.isAPIServer && !a.hasUsableBackend():
-		return nil, a.blockedHop("%s", w.noEndpointsReason(a))
+		return nil, a.blockedHop("%s", snap.noEndpointsReason(a))
 	case from.isAPIServer:
 		return nil, a.unclearHop("has a ClusterIP, and the API server is on no known node: trace from its proxy, or to a pod if it dials endpoints")
 	case a.address.IsValid(), len(a.ExternalIPs) == 0 && a.port.NodePort == 0 && !a.IsLoadBalancer:
 		return nil, a.blockedHop("has a ClusterIP, which is reachable only from inside the cluster, unless a host routes it to a node")
 	case a.ProxyName == "" && !a.hasUsableBackend():
-		return nil, a.blockedHop("%s", w.noEndpointsReason(a))
+		return nil, a.blockedHop("%s", snap.noEndpointsReason(a))
 	case len(a.ExternalIPs) > 0 && len(externalIPs) == 0:
 		return nil, a.blockedHop("has no external %s address, only %s", family, a.ExternalIPs[0])
 	case len(externalIPs) == 0 && a.IsLoadBalancer:
@@ -95,8 +95,8 @@ func (w Snapshot) pathsFromOutside(a serviceAccess, from endpoint) (all []connec
 	}
 	a.frontendType = viaExternalIP
 	for _, ip := range externalIPs {
-		a.address, a.node = ip, w.nodeWithInterface(ip)
-		paths, hop := w.servicePaths(a, from)
+		a.address, a.node = ip, snap.nodeWithInterface(ip)
+		paths, hop := snap.servicePaths(a, from)
 		if all = append(all, paths...); len(paths) == 0 {
 			end = hop
 		}
@@ -109,9 +109,9 @@ func (w Snapshot) pathsFromOutside(a serviceAccess, from endpoint) (all []connec
 	return all, end
 }
 
-func (a serviceAccess) noteNodePort(s *Hop) {
+func (a serviceAccess) noteNodePort(hop *Hop) {
 	if a.port.NodePort != 0 {
-		s.addNote("to check the pods' policies, trace a NodePort, such as node/NAME:%d; if the load balancer is a proxy, trace from its IP", a.port.NodePort)
+		hop.addNote("to check the pods' policies, trace a NodePort, such as node/NAME:%d; if the load balancer is a proxy, trace from its IP", a.port.NodePort)
 	}
 }
 
@@ -145,7 +145,7 @@ func (a serviceAccess) noLocalEndpoint(node string) Hop {
 }
 
 // noEndpointsReason explains why a Service port has no ready endpoints.
-func (w Snapshot) noEndpointsReason(a serviceAccess) string {
+func (snap Snapshot) noEndpointsReason(a serviceAccess) string {
 	if a.Headless && len(a.Terminating) > 0 {
 		return "has no ready endpoint: DNS omits the terminating pods of a headless Service"
 	}
@@ -156,7 +156,7 @@ func (w Snapshot) noEndpointsReason(a serviceAccess) string {
 		}
 		return "has no ready endpoint and no selector: its EndpointSlices must be managed separately"
 	}
-	selected := w.selectedPods(a.Service)
+	selected := snap.selectedPods(a.Service)
 	if len(selected) == 0 {
 		return fmt.Sprintf("has no endpoint: no pod in namespace %s has the labels %s", a.Namespace, labels.Set(a.Selector))
 	}

@@ -14,7 +14,7 @@ import (
 func TestServiceSettingsDecideTheVerdict(t *testing.T) {
 	const outside, outside6 = "203.0.113.7", "2001:db8:f::7"
 	type changes = []func(*Snapshot)
-	edit := func(change func(*Service)) func(*Snapshot) { return func(w *Snapshot) { change(&w.Services[0]) } }
+	edit := func(change func(*Service)) func(*Snapshot) { return func(snap *Snapshot) { change(&snap.Services[0]) } }
 	terminating := edit(func(s *Service) {
 		s.Backends[0].Ready, s.Backends[1].Ready = false, false
 		s.Terminating = slices.Clone(s.Backends)
@@ -34,8 +34,8 @@ func TestServiceSettingsDecideTheVerdict(t *testing.T) {
 	onBothNodes := edit(func(s *Service) { s.ExternalIPs = kithtest.Addrs("192.0.2.1", "192.0.2.2") })
 	renamedPort := edit(func(s *Service) { s.Ports[0].Name = "web" })
 	ipv4EndpointOnly := edit(func(s *Service) { s.ClusterIPs, s.Backends = s.ClusterIPs[1:], s.Backends[:1] })
-	routedVIP := func(w *Snapshot) { w.SecondaryIPOwners = nil }
-	halfConverted := func(w *Snapshot) { w.Cluster.Nodes[0].PodCIDRs = w.Cluster.Nodes[0].PodCIDRs[:1] }
+	routedVIP := func(snap *Snapshot) { snap.SecondaryIPOwners = nil }
+	halfConverted := func(snap *Snapshot) { snap.Cluster.Nodes[0].PodCIDRs = snap.Cluster.Nodes[0].PodCIDRs[:1] }
 	for _, tt := range []struct {
 		from, to string
 		changes  changes
@@ -71,11 +71,11 @@ func TestServiceSettingsDecideTheVerdict(t *testing.T) {
 		{outside6, "node/n-1:30080", changes{halfConverted}, "", Blocked, "n-1 has no IPv6 pod CIDR"},
 		{outside, "node/n-1:30080", changes{halfConverted}, "", Passes, ""},
 	} {
-		w := dualStackCluster()
+		snap := dualStackCluster()
 		for _, change := range tt.changes {
-			change(&w)
+			change(&snap)
 		}
-		trace := mustPlan(t, w, tt.from, tt.to)
+		trace := mustPlan(t, snap, tt.from, tt.to)
 		responses := healthyResponses(trace)
 		if tt.nat != "" {
 			responses[0].NodeTrace.Checks = nil
@@ -88,14 +88,14 @@ func TestServiceSettingsDecideTheVerdict(t *testing.T) {
 }
 
 func TestEachExternalIPOfAServiceIsTraced(t *testing.T) {
-	w := dualStackCluster()
-	w.Services[0].ExternalIPs = kithtest.Addrs("192.0.2.1", "192.0.2.2")
-	trace := mustPlan(t, w, "203.0.113.7", "svc/api")
+	snap := dualStackCluster()
+	snap.Services[0].ExternalIPs = kithtest.Addrs("192.0.2.1", "192.0.2.2")
+	trace := mustPlan(t, snap, "203.0.113.7", "svc/api")
 	var dialed []netip.Addr
 	for _, path := range append([]Trace{trace}, trace.Alternatives()...) {
 		dialed = append(dialed, path.Requests()[0].Flow.Via.Addr())
 	}
-	if !slices.Equal(dialed, w.Services[0].ExternalIPs) {
-		t.Errorf("got traces through %s, want %s", dialed, w.Services[0].ExternalIPs)
+	if !slices.Equal(dialed, snap.Services[0].ExternalIPs) {
+		t.Errorf("got traces through %s, want %s", dialed, snap.Services[0].ExternalIPs)
 	}
 }

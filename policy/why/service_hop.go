@@ -13,82 +13,82 @@ import (
 )
 
 // serviceHop returns the hop for a Service or hostPort.
-func (c *connectionPath) serviceHop(h agentResponses) Hop {
-	s := Hop{Kind: HopService, Verdict: Passes}
+func (c *connectionPath) serviceHop(agents agentResponses) Hop {
+	hop := Hop{Kind: HopService, Verdict: Passes}
 	backend := fmt.Sprintf("%s port %s", c.to, Port{Number: c.ingressFlow.Port, Protocol: c.ingressFlow.Protocol})
 	switch p := c.service.port; c.service.frontendType {
 	case viaHeadless:
-		s.Summary = fmt.Sprintf("%s is headless: its name resolves to %s", c.service.Service, c.to)
+		hop.Summary = fmt.Sprintf("%s is headless: its name resolves to %s", c.service.Service, c.to)
 		i := slices.IndexFunc(c.service.Ports, func(other ServicePort) bool {
 			return other.Number == p.Number && other.TargetPort != strconv.Itoa(int(p.Number))
 		})
 		if c.service.usesPodPort && i >= 0 {
-			s.Notes = append(s.Notes, fmt.Sprintf("clients connect to port %d of the pod: a headless Service does not apply its targetPort, %s", p.Number, c.service.Ports[i].TargetPort))
+			hop.Notes = append(hop.Notes, fmt.Sprintf("clients connect to port %d of the pod: a headless Service does not apply its targetPort, %s", p.Number, c.service.Ports[i].TargetPort))
 		}
 	case viaHostPort:
-		s.Summary = fmt.Sprintf("hostPort %d of node %s → %s", p.NodePort, c.service.node, backend)
+		hop.Summary = fmt.Sprintf("hostPort %d of node %s → %s", p.NodePort, c.service.node, backend)
 	case viaNodePort:
-		s.Summary = fmt.Sprintf("NodePort %d of node %s → %s port %s → %s", p.NodePort, c.service.node, c.service.Service, p, backend)
+		hop.Summary = fmt.Sprintf("NodePort %d of node %s → %s port %s → %s", p.NodePort, c.service.node, c.service.Service, p, backend)
 	case viaExternalIP:
-		s.Summary = fmt.Sprintf("%s → %s port %s → %s", c.dialedAddr.Addr(), c.service.Service, p, backend)
+		hop.Summary = fmt.Sprintf("%s → %s port %s → %s", c.dialedAddr.Addr(), c.service.Service, p, backend)
 	default:
-		s.Summary = fmt.Sprintf("%s port %s → %s", c.service.Service, p, backend)
+		hop.Summary = fmt.Sprintf("%s port %s → %s", c.service.Service, p, backend)
 	}
 	if c.service.isNodeAssumed {
-		s.addNote("these hops assume that %s receives the connection; whether the load balancer delivers it was not checked", c.dnatNode)
+		hop.addNote("these hops assume that %s receives the connection; whether the load balancer delivers it was not checked", c.dnatNode)
 	}
 	if c.ingressFlow.Source != c.from.address && c.to.node != "" {
-		s.addNote("after SNAT, policies see the node IP %s as the source", c.ingressFlow.Source)
+		hop.addNote("after SNAT, policies see the node IP %s as the source", c.ingressFlow.Source)
 	}
 	if c.isToTerminatingBackend {
-		s.addNote("this endpoint is terminating; kube-proxy uses it because it still serves, and no other is ready")
+		hop.addNote("this endpoint is terminating; kube-proxy uses it because it still serves, and no other is ready")
 	}
 	if c.dnatNode != "" {
-		c.verifyDNATNode(&s, h)
+		c.verifyDNATNode(&hop, agents)
 	}
-	if c.hasUnknownEntryNode() && s.Verdict != Blocked {
+	if c.hasUnknownEntryNode() && hop.Verdict != Blocked {
 		effect := "a pod's policies see the client's IP on that node, but the node's IP elsewhere"
 		if c.service.ExternalTrafficLocal || c.service.IsProxied {
 			effect = "may change the client's IP and the port"
 		}
-		s.markDiverted(s.addNote("the load balancer of Service %s chooses a node, and %s", c.service.Service, effect))
+		hop.markDiverted(hop.addNote("the load balancer of Service %s chooses a node, and %s", c.service.Service, effect))
 		if remedy := c.snatRemedy(); remedy != "" {
-			s.cause += "; " + s.addNote("%s", remedy)
+			hop.cause += "; " + hop.addNote("%s", remedy)
 		}
-		c.service.noteNodePort(&s)
+		c.service.noteNodePort(&hop)
 	}
-	return s
+	return hop
 }
 
 // verifyDNATNode adds to the hop s the agent's checks from the node that performs the Service's DNAT.
-func (c *connectionPath) verifyDNATNode(s *Hop, h agentResponses) {
-	a := h.byNode(c.dnatNode)
-	s.Node = c.dnatNode
-	s.applyChecks(a, agentapi.CheckNAT)
+func (c *connectionPath) verifyDNATNode(hop *Hop, agents agentResponses) {
+	response := agents.byNode(c.dnatNode)
+	hop.Node = c.dnatNode
+	hop.applyChecks(response, agentapi.CheckNAT)
 	switch {
-	case c.explainUnverifiedDNAT(s):
-	case len(s.Checks) == 0: // the agent stopped before it checked NAT
-		s.markUnclear("")
-	case s.Verdict != Blocked:
+	case c.explainUnverifiedDNAT(hop):
+	case len(hop.Checks) == 0: // the agent stopped before it checked NAT
+		hop.markUnclear("")
+	case hop.Verdict != Blocked:
 	case c.service.frontendType == viaExternalIP:
-		s.markDiverted(s.addNote("the node does not translate %s itself, and the load balancer was not checked", c.dialedAddr))
+		hop.markDiverted(hop.addNote("the node does not translate %s itself, and the load balancer was not checked", c.dialedAddr))
 	case c.dialsAddressBehindNAT():
-		s.markDiverted(s.addNote("%s is on no interface, so a NAT may translate it: trace node/%s", c.dialedAddr.Addr(), c.dnatNode))
+		hop.markDiverted(hop.addNote("%s is on no interface, so a NAT may translate it: trace node/%s", c.dialedAddr.Addr(), c.dnatNode))
 	case c.service.frontendType == viaHostPort:
-		s.addNote("recreate the pod if its hostPort rules are not restored")
+		hop.addNote("recreate the pod if its hostPort rules are not restored")
 	case !slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.AllIPs(), c.dialedAddr.Addr()) }) && c.service.frontendType == viaNodePort:
-		s.addNote("kube-proxy serves NodePorts on a secondary address only if its nodePortAddresses contain it")
+		hop.addNote("kube-proxy serves NodePorts on a secondary address only if its nodePortAddresses contain it")
 	default:
-		s.addNote("check kube-proxy on %s", c.dnatNode)
+		hop.addNote("check kube-proxy on %s", c.dnatNode)
 	}
 	if c.isRelayed() {
-		s.applyChecks(a, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
-		h.markIfUnverified(s, a)
+		hop.applyChecks(response, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
+		agents.markIfUnverified(hop, response)
 	}
 }
 
-func (s Hop) hasVerifiedDNAT() bool {
-	return slices.ContainsFunc(s.Checks, func(c agentapi.Check) bool { return c.Kind == agentapi.CheckNAT && c.Result == agentapi.CheckPassed })
+func (hop Hop) hasVerifiedDNAT() bool {
+	return slices.ContainsFunc(hop.Checks, func(c agentapi.Check) bool { return c.Kind == agentapi.CheckNAT && c.Result == agentapi.CheckPassed })
 }
 
 // excludingSourceRanges returns the loadBalancerSourceRanges that keep the source out, or nil. kube-proxy ignores the
@@ -112,23 +112,23 @@ func (c *connectionPath) excludingSourceRanges() []netip.Prefix {
 
 // explainUnverifiedDNAT updates the hop s if a setting of the Service explains why the node does not translate the
 // connection as planned. It reports whether it has found such a setting.
-func (c *connectionPath) explainUnverifiedDNAT(s *Hop) bool {
+func (c *connectionPath) explainUnverifiedDNAT(hop *Hop) bool {
 	const maxListed = 4
 	switch ranges := c.excludingSourceRanges(); {
-	case c.service.frontendType == viaHostPort || s.hasVerifiedDNAT():
+	case c.service.frontendType == viaHostPort || hop.hasVerifiedDNAT():
 		return false
 	case c.service.ProxyName != "":
-		s.markDiverted(s.addNote("Service %s %s", c.service.Service, c.service.otherProxyReason()))
-	case len(ranges) > 0 && !s.diverted:
-		s.Verdict = Blocked
-		s.cause = s.addNote("%s is not in the loadBalancerSourceRanges of Service %s: %s", c.from.address, c.service.Service, phrase.List(ranges, maxListed))
+		hop.markDiverted(hop.addNote("Service %s %s", c.service.Service, c.service.otherProxyReason()))
+	case len(ranges) > 0 && !hop.diverted:
+		hop.Verdict = Blocked
+		hop.cause = hop.addNote("%s is not in the loadBalancerSourceRanges of Service %s: %s", c.from.address, c.service.Service, phrase.List(ranges, maxListed))
 		if c.from.node == "" && c.service.port.NodePort != 0 {
-			s.addNote("a load balancer that is a proxy uses the NodePort instead, and passes this client unless it enforces the ranges itself")
+			hop.addNote("a load balancer that is a proxy uses the NodePort instead, and passes this client unless it enforces the ranges itself")
 		}
-	case c.service.HasTopologyHints && s.diverted:
-		s.cause = s.addNote("Service %s prefers nearby endpoints, which Kith does not model: trace one of its pods", c.service.Service)
-	case c.service.HasSessionAffinity && s.diverted:
-		s.cause = s.addNote("the sessionAffinity of Service %s may keep this client on another endpoint: trace that endpoint's pod", c.service.Service)
+	case c.service.HasTopologyHints && hop.diverted:
+		hop.cause = hop.addNote("Service %s prefers nearby endpoints, which Kith does not model: trace one of its pods", c.service.Service)
+	case c.service.HasSessionAffinity && hop.diverted:
+		hop.cause = hop.addNote("the sessionAffinity of Service %s may keep this client on another endpoint: trace that endpoint's pod", c.service.Service)
 	default:
 		return false
 	}

@@ -64,7 +64,7 @@ func (c *connectionPath) serviceIPMismatch(tier policy.Tier, f policy.Flow) stri
 }
 
 // noteServicePort adds a note to the hop s if a rule would allow the denied flow f on the port that the client dials.
-func (c *connectionPath) noteServicePort(s *Hop, direction policy.Direction, f policy.Flow) {
+func (c *connectionPath) noteServicePort(hop *Hop, direction policy.Direction, f policy.Flow) {
 	dialed := f
 	dialed.Port = c.dialedAddr.Port()
 	v := policy.Decide(c.cluster, dialed)
@@ -73,6 +73,6 @@ func (c *connectionPath) noteServicePort(s *Hop, direction policy.Direction, f p
 		d = v.Egress
 	}
 	if d.Allowed && d.Policy != (policy.Name{}) {
-		s.addNote("rule %d of %s allows port %d, but policies see the target port, %d", d.Rule, d.Policy, dialed.Port, f.Port)
+		hop.addNote("rule %d of %s allows port %d, but policies see the target port, %d", d.Rule, d.Policy, dialed.Port, f.Port)
 	}
 }

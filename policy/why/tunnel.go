@@ -16,18 +16,18 @@ func (c *connectionPath) usesTunnel() bool {
 }
 
 // tunnelHops returns a hop for each tunnel on the path. With node encryption, a NodePort of a third node needs two.
-func (c *connectionPath) tunnelHops(h agentResponses) (all []Hop) {
-	for i := 1; i < len(h.requests); i++ {
-		from, to, sender, isLast := h.requests[i-1].Node, h.requests[i].Node, h.byIndex(i-1), i == len(h.requests)-1
+func (c *connectionPath) tunnelHops(agents agentResponses) (all []Hop) {
+	for i := 1; i < len(agents.requests); i++ {
+		from, to, sender, isLast := agents.requests[i-1].Node, agents.requests[i].Node, agents.byIndex(i-1), i == len(agents.requests)-1
 		encrypted := sender.NodeTrace != nil && sender.NodeTrace.Encrypted != nil && *sender.NodeTrace.Encrypted
 		if from == to || !encrypted && !(isLast && c.usesTunnel()) {
 			continue
 		}
 		pings := sender.checksOfKind(agentapi.CheckTunnel)
 		if isLast { // an earlier receiver's check is about the next tunnel
-			pings = slices.Concat(pings, h.last().checksOfKind(agentapi.CheckTunnel))
+			pings = slices.Concat(pings, agents.last().checksOfKind(agentapi.CheckTunnel))
 		}
-		all = append(all, h.tunnelHop(from, to, choosePing(pings)))
+		all = append(all, agents.tunnelHop(from, to, choosePing(pings)))
 	}
 	return all
 }
@@ -39,54 +39,54 @@ func (c *connectionPath) tunnelHops(h agentResponses) (all []Hop) {
 // tunnel works but the other agent is down. A ping that the sender makes for this trace is current, but may be lost.
 // The tunnel is therefore reported as down only if both fail.
 func (r agentResponses) tunnelHop(from, to string, ping agentapi.Check) Hop {
-	s := Hop{Kind: HopTunnel, Node: from, Verdict: Passes}
+	hop := Hop{Kind: HopTunnel, Node: from, Verdict: Passes}
 	if ping.Result != "" {
-		s.Checks = []agentapi.Check{ping}
+		hop.Checks = []agentapi.Check{ping}
 	}
 	report := r.byNode(from).Report
 	if report == nil {
 		from, to, report = to, from, r.byNode(to).Report
 	}
 	if report == nil {
-		s.Summary = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
-		s.markUnclear(s.Summary)
-		return s
+		hop.Summary = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
+		hop.markUnclear(hop.Summary)
+		return hop
 	}
 	if slices.ContainsFunc(report.Diagnostics, func(p agentapi.Problem) bool {
 		about, isNode := p.NodeName()
 		return p.Code == agentapi.CodeMigrationUnencrypted && isNode && about == to
 	}) {
-		s.Summary = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
-		s.markUnclear(s.Summary)
-		return s
+		hop.Summary = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
+		hop.markUnclear(hop.Summary)
+		return hop
 	}
-	probes, configured := s.describeTunnel(report, from+" → "+to, to, r.now)
+	probes, configured := hop.describeTunnel(report, from+" → "+to, to, r.now)
 	silent := !probes.SilentSince.IsZero()
 	silence := fmt.Sprintf("%s has had no response from %s through the tunnel for %s%s", from, to, r.now.Sub(probes.SilentSince).Round(time.Second), r.nodeConditionsSuffix(to))
 	switch {
 	case ping.Result == agentapi.CheckPassed:
-		s.addNote("verified: %s", ping.Detail)
-		return s
+		hop.addNote("verified: %s", ping.Detail)
+		return hop
 	case !configured:
-		s.markBlocked(fmt.Sprintf("%s has no tunnel to %s", from, to))
+		hop.markBlocked(fmt.Sprintf("%s has no tunnel to %s", from, to))
 	case silent && ping.Result == agentapi.CheckFailed:
-		s.markBlocked(silence)
+		hop.markBlocked(silence)
 	case silent:
-		s.markUnclear(silence)
+		hop.markUnclear(silence)
 	case ping.Result == agentapi.CheckFailed:
-		s.markUnclear(ping.Detail)
+		hop.markUnclear(ping.Detail)
 	case probes.RoundTrip == 0:
-		s.markUnclear(s.addNote("%s has not probed the tunnel to %s yet", from, to))
+		hop.markUnclear(hop.addNote("%s has not probed the tunnel to %s yet", from, to))
 	}
 	if ping.Detail != "" {
-		s.addNote("%s", ping.Detail)
+		hop.addNote("%s", ping.Detail)
 	}
 	for _, problem := range report.Diagnostics {
 		if about, isNode := problem.NodeName(); isNode && about == to {
-			s.addNote("%s", problem)
+			hop.addNote("%s", problem)
 		}
 	}
-	return s
+	return hop
 }
 
 // choosePing returns the result of the sender's ping through the tunnel. If the ping did not succeed and the receiver
@@ -102,32 +102,32 @@ func choosePing(checks []agentapi.Check) (result agentapi.Check) {
 
 // describeTunnel sets the hop's summary from what the report r says about a WireGuard peer. It returns the statistics
 // of the periodic probes to the peer, and whether the peer is configured.
-func (s *Hop) describeTunnel(r *agentapi.Report, hop, peer string, now time.Time) (w agentapi.TunnelPath, configured bool) {
+func (hop *Hop) describeTunnel(r *agentapi.Report, label, peer string, now time.Time) (path agentapi.TunnelPath, configured bool) {
 	i := slices.IndexFunc(r.Peers, func(p agentapi.Peer) bool { return p.Node == peer })
 	if i < 0 {
-		s.Summary = hop + ": the agent reports no WireGuard peer"
-		return w, false
+		hop.Summary = label + ": the agent reports no WireGuard peer"
+		return path, false
 	}
-	s.Summary = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, describeHandshake(r.Peers[i].LastHandshake, now))
+	hop.Summary = fmt.Sprintf("%s on lane %d, %s", label, r.Peers[i].Lane, describeHandshake(r.Peers[i].LastHandshake, now))
 	relayed := r.Peers[i].Via != ""
 	if relayed {
-		s.Summary += ", relayed by " + r.Peers[i].Via
+		hop.Summary += ", relayed by " + r.Peers[i].Via
 	}
-	if i = slices.IndexFunc(r.TunnelPaths, func(w agentapi.TunnelPath) bool { return w.Node == peer }); i < 0 {
-		return w, true
+	if i = slices.IndexFunc(r.TunnelPaths, func(path agentapi.TunnelPath) bool { return path.Node == peer }); i < 0 {
+		return path, true
 	}
-	if w = r.TunnelPaths[i]; !w.SilentSince.IsZero() {
-		s.Summary += fmt.Sprintf(", no probe response for %s", now.Sub(w.SilentSince).Round(time.Second))
-		return w, true
+	if path = r.TunnelPaths[i]; !path.SilentSince.IsZero() {
+		hop.Summary += fmt.Sprintf(", no probe response for %s", now.Sub(path.SilentSince).Round(time.Second))
+		return path, true
 	}
-	s.Summary += fmt.Sprintf(", round trip %s, loss %.0f%%", w.RoundTrip.Round(10*time.Microsecond), 100*w.Loss)
-	if w.MTU > 0 {
-		s.Summary += fmt.Sprintf(", MTU %d", w.MTU)
+	hop.Summary += fmt.Sprintf(", round trip %s, loss %.0f%%", path.RoundTrip.Round(10*time.Microsecond), 100*path.Loss)
+	if path.MTU > 0 {
+		hop.Summary += fmt.Sprintf(", MTU %d", path.MTU)
 	}
-	if w.MTU > 0 && w.MTU < r.Device.MTU && !relayed {
-		s.addNote("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets, or did in the last five minutes", r.Device.MTU)
+	if path.MTU > 0 && path.MTU < r.Device.MTU && !relayed {
+		hop.addNote("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets, or did in the last five minutes", r.Device.MTU)
 	}
-	return w, true
+	return path, true
 }
 
 func describeHandshake(at, now time.Time) string {

@@ -12,24 +12,24 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 )
 
-func (a Response) addCheck(kind agentapi.CheckKind, result agentapi.CheckResult) {
-	a.NodeTrace.Checks = append(a.NodeTrace.Checks, agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprint(kind, " ", result)})
+func (response Response) addCheck(kind agentapi.CheckKind, result agentapi.CheckResult) {
+	response.NodeTrace.Checks = append(response.NodeTrace.Checks, agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprint(kind, " ", result)})
 }
 
 // clusterWithoutPolicies returns the test cluster without policies, and with two hostPorts on api-0.
 func clusterWithoutPolicies() Snapshot {
-	w := shopCluster()
-	w.Cluster.Policies = nil
-	w.Pods[1].HostPorts = []HostPort{
+	snap := shopCluster()
+	snap.Cluster.Policies = nil
+	snap.Pods[1].HostPorts = []HostPort{
 		{Protocol: identity.TCP, Number: 81, ContainerPort: 8080},
 		{Protocol: identity.TCP, Number: 82, ContainerPort: 8080, Address: netip.MustParseAddr("127.0.0.1")},
 	}
-	return w
+	return snap
 }
 
-func mustPlan(t *testing.T, w Snapshot, from, to string) Trace {
+func mustPlan(t *testing.T, snap Snapshot, from, to string) Trace {
 	t.Helper()
-	trace, err := planTrace(t, w, from, to)
+	trace, err := planTrace(t, snap, from, to)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,11 +54,11 @@ func TestTracePassesOnlyIfAllNodeChecksPass(t *testing.T) {
 						t.Errorf("%s → %s, answer %d is %+v: want %s\n%s", from, to, i, responses[i].NodeTrace, want, resultText(r))
 					}
 				}
-				expect(Unclear, func(a *Response) { *a = Response{Error: "timeout"} })
-				expect(Unclear, func(a *Response) { a.NodeTrace.Checks = nil })
+				expect(Unclear, func(response *Response) { *response = Response{Error: "timeout"} })
+				expect(Unclear, func(response *Response) { response.NodeTrace.Checks = nil })
 				for _, kind := range []agentapi.CheckKind{agentapi.CheckNAT, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack} {
 					for result, want := range results {
-						expect(want, func(a *Response) { a.addCheck(kind, result) })
+						expect(want, func(response *Response) { response.addCheck(kind, result) })
 					}
 				}
 			}
@@ -107,9 +107,9 @@ func TestAgentChecksDetermineVerdict(t *testing.T) {
 }
 
 func TestPodOutsideNodeCIDRIsUnreachable(t *testing.T) {
-	w := clusterWithoutPolicies()
-	w.Cluster.Nodes[1].PodCIDRs = kithtest.Prefixes("10.244.9.0/24")
-	trace := mustPlan(t, w, "deploy/web", "api-0:8080")
+	snap := clusterWithoutPolicies()
+	snap.Cluster.Nodes[1].PodCIDRs = kithtest.Prefixes("10.244.9.0/24")
+	trace := mustPlan(t, snap, "deploy/web", "api-0:8080")
 	if r := trace.Complete(healthyResponses(trace), time.Time{}); r.Verdict != Blocked || !strings.Contains(r.Cause, "outside the pod CIDR of n-2") {
 		t.Error(resultText(r))
 	}

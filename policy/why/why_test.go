@@ -21,7 +21,7 @@ func shopPodKey(name string) identity.PodKey { return identity.PodKey{Namespace:
 // shopCluster returns a two-node cluster. Only pods with app=web may reach the api pods, on port 8080. Pods with
 // app=shy may reach only example.com.
 func shopCluster() Snapshot {
-	w := Snapshot{Cluster: policy.Cluster{
+	snap := Snapshot{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "den"}},
 		Nodes: []policy.Node{
 			{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), Addresses: kithtest.Addrs("192.0.2.1"), MeshIPs: kithtest.Addrs("10.244.1.1")},
@@ -53,17 +53,17 @@ func shopCluster() Snapshot {
 	} {
 		app, _, _ := strings.Cut(p.Name, "-")
 		p.Labels, p.Ready = map[string]string{"app": app}, true
-		w.Pods = append(w.Pods, p)
+		snap.Pods = append(snap.Pods, p)
 		if !p.HostNetwork {
-			w.Cluster.Pods = append(w.Cluster.Pods, identity.Pod{Namespace: p.Namespace, Name: p.Name, Labels: p.Labels, Addresses: p.Addresses})
+			snap.Cluster.Pods = append(snap.Cluster.Pods, identity.Pod{Namespace: p.Namespace, Name: p.Name, Labels: p.Labels, Addresses: p.Addresses})
 		}
 	}
 	http := ServicePort{Name: "http", Protocol: identity.TCP, Number: 80, TargetPort: "http", NodePort: 30080}
 	backends := []Backend{{"http", netip.MustParseAddr("10.244.2.7"), 8080, "n-2", true}, {"http", netip.MustParseAddr("10.244.1.7"), 8080, "n-1", true}}
 	selector := map[string]string{"app": "api"}
 	typo := ServicePort{Protocol: identity.TCP, Number: 80, TargetPort: "htp"}
-	w.ServiceCIDRs = kithtest.Prefixes("10.96.0.0/16")
-	w.Services = []Service{
+	snap.ServiceCIDRs = kithtest.Prefixes("10.96.0.0/16")
+	snap.Services = []Service{
 		{PodKey: shopPodKey("api"), Selector: selector, ClusterIPs: kithtest.Addrs("10.96.0.1"), ExternalIPs: kithtest.Addrs("198.51.100.1"), Ports: []ServicePort{http}, Backends: backends},
 		{PodKey: shopPodKey("heads"), Selector: selector, Headless: true, Ports: []ServicePort{http}, Backends: backends[:1]},
 		{PodKey: shopPodKey("lone"), Selector: map[string]string{"app": "none"}, Ports: []ServicePort{http}},
@@ -74,10 +74,10 @@ func shopCluster() Snapshot {
 		{PodKey: shopPodKey("ext"), ExternalName: "example.com"},
 		{PodKey: shopPodKey("keeps"), ExternalTrafficLocal: true, Ports: []ServicePort{{Protocol: identity.TCP, Number: 80, TargetPort: "8080", NodePort: 30081}}, Backends: []Backend{{"", backends[0].Address, 8080, "n-2", true}}},
 	}
-	return w
+	return snap
 }
 
-func planTrace(t *testing.T, w Snapshot, from, to string) (Trace, error) {
+func planTrace(t *testing.T, snap Snapshot, from, to string) (Trace, error) {
 	t.Helper()
 	f, err := ParseTarget(from, "shop")
 	if err != nil {
@@ -87,29 +87,29 @@ func planTrace(t *testing.T, w Snapshot, from, to string) (Trace, error) {
 	if err != nil {
 		return Trace{}, err
 	}
-	if name, domain := w.domain(d); domain {
+	if name, domain := snap.domain(d); domain {
 		d.Name, d.Resolved = name, kithtest.Addrs("203.0.113.80")
 	}
-	return w.Plan(Query{f, d, port})
+	return snap.Plan(Query{f, d, port})
 }
 
 // healthyResponses returns the responses of agents whose kernels follow the policies and whose checks all pass.
 func healthyResponses(trace Trace) []Response {
 	var all []Response
-	for i, a := range trace.Requests() {
-		report := agentapi.Report{Node: a.Node}
+	for i, request := range trace.Requests() {
+		report := agentapi.Report{Node: request.Node}
 		for _, other := range []string{"n-1", "n-2"} {
 			report.Peers = append(report.Peers, agentapi.Peer{Node: other})
 			report.TunnelPaths = append(report.TunnelPaths, agentapi.TunnelPath{Node: other, RoundTrip: time.Millisecond})
 		}
 		c := trace.path
-		p := agentapi.NodeTrace{Accepted: true, Listening: new(true), SourcePod: fmt.Sprint(c.from.pod), DestinationPod: fmt.Sprint(c.to.pod)}
+		nodeTrace := agentapi.NodeTrace{Accepted: true, Listening: new(true), SourcePod: fmt.Sprint(c.from.pod), DestinationPod: fmt.Sprint(c.to.pod)}
 		if i == 0 && !c.Egress.Allowed || i == len(trace.Requests())-1 && !c.Ingress.Allowed {
-			p.Accepted = false
+			nodeTrace.Accepted = false
 		}
-		all = append(all, Response{Report: &report, NodeTrace: &p})
+		all = append(all, Response{Report: &report, NodeTrace: &nodeTrace})
 		all[i].addCheck(agentapi.CheckRoute, agentapi.CheckPassed)
-		if a.Flow.Via.IsValid() {
+		if request.Flow.Via.IsValid() {
 			all[i].addCheck(agentapi.CheckNAT, agentapi.CheckPassed)
 		}
 	}
@@ -119,12 +119,12 @@ func healthyResponses(trace Trace) []Response {
 // resultText renders r as text for substring checks.
 func resultText(r Result) string {
 	text := fmt.Sprintf("%s %s at %s: %s", r.Verdict, r.OtherPaths, r.AtHop, r.Cause)
-	for _, s := range r.Hops {
-		text += fmt.Sprintf("\n%s %s %s: %s; %s", s.Kind, s.Node, s.Verdict, s.Summary, strings.Join(s.Notes, "; "))
-		if s.Policy != nil && s.Policy.Nearest != nil {
-			text += "; " + strings.Join(s.Policy.Nearest.Mismatches, "; ")
+	for _, hop := range r.Hops {
+		text += fmt.Sprintf("\n%s %s %s: %s; %s", hop.Kind, hop.Node, hop.Verdict, hop.Summary, strings.Join(hop.Notes, "; "))
+		if hop.Policy != nil && hop.Policy.Nearest != nil {
+			text += "; " + strings.Join(hop.Policy.Nearest.Mismatches, "; ")
 		}
-		if s.Kernel != nil && s.Kernel.Differs {
+		if hop.Kernel != nil && hop.Kernel.Differs {
 			text += "; DIFFERS"
 		}
 	}
@@ -192,9 +192,9 @@ func TestTraceGivesExpectedVerdictForEachTargetKind(t *testing.T) {
 
 func TestDualStackSourceGetsTheReasonOfTheServicesFamily(t *testing.T) {
 	for _, addresses := range [][]string{{"10.244.1.5", "fd00::5"}, {"fd00::5", "10.244.1.5"}} {
-		w := shopCluster()
-		w.Pods[0].Addresses = kithtest.Addrs(addresses...)
-		trace, err := planTrace(t, w, "deploy/web", "svc/near")
+		snap := shopCluster()
+		snap.Pods[0].Addresses = kithtest.Addrs(addresses...)
+		trace, err := planTrace(t, snap, "deploy/web", "svc/near")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,12 +255,12 @@ func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 // TestAuditModePolicyAddsNoteButDoesNotBlock checks that a policy in audit mode does not stop a connection, and that a
 // note says what the policy would decide.
 func TestAuditModePolicyAddsNoteButDoesNotBlock(t *testing.T) {
-	w := shopCluster()
-	for i := range w.Cluster.Policies {
-		w.Cluster.Policies[i].Mode = policy.Audit
+	snap := shopCluster()
+	for i := range snap.Cluster.Policies {
+		snap.Cluster.Policies[i].Mode = policy.Audit
 	}
-	w.Cluster = w.Cluster.SeparateUnenforced(time.Time{})
-	trace, err := planTrace(t, w, "den/thief-0", "api-0:8080")
+	snap.Cluster = snap.Cluster.SeparateUnenforced(time.Time{})
+	trace, err := planTrace(t, snap, "den/thief-0", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -308,9 +308,9 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"no tunnel", "deploy/web", "api-0:http", func(a []Response) { a[0].Report.Peers = nil }, Blocked, "n-1 has no tunnel to n-2"},
 		{"only the receiver's status", "deploy/web", "api-0:http", func(a []Response) { a[0].Report = nil }, Passes, "n-2 → n-1 on lane 0"},
 	} {
-		w := shopCluster()
-		w.NodeConditions = map[string]string{"n-2": "Ready is Unknown, Kubelet stopped posting node status"}
-		trace, err := planTrace(t, w, tt.from, tt.to)
+		snap := shopCluster()
+		snap.NodeConditions = map[string]string{"n-2": "Ready is Unknown, Kubelet stopped posting node status"}
+		trace, err := planTrace(t, snap, tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -337,18 +337,18 @@ func TestOnlyTheDenyingHopFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := trace.Complete(healthyResponses(trace), time.Unix(1000, 0))
-		for _, s := range r.Hops {
-			if denies := s.Kind == tt.denying; denies != (s.Verdict == Blocked) || denies != (s.Kernel != nil) {
+		for _, hop := range r.Hops {
+			if denies := hop.Kind == tt.denying; denies != (hop.Verdict == Blocked) || denies != (hop.Kernel != nil) {
 				t.Errorf("%s to %s: the %s hop has the verdict %s and the kernel verdict %+v, want both only at %s\n%s",
-					tt.from, tt.to, s.Kind, s.Verdict, s.Kernel, tt.denying, resultText(r))
+					tt.from, tt.to, hop.Kind, hop.Verdict, hop.Kernel, tt.denying, resultText(r))
 			}
 		}
 	}
 }
 
 func TestResultIdentifiesFailingHopAndReason(t *testing.T) {
-	w := shopCluster()
-	w.Pods[1].NotReadyReason = "its container c waits: CrashLoopBackOff"
+	snap := shopCluster()
+	snap.Pods[1].NotReadyReason = "its container c waits: CrashLoopBackOff"
 	for _, tt := range []struct {
 		from, to, want  string
 		modifyResponses func([]Response)
@@ -362,7 +362,7 @@ func TestResultIdentifiesFailingHopAndReason(t *testing.T) {
 		{"deploy/web", "api-0:http", "egress: the kernel of n-1 drops traffic that the policies allow", func(a []Response) { a[0].NodeTrace.Accepted = false }},
 		{"deploy/web", "api-0:http", "ingress: node n-2 was not checked: away", func(a []Response) { a[1] = Response{Error: "away"} }},
 	} {
-		trace, err := planTrace(t, w, tt.from, tt.to)
+		trace, err := planTrace(t, snap, tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -416,28 +416,28 @@ func TestSuggestedPolicySelectsPeerByLabelsOrIP(t *testing.T) {
 			t.Errorf("%s → %s: %s, %v, want %s", tt.from, tt.to, got, err, tt.want)
 		}
 	}
-	w := shopCluster()
-	w.Cluster.Policies = append(w.Cluster.Policies, policy.Policy{
+	snap := shopCluster()
+	snap.Cluster.Policies = append(snap.Cluster.Policies, policy.Policy{
 		Tier: policy.Admin, Name: "never", Namespaces: labels.Everything(), Subject: labels.Everything(), Ingress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}},
 	})
-	trace, err := planTrace(t, w, "deploy/web", "api-0:8080")
+	trace, err := planTrace(t, snap, "deploy/web", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := trace.Suggest(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, which a NetworkPolicy cannot override") {
 		t.Error(err)
 	}
-	if trace.AllowedIn(w.Cluster) || !trace.AllowedIn(shopCluster().Cluster) {
+	if trace.AllowedIn(snap.Cluster) || !trace.AllowedIn(shopCluster().Cluster) {
 		t.Error("AllowedIn does not follow the policies of the given cluster")
 	}
 }
 
 func TestTraceMentionsExpiryOfDecidingPolicy(t *testing.T) {
-	w := shopCluster()
-	for i := range w.Cluster.Policies {
-		w.Cluster.Policies[i].Window.Until = time.Unix(2000, 0).UTC()
+	snap := shopCluster()
+	for i := range snap.Cluster.Policies {
+		snap.Cluster.Policies[i].Window.Until = time.Unix(2000, 0).UTC()
 	}
-	trace, err := planTrace(t, w, "den/thief-0", "api-0:8080")
+	trace, err := planTrace(t, snap, "den/thief-0", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}

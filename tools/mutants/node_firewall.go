@@ -16,7 +16,7 @@ func nodeFirewallMutants() []mutant {
 		},
 		{
 			name: "a load balancer hides its node's ports from kith why", file: "policy/why/service.go",
-			right: "(w.endpointAt(t.Address).node == \"\" || !requested.isSet())", wrong: "true",
+			right: "(snap.endpointAt(t.Address).node == \"\" || !requested.isSet())", wrong: "true",
 			pkg: "./policy/why", test: "TestSharedAndFloatingAddresses",
 		},
 		{

@@ -15,7 +15,7 @@ func recordedNameMutants() []mutant {
 		},
 		{
 			name: "DNS responses to pods without rules are delayed", file: "policy/fqdn/tracker.go",
-			right: "\t\tif l.RecordOnly {", wrong: "\t\tif false {",
+			right: "\t\tif client.RecordOnly {", wrong: "\t\tif false {",
 			pkg: "./policy/fqdn", test: "TestPodWithoutRulesIsNeitherDelayedNorReported",
 		},
 		{
@@ -57,7 +57,7 @@ func historyMutants() []mutant {
 	return []mutant{
 		{
 			name: "namespaces share one limit of records", file: "policy/flow/observe/backlog.go",
-			right: "\tnamespace := b.namespaceOf(s)", wrong: "\tnamespace := \"\"",
+			right: "\tnamespace := b.namespaceOf(e)", wrong: "\tnamespace := \"\"",
 			pkg: "./policy/flow/observe", test: "TestFloodLosesOnlyItsOwnNamespacesRecords",
 		},
 		{

@@ -46,7 +46,7 @@ func resetMutants() []mutant {
 		},
 		{
 			name: "a segment resets an end that was not probed", file: "policy/reset/controller/sender.go",
-			right: "case !s.session.probed[a.Socket]:", wrong: "case j == nil:",
+			right: "case !s.session.probed[r.Socket]:", wrong: "case j == nil:",
 			pkg: controller, test: "TestSegmentOfAnEndThatWasNotProbedIsIgnored",
 		},
 		{

@@ -27,7 +27,7 @@ func selfCheckMutants() []mutant {
 		},
 		{
 			name: "a node can report denials for another node's pods", file: "policy/flow/observe/remote_denials.go",
-			right: "|| !within(senderPodCIDRs, c.Destination) ||", wrong: "||",
+			right: "|| !within(senderPodCIDRs, n.Destination) ||", wrong: "||",
 			pkg: "./policy/flow/observe", test: "TestIngressDenialIsReportedToSourceNode", wantOutput: "got records",
 		},
 	}

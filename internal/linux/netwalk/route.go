@@ -106,23 +106,23 @@ func (k *kernelReader) addressType(a netip.Addr) uint8 {
 	return unix.RTN_UNICAST
 }
 
-func (k *kernelReader) lookupRoute(l routeQuery) (route, error) { return k.routes.get(l, k.readRoute) }
+func (k *kernelReader) lookupRoute(q routeQuery) (route, error) { return k.routes.get(q, k.readRoute) }
 
 // readRoute sends RTM_GETROUTE. It builds the request by hand because vishvananda/netlink cannot pass the protocol and
 // ports.
-func (k *kernelReader) readRoute(l routeQuery) (route, error) {
+func (k *kernelReader) readRoute(q routeQuery) (route, error) {
 	const offsetType = 7 // offset of rtm_type in struct rtmsg
-	header := zeroPadded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
+	header := zeroPadded([]byte{k.family, byte(q.destination.Addr().BitLen()), byte(q.source.Addr().BitLen())}, offsetType+1)
 	header = append(header, nativeEndian32(unix.RTM_F_LOOKUP_TABLE)...)
-	responses, err := nfnetlink.Request(k.routeConn, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
+	responses, err := nfnetlink.Request(k.routeConn, netlink.Header{Type: unix.RTM_GETROUTE}, header, q.encode)
 	if err != nil {
-		return route{}, k.explainRouteError(l, err)
+		return route{}, k.explainRouteError(q, err)
 	}
 	m := responses[0]
 	r := route{kind: m.Header[offsetType]}
-	if k.family == unix.AF_INET6 && !r.isLocal() && k.disabledForwardingSysctl(l.in) != "" {
+	if k.family == unix.AF_INET6 && !r.isLocal() && k.disabledForwardingSysctl(q.in) != "" {
 		// The kernel's IPv6 route lookup succeeds even if forwarding is disabled, so report that failure here.
-		return route{}, k.explainRouteError(l, unix.EHOSTUNREACH)
+		return route{}, k.explainRouteError(q, unix.EHOSTUNREACH)
 	}
 	r.source, _ = netip.AddrFromSlice(m.Bytes(unix.RTA_PREFSRC))
 	if table := cStruct(m.Bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.isLocal() {
@@ -152,7 +152,7 @@ func (q routeQuery) encode(e *netlink.AttributeEncoder) {
 }
 
 // explainRouteError converts the error of a failed route lookup into a finding that names the likely cause.
-func (k *kernelReader) explainRouteError(l routeQuery, err error) error {
+func (k *kernelReader) explainRouteError(q routeQuery, err error) error {
 	errno, _ := errors.AsType[unix.Errno](err)
 	reason := map[unix.Errno]string{
 		unix.ENETUNREACH:  "there is no route",
@@ -162,12 +162,12 @@ func (k *kernelReader) explainRouteError(l routeQuery, err error) error {
 		unix.EXDEV:        "the source fails reverse path filtering (rp_filter)",
 	}[errno]
 	if reason == "" {
-		return fmt.Errorf("%s: %w", l, err)
+		return fmt.Errorf("%s: %w", q, err)
 	}
-	if setting := k.disabledForwardingSysctl(l.in); errno == unix.EHOSTUNREACH && setting != "" {
+	if setting := k.disabledForwardingSysctl(q.in); errno == unix.EHOSTUNREACH && setting != "" {
 		reason = "sysctl " + setting + " is 0"
 	}
-	return newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", l.destination.Addr(), reason, l)
+	return newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", q.destination.Addr(), reason, q)
 }
 
 // disabledForwardingSysctl returns the name of the sysctl that prevents forwarding from an interface, or "" if

@@ -105,12 +105,12 @@ func (p *Prober) Read() (Response, error) {
 		}
 		s, _ := parseSegment(packet[:n])
 		flags := s.flags & (flagSYN | flagACK | flagRST)
-		a := Response{
+		r := Response{
 			Connection: Connection{Local: s.from, Remote: s.to}, NextSeq: s.ack,
 			IsOpen: flags == flagACK, IsNew: flags == flagSYN|flagACK && s.ack == probeSequence+1,
 		}
-		if a.IsOpen || a.IsNew || flags&flagRST != 0 {
-			return a, nil
+		if r.IsOpen || r.IsNew || flags&flagRST != 0 {
+			return r, nil
 		}
 	}
 }

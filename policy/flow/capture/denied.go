@@ -49,9 +49,9 @@ func ReadLogged(ctx context.Context, group uint16, replyPrefix string, handle fu
 		if p.Prefix == replyPrefix {
 			direction = ruleset.Reply
 		}
-		s, ok := parseLogged(p, direction)
-		s.Prefix = p.Prefix
-		return s, ok
+		e, ok := parseLogged(p, direction)
+		e.Prefix = p.Prefix
+		return e, ok
 	}, handle)
 }
 
@@ -76,9 +76,9 @@ func readLog(ctx context.Context, group uint16, parse func(nfnetlink.Packet) (fl
 		var lost uint64
 		for _, p := range packets {
 			lost += count.advance(p.Sequence)
-			if s, ok := parse(p); ok {
-				s.At = time.Now()
-				all = append(all, s)
+			if e, ok := parse(p); ok {
+				e.At = time.Now()
+				all = append(all, e)
 			}
 		}
 		handle(all, lost)

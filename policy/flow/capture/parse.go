@@ -21,12 +21,12 @@ func parseDenied(p nfnetlink.Packet) (flow.KernelEvent, bool) {
 	if reply {
 		direction = ruleset.Reply
 	}
-	s, ok := parseLogged(p, direction)
-	if s.Direction = flow.Direction(end); end == ruleset.NoGatewayLogPrefix {
-		s.Direction, s.NoGateway = flow.Egress, true
+	e, ok := parseLogged(p, direction)
+	if e.Direction = flow.Direction(end); end == ruleset.NoGatewayLogPrefix {
+		e.Direction, e.NoGateway = flow.Egress, true
 	}
-	s.IsUntrackedToNode = s.FromHeaders && p.Prefix == string(flow.Egress) && p.OutInterface == 0
-	return s, ok && (s.Direction == flow.Egress || s.Direction == flow.Ingress)
+	e.IsUntrackedToNode = e.FromHeaders && p.Prefix == string(flow.Egress) && p.OutInterface == 0
+	return e, ok && (e.Direction == flow.Egress || e.Direction == flow.Ingress)
 }
 
 // parseLogged returns the connection of a logged packet, or false if it cannot be determined.
@@ -41,8 +41,8 @@ func parseLogged(p nfnetlink.Packet, direction ruleset.CTDirection) (flow.Kernel
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	s := flow.KernelEvent{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload), Closing: isClosing(p)}
-	return s, p.Entry.Valid()
+	e := flow.KernelEvent{Connection: connectionFromEntry(p.Entry), FromHeaders: fromHeaders, MidStream: isMidStream(p.Payload), Closing: isClosing(p)}
+	return e, p.Entry.Valid()
 }
 
 // isMidStream reports whether a packet is a TCP segment that does not open a connection.

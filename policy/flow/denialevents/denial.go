@@ -69,17 +69,17 @@ func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
 
 // isTest reports whether either end is a test pod of one of Kith's commands.
 func isTest(r flow.Record) bool {
-	isTestPod := func(w *flow.Owner) bool {
-		return w != nil && (testNamespace.MatchString(w.Namespace) || w.Labels[testPodLabel] != "")
+	isTestPod := func(o *flow.Owner) bool {
+		return o != nil && (testNamespace.MatchString(o.Namespace) || o.Labels[testPodLabel] != "")
 	}
 	return isTestPod(r.Source.Owner) || isTestPod(r.Destination.Owner)
 }
 
 // findPod returns the local pod that p refers to. The result has the UID that the kubelet uses, because `kubectl
 // describe` finds Events by that UID. For a static pod, it differs from the API object's UID.
-func findPod(local []cni.Attachment, p flow.Endpoint) (cni.Pod, bool) {
+func findPod(local []cni.Attachment, e flow.Endpoint) (cni.Pod, bool) {
 	i := slices.IndexFunc(local, func(a cni.Attachment) bool {
-		return p.Owner != nil && a.Pod.Name == p.Pod && a.Pod.Namespace == p.Namespace && slices.Contains(a.Addresses, p.Address)
+		return e.Owner != nil && a.Pod.Name == e.Pod && a.Pod.Namespace == e.Namespace && slices.Contains(a.Addresses, e.Address)
 	})
 	if i < 0 {
 		return cni.Pod{}, false
@@ -87,26 +87,26 @@ func findPod(local []cni.Attachment, p flow.Endpoint) (cni.Pod, bool) {
 	return local[i].Pod, true
 }
 
-func describePeer(p flow.Endpoint) string {
+func describePeer(e flow.Endpoint) string {
 	switch {
-	case p.Owner == nil && p.Domain != "":
-		return fmt.Sprintf("%s (%s)", p.Domain, p.Address)
-	case p.Owner == nil || p.Pod == "":
-		return p.String()
+	case e.Owner == nil && e.Domain != "":
+		return fmt.Sprintf("%s (%s)", e.Domain, e.Address)
+	case e.Owner == nil || e.Pod == "":
+		return e.String()
 	}
-	kind, name, _ := strings.Cut(cmp.Or(p.Workload, "Pod/"+p.Pod), "/")
-	return kind + " " + p.Namespace + "/" + name
+	kind, name, _ := strings.Cut(cmp.Or(e.Workload, "Pod/"+e.Pod), "/")
+	return kind + " " + e.Namespace + "/" + name
 }
 
 // peerKey is like describePeer, but the same for all nodes and for all IPs of a domain.
-func peerKey(p flow.Endpoint) string {
+func peerKey(e flow.Endpoint) string {
 	switch {
-	case p.Owner == nil && p.Domain != "":
-		return p.Domain
-	case p.Owner != nil && p.Pod == "":
+	case e.Owner == nil && e.Domain != "":
+		return e.Domain
+	case e.Owner != nil && e.Pod == "":
 		return "a node"
 	}
-	return describePeer(p)
+	return describePeer(e)
 }
 
 // clientReason explains a denial to the client. It does not name the policies that apply to a pod of another namespace,
@@ -124,12 +124,12 @@ func clientReason(r flow.Record) string {
 	return "the destination's policies do not allow it"
 }
 
-func reason(w *flow.Decision) string {
+func reason(d *flow.Decision) string {
 	switch {
-	case w.Policy != "" && w.Rule != nil:
-		return fmt.Sprintf("rule %d of ClusterNetworkPolicy %s denies it", *w.Rule, w.Policy)
-	case len(w.IsolatedBy) > 0:
-		return "no rule of NetworkPolicy " + strings.Join(w.IsolatedBy, ", ") + " allows it"
+	case d.Policy != "" && d.Rule != nil:
+		return fmt.Sprintf("rule %d of ClusterNetworkPolicy %s denies it", *d.Rule, d.Policy)
+	case len(d.IsolatedBy) > 0:
+		return "no rule of NetworkPolicy " + strings.Join(d.IsolatedBy, ", ") + " allows it"
 	}
 	return "no policy allows it"
 }

@@ -74,8 +74,8 @@ func (s *eventStore) lines(text string) (all []string) {
 // startNode runs the Writer of one of the given number of nodes.
 func (s *eventStore) startNode(t *testing.T, nodes int, pods ...flow.Endpoint) *Writer {
 	var local []cni.Attachment
-	for _, p := range pods {
-		local = append(local, cni.Attachment{Pod: cni.Pod{Namespace: p.Namespace, Name: p.Pod, UID: "uid-" + p.Pod}, Addresses: []netip.Addr{p.Address}})
+	for _, e := range pods {
+		local = append(local, cni.Attachment{Pod: cni.Pod{Namespace: e.Namespace, Name: e.Pod, UID: "uid-" + e.Pod}, Addresses: []netip.Addr{e.Address}})
 	}
 	w := New(Options{
 		Log: slog.New(slog.DiscardHandler), Client: s.client, Node: "one",
@@ -94,11 +94,11 @@ func replica(namespace, deployment string, index int) flow.Endpoint {
 	}
 }
 
-func deniedAt(end flow.Direction, from, to flow.Endpoint, port int) flow.Record {
+func deniedAt(direction flow.Direction, from, to flow.Endpoint, port int) flow.Record {
 	to.Port = uint16(port)
-	subject := map[flow.Direction]flow.Endpoint{flow.Egress: from, flow.Ingress: to}[end]
+	subject := map[flow.Direction]flow.Endpoint{flow.Egress: from, flow.Ingress: to}[direction]
 	return flow.Record{
-		Time: time.Now(), Direction: end, Verdict: flow.Denied, Protocol: "TCP", Source: from, Destination: to,
+		Time: time.Now(), Direction: direction, Verdict: flow.Denied, Protocol: "TCP", Source: from, Destination: to,
 		Decision: &flow.Decision{IsolatedBy: []string{subject.Namespace + "/closed"}},
 	}
 }

@@ -46,44 +46,44 @@ func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
 }
 
 // dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
-func dedupKey(s flow.KernelEvent) flow.KernelEvent {
-	s.At, s.Source = time.Time{}, netip.AddrPortFrom(s.Source.Addr(), 0)
-	return s
+func dedupKey(e flow.KernelEvent) flow.KernelEvent {
+	e.At, e.Source = time.Time{}, netip.AddrPortFrom(e.Source.Addr(), 0)
+	return e
 }
 
 // batchKey is like dedupKey, but keeps a possible lookup apart, so that a late notice removes no query of the pod itself.
-func batchKey(s flow.KernelEvent) flow.KernelEvent {
-	key := dedupKey(s)
-	if mayHaveNotice(s) && s.Destination.Port() == dnsPort {
-		key.Source = s.Source
+func batchKey(e flow.KernelEvent) flow.KernelEvent {
+	key := dedupKey(e)
+	if mayHaveNotice(e) && e.Destination.Port() == dnsPort {
+		key.Source = e.Source
 	}
 	return key
 }
 
-func (b *backlog) add(s flow.KernelEvent) {
-	k := batchKey(s)
+func (b *backlog) add(e flow.KernelEvent) {
+	k := batchKey(e)
 	switch _, isPending := b.occurrences[k]; {
 	case isPending:
 		b.occurrences[k]++
-	case !b.withinNamespaceLimit(s) || len(b.pending) >= b.maxPending && !b.makeRoomFor(s.Source.Addr()):
-		b.lostByCause[loss{causeRateLimit, b.namespaceOf(s)}]++
+	case !b.withinNamespaceLimit(e) || len(b.pending) >= b.maxPending && !b.makeRoomFor(e.Source.Addr()):
+		b.lostByCause[loss{causeRateLimit, b.namespaceOf(e)}]++
 	default:
-		b.pending = append(b.pending, s)
+		b.pending = append(b.pending, e)
 		b.occurrences[k] = 1
-		b.countBySource[s.Source.Addr()]++
+		b.countBySource[e.Source.Addr()]++
 	}
 }
 
 // withinNamespaceLimit counts an allowed connection against its namespace's limit. The kernel limits denials.
-func (b *backlog) withinNamespaceLimit(s flow.KernelEvent) bool {
+func (b *backlog) withinNamespaceLimit(e flow.KernelEvent) bool {
 	if b.verdict != flow.Allowed {
 		return true
 	}
-	namespace := b.namespaceOf(s)
+	namespace := b.namespaceOf(e)
 	if b.limiters[namespace] == nil {
 		b.limiters[namespace] = rate.NewLimiter(allowedRate, allowedBurst)
 	}
-	return b.limiters[namespace].AllowN(s.At, 1)
+	return b.limiters[namespace].AllowN(e.At, 1)
 }
 
 // makeRoomFor drops a denial of the source that has the most, if that is at least two more than the given source has,
@@ -94,8 +94,8 @@ func (b *backlog) makeRoomFor(source netip.Addr) bool {
 		return false
 	}
 	victim, most := -1, b.countBySource[source]+1
-	for i, s := range slices.Backward(b.pending) {
-		if n := b.countBySource[s.Source.Addr()]; n > most {
+	for i, e := range slices.Backward(b.pending) {
+		if n := b.countBySource[e.Source.Addr()]; n > most {
 			victim, most = i, n
 		}
 	}
@@ -112,9 +112,9 @@ func (b *backlog) makeRoomFor(source netip.Addr) bool {
 
 // addConnectionEnd queues a conntrack destroy event for the next batch, by which time the connection's record exists.
 // If the queue is full, the event is dropped and the record never gets its final statistics.
-func (b *backlog) addConnectionEnd(at flow.Direction, e flow.ConntrackEvent) {
+func (b *backlog) addConnectionEnd(direction flow.Direction, e flow.ConntrackEvent) {
 	if len(b.connectionEnds) < maxPendingConnectionEnds {
-		b.connectionEnds = append(b.connectionEnds, connectionEnd{at, e})
+		b.connectionEnds = append(b.connectionEnds, connectionEnd{direction, e})
 	}
 }
 
@@ -128,24 +128,24 @@ type eventBatch struct {
 
 // takeBatch removes and returns the pending events.
 func (b *backlog) takeBatch() eventBatch {
-	t := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause))}
+	batch := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause))}
 	b.pending = nil
 	clear(b.countBySource)
 	b.occurrences = map[flow.KernelEvent]uint64{}
 	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))
-	return t
+	return batch
 }
 
 // storeBatch adds a batch's records to the ring, applies its conntrack destroy events, and adds records that report
 // losses. It reports whether merged repeats or losses remain to be stored, in which case the caller must call it again
 // later.
-func (b *backlog) storeBatch(t eventBatch, records []flow.Record, node string, now time.Time) bool {
+func (b *backlog) storeBatch(batch eventBatch, records []flow.Record, node string, now time.Time) bool {
 	for i, r := range records {
-		for range t.occurrences[batchKey(t.events[i])] {
+		for range batch.occurrences[batchKey(batch.events[i])] {
 			b.ring.Add(r)
 		}
 	}
-	for _, e := range t.connectionEnds {
+	for _, e := range batch.connectionEnds {
 		b.ring.SetFinalStats(e.direction, e.ConntrackEvent)
 	}
 	maps.DeleteFunc(b.limiters, func(_ string, l *rate.Limiter) bool { return l.TokensAt(now) >= allowedBurst })

@@ -18,8 +18,8 @@ func (o *Observer) queueIfForwarded(e flow.ConntrackEvent) {
 	if o.forwarded == nil {
 		o.forwarded = map[flow.KernelEvent]flow.KernelEvent{}
 	}
-	s := flow.KernelEvent{At: e.At, Direction: flow.Ingress, Connection: e.Connection, Masqueraded: true}
-	o.forwarded[dedupKey(s)] = s
+	event := flow.KernelEvent{At: e.At, Direction: flow.Ingress, Connection: e.Connection, Masqueraded: true}
+	o.forwarded[dedupKey(event)] = event
 }
 
 // reportForwarded passes the queued connections of external clients to the Sink. They get no flow record, because this
@@ -34,8 +34,8 @@ func (o *Observer) reportForwarded(ctx context.Context) error {
 	}
 	var all []Observation
 	err := o.WithCompiler(ctx, func(c *compile.Compiler) {
-		for _, s := range queued {
-			all = append(all, Observation{Record: flow.Record{Time: s.At}, Connection: s.Connection, Cluster: c.ClusterSubset(s.Source.Addr(), s.Destination.Addr())})
+		for _, e := range queued {
+			all = append(all, Observation{Record: flow.Record{Time: e.At}, Connection: e.Connection, Cluster: c.ClusterSubset(e.Source.Addr(), e.Destination.Addr())})
 		}
 	})
 	if err != nil {

@@ -67,11 +67,11 @@ func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
 }
 
 // namespaceOf returns the namespace of the local pod of s, or "" if it is unknown.
-func (l *localPods) namespaceOf(s flow.KernelEvent) string {
-	if s.Direction == flow.Egress {
-		return l.at(s.Source.Addr(), s.At).Namespace
+func (l *localPods) namespaceOf(e flow.KernelEvent) string {
+	if e.Direction == flow.Egress {
+		return l.at(e.Source.Addr(), e.At).Namespace
 	}
-	return l.at(s.Destination.Addr(), s.At).Namespace
+	return l.at(e.Destination.Addr(), e.At).Namespace
 }
 
 // countAsProbe reports whether a new connection from the node to its pod counts as a probe. Nothing in a packet shows

@@ -19,10 +19,10 @@ func (o *Observer) awaitSocketNotices(events []flow.KernelEvent, pause func()) [
 	if slices.ContainsFunc(events, mayHaveNotice) {
 		pause()
 	}
-	return slices.DeleteFunc(events, func(s flow.KernelEvent) bool { return o.isLookup(s.Connection) })
+	return slices.DeleteFunc(events, func(e flow.KernelEvent) bool { return o.isLookup(e.Connection) })
 }
 
 // mayHaveNotice reports whether the event is an inbound connection from a port that agents use for lookups and probes.
-func mayHaveNotice(s flow.KernelEvent) bool {
-	return s.Direction == flow.Ingress && s.Source.Port() >= flow.FirstProbePort
+func mayHaveNotice(e flow.KernelEvent) bool {
+	return e.Direction == flow.Ingress && e.Source.Port() >= flow.FirstProbePort
 }

@@ -276,9 +276,9 @@ func (o *Observer) setStreamError(stream string, err error) {
 func (o *Observer) enqueueDenied(all []flow.KernelEvent, lost uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, s := range all {
-		if !o.isLookup(s.Connection) {
-			o.denied.add(s)
+	for _, e := range all {
+		if !o.isLookup(e.Connection) {
+			o.denied.add(e)
 		}
 	}
 	if lost > 0 {
@@ -365,17 +365,17 @@ func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 	}
 	o.mu.Unlock()
 	for i := range batches {
-		t := &batches[i]
-		t.events = o.awaitSocketNotices(t.events, pause)
-		if o.AwaitNames != nil && slices.ContainsFunc(t.events, func(s flow.KernelEvent) bool { return s.Direction == flow.Egress }) {
+		batch := &batches[i]
+		batch.events = o.awaitSocketNotices(batch.events, pause)
+		if o.AwaitNames != nil && slices.ContainsFunc(batch.events, func(e flow.KernelEvent) bool { return e.Direction == flow.Egress }) {
 			o.AwaitNames(ctx)
 		}
-		for events := range slices.Chunk(t.events, maxFlowsPerQuery) {
+		for events := range slices.Chunk(batch.events, maxFlowsPerQuery) {
 			err := o.WithCompiler(ctx, func(c *compile.Compiler) {
-				for _, s := range events {
-					clusters[i] = append(clusters[i], c.ClusterSubset(s.Source.Addr(), s.Destination.Addr()))
-					if object, selected := c.EgressObjectFor(s.Source.Addr(), s.Destination.Addr()); selected {
-						gateways[[2]netip.Addr{s.Source.Addr(), s.Destination.Addr()}] = object
+				for _, e := range events {
+					clusters[i] = append(clusters[i], c.ClusterSubset(e.Source.Addr(), e.Destination.Addr()))
+					if object, selected := c.EgressObjectFor(e.Source.Addr(), e.Destination.Addr()); selected {
+						gateways[[2]netip.Addr{e.Source.Addr(), e.Destination.Addr()}] = object
 					}
 				}
 			})
@@ -383,7 +383,7 @@ func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 				return false // the agent is shutting down
 			}
 		}
-		t.events, clusters[i] = o.builder.omitLateCloses(t.events, clusters[i])
+		batch.events, clusters[i] = o.builder.omitLateCloses(batch.events, clusters[i])
 	}
 	if o.recordRemoteDenials(ctx) != nil || o.reportForwarded(ctx) != nil {
 		return false

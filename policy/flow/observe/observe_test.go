@@ -46,8 +46,8 @@ func newShopCompiler() *compile.Compiler {
 	})
 }
 
-func deniedPacket(end flow.Direction, source, destination string) flow.KernelEvent {
-	return flow.KernelEvent{At: time.Now(), Direction: end, Connection: flow.Connection{
+func deniedPacket(direction flow.Direction, source, destination string) flow.KernelEvent {
+	return flow.KernelEvent{At: time.Now(), Direction: direction, Connection: flow.Connection{
 		Protocol: 6, Source: netip.MustParseAddrPort(source), Destination: netip.MustParseAddrPort(destination),
 	}}
 }
@@ -156,8 +156,8 @@ func TestDenialByPendingLabelsNamesItsPolicy(t *testing.T) {
 	c, quarantined := newShopCompiler(), labels.Set{"quarantined": "true"}
 	c.PutPolicy(policy.Policy{Namespace: "data", Name: "quarantine", Subject: quarantined.AsSelector(), Egress: &policy.Rules{}})
 	c.PutPod(identity.Pod{Namespace: "data", Name: "db-0", Addresses: kithtest.Addrs("10.244.2.7"), PendingLabels: new(identity.MakeLabels(quarantined))})
-	s := deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:443")
-	r := newRecordBuilder(Options{Node: "two"}).build(flow.Denied, s, c.ClusterSubset(s.Source.Addr(), s.Destination.Addr()))
+	e := deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:443")
+	r := newRecordBuilder(Options{Node: "two"}).build(flow.Denied, e, c.ClusterSubset(e.Source.Addr(), e.Destination.Addr()))
 	if r.Decision == nil || fmt.Sprint(r.Decision.IsolatedBy) != "[data/quarantine]" {
 		t.Errorf("got the reason %+v, want isolation by data/quarantine", r.Decision)
 	}
@@ -352,9 +352,9 @@ func BenchmarkExplain(b *testing.B) {
 		})
 	}
 	c.SetNetwork(n)
-	e, d := newRecordBuilder(Options{Node: "two"}), deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
+	e, event := newRecordBuilder(Options{Node: "two"}), deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
 	for b.Loop() {
-		e.build(flow.Denied, d, c.ClusterSubset(d.Source.Addr(), d.Destination.Addr()))
+		e.build(flow.Denied, event, c.ClusterSubset(event.Source.Addr(), event.Destination.Addr()))
 	}
 }
 

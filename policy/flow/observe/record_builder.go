@@ -55,43 +55,43 @@ func (p internPool[T]) intern(v T) *T {
 
 // build returns the flow record for the kernel event d, whose verdict was kernelVerdict. part holds the cluster objects
 // that are relevant to the two endpoints.
-func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.KernelEvent, cluster policy.Cluster) flow.Record {
-	d.Connection = d.AsEvaluated()
+func (b recordBuilder) build(kernelVerdict flow.Verdict, event flow.KernelEvent, cluster policy.Cluster) flow.Record {
+	event.Connection = event.AsEvaluated()
 	r := flow.Record{
-		Time: d.At, Node: b.node, Direction: d.Direction, Verdict: kernelVerdict, Protocol: d.ProtocolName(),
-		Source: b.resolveEndpoint(d.Source, cluster), Destination: b.resolveEndpoint(d.Destination, cluster), Service: d.Service,
+		Time: event.At, Node: b.node, Direction: event.Direction, Verdict: kernelVerdict, Protocol: event.ProtocolName(),
+		Source: b.resolveEndpoint(event.Source, cluster), Destination: b.resolveEndpoint(event.Destination, cluster), Service: event.Service,
 	}
 	if r.Source.Owner == nil && slices.ContainsFunc(cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.SecondaryIPs, r.Source.Address) }) {
 		r.Source.Owner = b.ownerPool.intern(flow.Owner{Node: b.node}) // only the local node has secondary IPs
 	}
-	if d.Direction == flow.Egress && r.Destination.Owner == nil && b.resolvedDomainOf != nil {
-		names := b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr(), d.At)
+	if event.Direction == flow.Egress && r.Destination.Owner == nil && b.resolvedDomainOf != nil {
+		names := b.resolvedDomainOf(event.Source.Addr(), event.Destination.Addr(), event.At)
 		r.Destination.Domain, r.Destination.Aliases, r.Destination.OtherDomains = names.Domain, names.Aliases, names.OtherDomains
 	}
 	if r.Destination.Domain != "" && b.answerExpired != nil {
-		r.Destination.DomainExpired = b.answerExpired(d.Source.Addr(), r.Destination.Domain, d.Destination.Addr(), d.At)
+		r.Destination.DomainExpired = b.answerExpired(event.Source.Addr(), r.Destination.Domain, event.Destination.Addr(), event.At)
 	}
-	f := d.Flow()
-	r.ViaNodePort = d.Direction == flow.Egress && isNodePort(d.Service, b.node, cluster.Nodes)
-	if d.Direction == flow.Ingress && d.Masqueraded && d.Service.IsValid() && r.Source.Owner == nil {
-		r.ViaNode = nodeIP(cluster.Nodes, b.node, d.Source.Addr())
+	f := event.Flow()
+	r.ViaNodePort = event.Direction == flow.Egress && isNodePort(event.Service, b.node, cluster.Nodes)
+	if event.Direction == flow.Ingress && event.Masqueraded && event.Service.IsValid() && r.Source.Owner == nil {
+		r.ViaNode = nodeIP(cluster.Nodes, b.node, event.Source.Addr())
 	}
 	r.Destination.APIServer = cluster.IsToAPIServer(f)
-	r.Source.APIServer = d.Direction == flow.Ingress && (r.Source.Owner == nil || r.Source.Pod == "") && slices.Contains(cluster.APIServerSources(), f.Source)
-	if d.NoGateway {
+	r.Source.APIServer = event.Direction == flow.Ingress && (r.Source.Owner == nil || r.Source.Pod == "") && slices.Contains(cluster.APIServerSources(), f.Source)
+	if event.NoGateway {
 		return r // the policies have no part in the verdict
 	}
 	cluster = withResolvedDomain(cluster, f, r)
 	v := policy.DecideWithPending(cluster, f)
-	subject, decided := d.Destination.Addr(), v.Ingress
-	if d.Direction == flow.Egress {
-		subject, decided = d.Source.Addr(), v.Egress
+	subject, decided := event.Destination.Addr(), v.Ingress
+	if event.Direction == flow.Egress {
+		subject, decided = event.Source.Addr(), v.Egress
 	}
 	policyVerdict := verdictOf(decided)
 	switch {
 	case !slices.ContainsFunc(cluster.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, subject) }):
 		// The pod was deleted, so its policies are no longer known.
-	case d.FromHeaders && !d.Service.IsValid() && f.Destination.IsLoopback():
+	case event.FromHeaders && !event.Service.IsValid() && f.Destination.IsLoopback():
 		// The packet may be redirected DNS, whose verdict depends on the unknown address that the pod dialed.
 	case policyVerdict != kernelVerdict && kernelVerdict == flow.Allowed && hasDomainRules(cluster, decided.Direction):
 		// A domain name rule may have allowed the flow, but only the kernel knows which IPs the names resolved to.
@@ -155,17 +155,17 @@ func verdictOf(d policy.Decision) flow.Verdict {
 
 // decisionOf describes the rule that made decision d, or the isolating policies if no rule allowed the flow.
 func decisionOf(d policy.Decision, isolating []policy.Name) flow.Decision {
-	w := flow.Decision{Tier: d.Tier, Reason: d.Reason}
+	decision := flow.Decision{Tier: d.Tier, Reason: d.Reason}
 	if d.Policy != (policy.Name{}) {
-		w.Policy, w.Rule = d.Policy.String(), &d.Rule
+		decision.Policy, decision.Rule = d.Policy.String(), &d.Rule
 	}
-	if d.Allowed || w.Policy != "" {
-		return w
+	if d.Allowed || decision.Policy != "" {
+		return decision
 	}
 	for _, name := range isolating {
-		w.IsolatedBy = append(w.IsolatedBy, name.String())
+		decision.IsolatedBy = append(decision.IsolatedBy, name.String())
 	}
-	return w
+	return decision
 }
 
 func hasDomainRules(cluster policy.Cluster, d policy.Direction) bool {
@@ -176,24 +176,24 @@ func hasDomainRules(cluster policy.Cluster, d policy.Direction) bool {
 
 // resolveEndpoint returns the flow endpoint for address a, including the pod or node that owns the IP.
 func (b recordBuilder) resolveEndpoint(a netip.AddrPort, cluster policy.Cluster) flow.Endpoint {
-	p := flow.Endpoint{Address: a.Addr(), Port: a.Port()}
+	e := flow.Endpoint{Address: a.Addr(), Port: a.Port()}
 	var owner flow.Owner
 	for _, pod := range cluster.Pods {
-		if slices.Contains(pod.Addresses, p.Address) {
+		if slices.Contains(pod.Addresses, e.Address) {
 			owner = flow.Owner{Namespace: pod.Namespace, Pod: pod.Name, Labels: pod.Labels, Workload: flow.InferWorkload(pod.Name, pod.Labels)}
 		}
 	}
 	for _, n := range cluster.Nodes {
-		runs := owner.Pod != "" && slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(p.Address) })
-		if runs || owner.Pod == "" && slices.Contains(n.AllIPs(), p.Address) {
+		runs := owner.Pod != "" && slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(e.Address) })
+		if runs || owner.Pod == "" && slices.Contains(n.AllIPs(), e.Address) {
 			owner.Node = n.Name
 			break
 		}
 	}
 	if owner.Pod != "" || owner.Node != "" {
-		p.Owner = b.ownerPool.intern(owner)
+		e.Owner = b.ownerPool.intern(owner)
 	}
-	return p
+	return e
 }
 
 // setServiceName sets the name of the Service that r went through, if any.

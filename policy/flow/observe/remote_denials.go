@@ -42,9 +42,9 @@ func (o *Observer) notifySourceNodes(events []flow.KernelEvent, records []flow.R
 		return
 	}
 	order, deniedByPod := make([]int, len(events)), map[netip.Addr]int{}
-	for i, s := range events {
+	for i, e := range events {
 		order[i] = i
-		deniedByPod[s.Source.Addr()]++
+		deniedByPod[e.Source.Addr()]++
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return deniedByPod[events[a].Source.Addr()] - deniedByPod[events[b].Source.Addr()] })
 	sent, sentByPod := 0, map[netip.Addr]int{}
@@ -53,16 +53,16 @@ func (o *Observer) notifySourceNodes(events []flow.KernelEvent, records []flow.R
 		if r.Verdict != flow.Denied || r.Direction != flow.Ingress || r.Decision == nil || r.Stray != "" || r.Source.Owner == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
 			continue
 		}
-		s := events[i]
-		if sentByPod[s.Source.Addr()]++; sentByPod[s.Source.Addr()] > maxNoticesPerSource {
+		e := events[i]
+		if sentByPod[e.Source.Addr()]++; sentByPod[e.Source.Addr()] > maxNoticesPerSource {
 			continue
 		}
-		notice, err := json.Marshal(denialNotice{Protocol: s.Protocol, Source: s.Source, Destination: s.Destination, Decision: *r.Decision})
+		notice, err := json.Marshal(denialNotice{Protocol: e.Protocol, Source: e.Source, Destination: e.Destination, Decision: *r.Decision})
 		if err != nil || sent == maxNoticesSent {
 			return
 		}
 		sent++
-		o.SendNotice(s.Source.Addr(), notice)
+		o.SendNotice(e.Source.Addr(), notice)
 	}
 }
 
@@ -72,17 +72,17 @@ func (o *Observer) ReceiveNotice(node string, senderPodCIDRs []netip.Prefix, not
 	if !o.canAcceptNotice(node) {
 		return
 	}
-	c := denialNotice{receivedAt: time.Now(), senderNode: node}
+	n := denialNotice{receivedAt: time.Now(), senderNode: node}
 	within := func(all []netip.Prefix, a netip.AddrPort) bool {
 		return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a.Addr()) })
 	}
-	if json.Unmarshal(notice, &c) != nil || !within(senderPodCIDRs, c.Destination) || !isPrintable(c.Decision) {
+	if json.Unmarshal(notice, &n) != nil || !within(senderPodCIDRs, n.Destination) || !isPrintable(n.Decision) {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if within(o.podCIDRs, c.Source) {
-		o.pendingNotices = append(o.pendingNotices, c)
+	if within(o.podCIDRs, n.Source) {
+		o.pendingNotices = append(o.pendingNotices, n)
 		o.eventsQueued.Notify()
 	}
 }
@@ -92,8 +92,8 @@ func (o *Observer) canAcceptNotice(node string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	fromNode := 0
-	for _, c := range o.pendingNotices {
-		if c.senderNode == node {
+	for _, n := range o.pendingNotices {
+		if n.senderNode == node {
 			fromNode++
 		}
 	}
@@ -101,9 +101,9 @@ func (o *Observer) canAcceptNotice(node string) bool {
 }
 
 // isPrintable reports whether the text fields of w are safe to print to a terminal.
-func isPrintable(w flow.Decision) bool {
+func isPrintable(d flow.Decision) bool {
 	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
-	return !slices.ContainsFunc(append([]string{w.Tier, w.Policy, w.Reason}, w.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, unprintable) })
+	return !slices.ContainsFunc(append([]string{d.Tier, d.Policy, d.Reason}, d.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, unprintable) })
 }
 
 // recordRemoteDenials converts the received notices to flow records.
@@ -117,8 +117,8 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	}
 	clusters := make([]policy.Cluster, len(notices))
 	err := o.WithCompiler(ctx, func(compiler *compile.Compiler) {
-		for i, c := range notices {
-			clusters[i] = compiler.ClusterSubset(c.Source.Addr(), c.Destination.Addr())
+		for i, n := range notices {
+			clusters[i] = compiler.ClusterSubset(n.Source.Addr(), n.Destination.Addr())
 		}
 	})
 	if err != nil {
@@ -134,11 +134,11 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 func (o *Observer) storeRemoteDenials(notices []denialNotice, clusters []policy.Cluster) (all []Observation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for i, c := range notices {
-		connection := flow.Connection{Protocol: c.Protocol, Source: c.Source, Destination: c.Destination}
+	for i, n := range notices {
+		connection := flow.Connection{Protocol: n.Protocol, Source: n.Source, Destination: n.Destination}
 		r := flow.Record{
-			Time: c.receivedAt, Node: c.senderNode, FromNotice: true, Direction: flow.Ingress, Verdict: flow.Denied, Protocol: connection.ProtocolName(),
-			Source: o.builder.resolveEndpoint(c.Source, clusters[i]), Destination: o.builder.resolveEndpoint(c.Destination, clusters[i]), Decision: o.builder.remoteDecisionPool.intern(c.Decision),
+			Time: n.receivedAt, Node: n.senderNode, FromNotice: true, Direction: flow.Ingress, Verdict: flow.Denied, Protocol: connection.ProtocolName(),
+			Source: o.builder.resolveEndpoint(n.Source, clusters[i]), Destination: o.builder.resolveEndpoint(n.Destination, clusters[i]), Decision: o.builder.remoteDecisionPool.intern(n.Decision),
 			Service: o.recentServices.lookup(connection),
 		}
 		o.setServiceName(&r)

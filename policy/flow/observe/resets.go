@@ -25,10 +25,10 @@ func newResetBacklog() *backlog {
 // AddReset queues the record of a reset that this node has sent: to the client if end is flow.Egress, otherwise to the
 // server. Only a query with [flow.Query.Resets] returns the record, and it evicts only other resets. AddReset does not
 // block.
-func (o *Observer) AddReset(end flow.Direction, c flow.Connection, cause string) {
+func (o *Observer) AddReset(direction flow.Direction, c flow.Connection, cause string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.resets.add(flow.KernelEvent{At: time.Now(), Direction: end, Connection: c, Prefix: cause})
+	o.resets.add(flow.KernelEvent{At: time.Now(), Direction: direction, Connection: c, Prefix: cause})
 	o.eventsQueued.Notify()
 }
 
@@ -39,16 +39,16 @@ func (o *Observer) recordResets(ctx context.Context, now time.Time) (more bool) 
 	o.mu.Unlock()
 	clusters := make([]policy.Cluster, len(batch.events))
 	findClusters := func(c *compile.Compiler) {
-		for i, s := range batch.events {
-			clusters[i] = c.ClusterSubset(s.Source.Addr(), s.Destination.Addr())
+		for i, e := range batch.events {
+			clusters[i] = c.ClusterSubset(e.Source.Addr(), e.Destination.Addr())
 		}
 	}
 	if len(clusters) > 0 && o.WithCompiler(ctx, findClusters) != nil {
 		return false // the agent is shutting down
 	}
 	records := make([]flow.Record, len(clusters))
-	for i, s := range batch.events {
-		records[i] = o.builder.buildReset(s, clusters[i])
+	for i, e := range batch.events {
+		records[i] = o.builder.buildReset(e, clusters[i])
 		o.setServiceName(&records[i])
 	}
 	o.mu.Lock()
@@ -57,10 +57,10 @@ func (o *Observer) recordResets(ctx context.Context, now time.Time) (more bool) 
 	return o.resets.storeBatch(batch, records, o.Node, now)
 }
 
-func (b recordBuilder) buildReset(s flow.KernelEvent, cluster policy.Cluster) flow.Record {
+func (b recordBuilder) buildReset(e flow.KernelEvent, cluster policy.Cluster) flow.Record {
 	r := flow.Record{
-		Time: s.At, Node: b.node, Direction: s.Direction, Verdict: flow.Reset, ResetCause: s.Prefix, Protocol: s.ProtocolName(),
-		Source: b.resolveEndpoint(s.Source, cluster), Destination: b.resolveEndpoint(s.Destination, cluster),
+		Time: e.At, Node: b.node, Direction: e.Direction, Verdict: flow.Reset, ResetCause: e.Prefix, Protocol: e.ProtocolName(),
+		Source: b.resolveEndpoint(e.Source, cluster), Destination: b.resolveEndpoint(e.Destination, cluster),
 	}
 	if peer := peerOf(&r, r.Direction); r.ResetCause == podDeleted && peer.QualifiedPodName() != "" {
 		peer.Owner = nil // another pod may have the IP by now
@@ -69,8 +69,8 @@ func (b recordBuilder) buildReset(s flow.KernelEvent, cluster policy.Cluster) fl
 }
 
 // peerOf returns the end of r that is opposite to the given one.
-func peerOf(r *flow.Record, end flow.Direction) *flow.Endpoint {
-	if end == flow.Egress {
+func peerOf(r *flow.Record, direction flow.Direction) *flow.Endpoint {
+	if direction == flow.Egress {
 		return &r.Destination
 	}
 	return &r.Source

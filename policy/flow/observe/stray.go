@@ -10,15 +10,15 @@ import (
 )
 
 // strayOf classifies the record r of the kernel event s. r must already name its Service.
-func strayOf(s flow.KernelEvent, r flow.Record, nodes []policy.Node) flow.Stray {
+func strayOf(e flow.KernelEvent, r flow.Record, nodes []policy.Node) flow.Stray {
 	switch {
-	case s.NoGateway:
+	case e.NoGateway:
 		return flow.StrayNoGateway
-	case isLateReply(s):
+	case isLateReply(e):
 		return flow.StrayLateReply
 	case r.Verdict != flow.Denied:
 		return ""
-	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Owner == nil && !s.IsUntrackedToNode:
+	case r.ServiceName != "" && !r.Service.IsValid() && r.Destination.Owner == nil && !e.IsUntrackedToNode:
 		return flow.StrayNoEndpoint
 	case isUnownedPodIP(r.Source, nodes) || isUnownedPodIP(r.Destination, nodes):
 		return flow.StrayNoPod
@@ -30,10 +30,10 @@ func strayOf(s flow.KernelEvent, r flow.Record, nodes []policy.Node) flow.Stray 
 
 // isLateReply reports whether conntrack has taken a server's packet for a connection to the client's ephemeral port.
 // UDP does not show whether a packet is the first, so only DNS replies are recognized.
-func isLateReply(s flow.KernelEvent) bool {
+func isLateReply(e flow.KernelEvent) bool {
 	const udp, dnsPort, firstEphemeralPort = 17, 53, 32768
-	isReply := s.MidStream && s.Source.Port() < firstEphemeralPort || s.Protocol == udp && s.Source.Port() == dnsPort
-	return isReply && s.Destination.Port() >= firstEphemeralPort
+	isReply := e.MidStream && e.Source.Port() < firstEphemeralPort || e.Protocol == udp && e.Source.Port() == dnsPort
+	return isReply && e.Destination.Port() >= firstEphemeralPort
 }
 
 // omitLateCloses removes the denied packets that only close the connection of a finished pod, such as a server's FIN to
@@ -41,19 +41,19 @@ func isLateReply(s flow.KernelEvent) bool {
 // CONFIG_NETFILTER_NETLINK_GLUE_CT, it removes only the FIN or RST itself.
 func (b recordBuilder) omitLateCloses(events []flow.KernelEvent, clusters []policy.Cluster) ([]flow.KernelEvent, []policy.Cluster) {
 	kept := 0
-	for i, s := range events {
+	for i, e := range events {
 		hasNoPod := func(a netip.AddrPort) bool {
 			return isUnownedPodIP(b.resolveEndpoint(a, clusters[i]), clusters[i].Nodes)
 		}
-		if s.Closing && (hasNoPod(s.Source) || hasNoPod(s.Destination)) {
+		if e.Closing && (hasNoPod(e.Source) || hasNoPod(e.Destination)) {
 			continue
 		}
-		events[kept], clusters[kept] = s, clusters[i]
+		events[kept], clusters[kept] = e, clusters[i]
 		kept++
 	}
 	return events[:kept], clusters[:kept]
 }
 
-func isUnownedPodIP(p flow.Endpoint, nodes []policy.Node) bool {
-	return p.Owner == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool { return podip.InPodCIDRs(n, p.Address) })
+func isUnownedPodIP(e flow.Endpoint, nodes []policy.Node) bool {
+	return e.Owner == nil && slices.ContainsFunc(nodes, func(n policy.Node) bool { return podip.InPodCIDRs(n, e.Address) })
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestSideEffectsOfRestartsAreStray(t *testing.T) {
-	midStream := func(s flow.KernelEvent) flow.KernelEvent { s.MidStream = true; return s }
+	midStream := func(e flow.KernelEvent) flow.KernelEvent { e.MidStream = true; return e }
 	lateDNS := deniedPacket(flow.Ingress, "10.244.1.5:53", "10.244.2.7:48587")
 	lateDNS.Protocol = 17
 	toCache := deniedPacket(flow.Egress, "10.244.2.7:40000", "192.0.2.96:53")

@@ -42,9 +42,9 @@ type Resolver struct {
 // with another destination.
 func (r *Resolver) SetServices(denied []flow.KernelEvent) {
 	pods := sync.OnceValue(r.Attachments)
-	for i, s := range denied {
-		if s.FromHeaders && (s.Protocol == unix.IPPROTO_TCP || s.Protocol == unix.IPPROTO_UDP) {
-			denied[i].Service = r.originalDestination(s.Connection, pods())
+	for i, e := range denied {
+		if e.FromHeaders && (e.Protocol == unix.IPPROTO_TCP || e.Protocol == unix.IPPROTO_UDP) {
+			denied[i].Service = r.originalDestination(e.Connection, pods())
 		}
 	}
 }

@@ -58,9 +58,9 @@ func TestServiceIsTheDestinationOfThePodsSocket(t *testing.T) {
 		return []cni.Attachment{{Netns: fmt.Sprint("/proc/self/fd/", int(pod)), Addresses: kithtest.Addrs("127.0.0.1", "::1")}}
 	}}
 	r.SetServices(denied)
-	for i, s := range denied {
-		if s.Service != want[i] {
-			t.Errorf("%s from %s to %s: got Service %s, want %s", s.ProtocolName(), s.Source, s.Destination, s.Service, want[i])
+	for i, e := range denied {
+		if e.Service != want[i] {
+			t.Errorf("%s from %s to %s: got Service %s, want %s", e.ProtocolName(), e.Source, e.Destination, e.Service, want[i])
 		}
 	}
 	r.periodEnd = time.Now().Add(time.Hour)

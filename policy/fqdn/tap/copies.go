@@ -62,10 +62,10 @@ func (t *Tap) drainCopies(ctx, wait context.Context) error {
 		if err != nil && !errors.Is(err, unix.ENOBUFS) {
 			return err
 		}
-		for i, a := range responses {
-			if a.logPrefix != "" && !t.ignores(a.packet) {
-				server, pod, _ := dns.PacketIPs(a.packet)
-				t.onMissed(dns.MissedResponse{Server: server, Pod: pod, RateLimited: a.logPrefix == prefixRateLimited})
+		for i, response := range responses {
+			if response.logPrefix != "" && !t.ignores(response.packet) {
+				server, pod, _ := dns.PacketIPs(response.packet)
+				t.onMissed(dns.MissedResponse{Server: server, Pod: pod, RateLimited: response.logPrefix == prefixRateLimited})
 				continue
 			}
 			t.enqueue(responses[i : i+1])

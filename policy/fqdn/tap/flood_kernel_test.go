@@ -52,9 +52,9 @@ func newTwoPodNetwork(t *testing.T) (*testNetwork, *testNetwork) {
 }
 
 func bothPodsFilter() dns.CaptureFilter {
-	a := singlePodFilter()
-	a.Pods = append(a.Pods, mustParseAddrs(secondPodAddresses...)...)
-	return a
+	filter := singlePodFilter()
+	filter.Pods = append(filter.Pods, mustParseAddrs(secondPodAddresses...)...)
+	return filter
 }
 
 // openTap opens a tap in the node's namespace that passes inspected responses to onResponse. It does not start the tap.
@@ -154,9 +154,9 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 				mu.Unlock()
 				// simulate the time to write the set elements
 				time.Sleep(time.Duration(len(records)) * 100 * time.Microsecond)
-			}, func(u dns.MissedResponse) {
+			}, func(missed dns.MissedResponse) {
 				select {
-				case busy <- u:
+				case busy <- missed:
 				default: // the test needs only the first notification
 				}
 			})
@@ -192,9 +192,9 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 			first := netip.MustParseAddr(podAddresses[1])
 			if c.addresses < 100 {
 				select {
-				case u := <-busy:
-					if !u.RateLimited || c.pods == 1 && u.Pod != first {
-						t.Errorf("got notification %+v, want a rate limit for a flooded pod", u)
+				case missed := <-busy:
+					if !missed.RateLimited || c.pods == 1 && missed.Pod != first {
+						t.Errorf("got notification %+v, want a rate limit for a flooded pod", missed)
 					}
 				case <-time.After(20 * time.Second):
 					t.Error("got no rate limit notification")
@@ -214,7 +214,7 @@ func TestOnlyTrustedServersAreInspected(t *testing.T) {
 	unheard := make(chan dns.MissedResponse, 100)
 	tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Record) {
 		calls <- inspectedResponse{pod, records}
-	}, func(u dns.MissedResponse) { unheard <- u })
+	}, func(missed dns.MissedResponse) { unheard <- missed })
 	l.runTap(tap)
 	l.serveDNS(untrustedServer, 0)
 	l.serveDNS(serverAddresses[0], 0)

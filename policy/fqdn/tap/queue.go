@@ -55,22 +55,22 @@ func newFairQueue() *fairQueue {
 }
 
 // put enqueues a response. It returns false if the pod's queue is full.
-func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
+func (q *fairQueue) put(response capturedResponse, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	pod := q.byInterface[a.ifindex]
+	pod := q.byInterface[response.ifindex]
 	if pod == nil {
 		pod = &podQueue{}
-		q.byInterface[a.ifindex] = pod
-		n := q.queueOf(a.namespace)
-		n.roundRobin = append(n.roundRobin, a.ifindex)
-	} else if pod.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
+		q.byInterface[response.ifindex] = pod
+		n := q.queueOf(response.namespace)
+		n.roundRobin = append(n.roundRobin, response.ifindex)
+	} else if pod.queuedBytes+len(response.packet)+entryOverheadBytes > maxQueuedBytes {
 		return false
 	}
-	w := &queuedResponse{a, now, !a.held}
-	pod.responses, pod.queuedBytes = append(pod.responses, w), pod.queuedBytes+len(a.packet)+entryOverheadBytes
-	if a.held {
-		q.held = append(q.held, w)
+	queued := &queuedResponse{response, now, !response.held}
+	pod.responses, pod.queuedBytes = append(pod.responses, queued), pod.queuedBytes+len(response.packet)+entryOverheadBytes
+	if response.held {
+		q.held = append(q.held, queued)
 	}
 	task.Wake(q.ready)
 	return true
@@ -108,14 +108,14 @@ func (q *fairQueue) take() *queuedResponse {
 	link := n.roundRobin[0]
 	n.roundRobin = n.roundRobin[1:]
 	pod := q.byInterface[link]
-	w := pod.responses[0]
-	pod.responses, pod.queuedBytes = pod.responses[1:], pod.queuedBytes-len(w.packet)-entryOverheadBytes
+	queued := pod.responses[0]
+	pod.responses, pod.queuedBytes = pod.responses[1:], pod.queuedBytes-len(queued.packet)-entryOverheadBytes
 	if len(pod.responses) == 0 {
 		delete(q.byInterface, link)
 	} else {
 		n.roundRobin = append(n.roundRobin, link)
 	}
-	return w
+	return queued
 }
 
 // nextNamespace returns the namespace with queued responses that has used the least time, or nil. It deletes the idle
@@ -133,19 +133,19 @@ func (q *fairQueue) nextNamespace() (next *namespaceQueue) {
 }
 
 // charge adds the time that the inspection of w took to its namespace.
-func (q *fairQueue) charge(w *queuedResponse, elapsed time.Duration) {
+func (q *fairQueue) charge(queued *queuedResponse, elapsed time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.queueOf(w.namespace).usedTime += elapsed
+	q.queueOf(queued.namespace).usedTime += elapsed
 }
 
 // release marks w as released. It returns true if w had not been released before, in which case the caller must forward
 // the response to the pod.
-func (q *fairQueue) release(w *queuedResponse) bool {
+func (q *fairQueue) release(queued *queuedResponse) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	was := w.released
-	w.released = true
+	was := queued.released
+	queued.released = true
 	return !was
 }
 
@@ -154,14 +154,14 @@ func (q *fairQueue) release(w *queuedResponse) bool {
 func (q *fairQueue) releaseOverdue(before time.Time) (out []*queuedResponse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n := slices.IndexFunc(q.held, func(w *queuedResponse) bool { return !w.released && !w.queuedAt.Before(before) })
+	n := slices.IndexFunc(q.held, func(queued *queuedResponse) bool { return !queued.released && !queued.queuedAt.Before(before) })
 	if n < 0 {
 		n = len(q.held)
 	}
-	for _, w := range q.held[:n] {
-		if !w.released {
-			w.released = true
-			out = append(out, w)
+	for _, queued := range q.held[:n] {
+		if !queued.released {
+			queued.released = true
+			out = append(out, queued)
 		}
 	}
 	q.held = slices.Clone(q.held[n:])

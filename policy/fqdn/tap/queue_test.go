@@ -25,8 +25,8 @@ func TestQueueIsRoundRobinAndBoundedPerPod(t *testing.T) {
 		}
 	}
 	for i, want := range []int{1, 2, 3, 1, 2, 1, 1} {
-		if w := q.take(); w == nil || w.ifindex != want {
-			t.Fatalf("take %d: got %v, want interface %d", i, w, want)
+		if queued := q.take(); queued == nil || queued.ifindex != want {
+			t.Fatalf("take %d: got %v, want interface %d", i, queued, want)
 		}
 	}
 	if !q.put(capturedResponse{packet: make([]byte, maxHeldBytes), ifindex: 1}, now) {
@@ -40,20 +40,20 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 	for seed := range testscale.Seeds(t, 200) {
 		r, q, now := rand.New(rand.NewPCG(seed, 0)), newFairQueue(), time.Unix(0, 0)
 		sent, total := map[*byte]int{}, 0
-		send := func(a capturedResponse) { sent[&a.packet[0]]++ }
+		send := func(response capturedResponse) { sent[&response.packet[0]]++ }
 		inspecting := []*queuedResponse{}
 		for range 300 {
 			switch r.IntN(4) {
 			case 0:
-				a := capturedResponse{packet: make([]byte, 1+r.IntN(maxHeldBytes)), ifindex: r.IntN(3), held: r.IntN(4) > 0}
-				if ok := q.put(a, now); a.held {
+				response := capturedResponse{packet: make([]byte, 1+r.IntN(maxHeldBytes)), ifindex: r.IntN(3), held: r.IntN(4) > 0}
+				if ok := q.put(response, now); response.held {
 					if total++; !ok {
-						send(a)
+						send(response)
 					}
 				}
 			case 1:
-				if w := q.take(); w != nil {
-					inspecting = append(inspecting, w)
+				if queued := q.take(); queued != nil {
+					inspecting = append(inspecting, queued)
 				}
 			case 2:
 				if len(inspecting) > 0 {
@@ -64,16 +64,16 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 				}
 			case 3:
 				now = now.Add(time.Duration(r.IntN(1000)) * time.Millisecond)
-				for _, w := range q.releaseOverdue(now.Add(-maxHoldTime)) {
-					if w.queuedAt.Add(maxHoldTime).After(now) {
-						t.Errorf("seed %d: released after %s, want at least %s", seed, now.Sub(w.queuedAt), maxHoldTime)
+				for _, queued := range q.releaseOverdue(now.Add(-maxHoldTime)) {
+					if queued.queuedAt.Add(maxHoldTime).After(now) {
+						t.Errorf("seed %d: released after %s, want at least %s", seed, now.Sub(queued.queuedAt), maxHoldTime)
 					}
-					send(w.capturedResponse)
+					send(queued.capturedResponse)
 				}
 			}
 		}
-		for _, w := range q.releaseOverdue(now.Add(1)) {
-			send(w.capturedResponse)
+		for _, queued := range q.releaseOverdue(now.Add(1)) {
+			send(queued.capturedResponse)
 		}
 		if len(sent) != total {
 			t.Fatalf("seed %d: held %d responses, but forwarded %d", seed, total, len(sent))
@@ -113,10 +113,10 @@ func TestNamespacesGetEqualTime(t *testing.T) {
 		}
 		served := map[string]int{}
 		for served["victim"] < victimResponses {
-			w := q.take()
-			served[w.namespace]++
-			if q.charge(w, cost[w.namespace]); w.namespace == "greedy" {
-				put("greedy", w.ifindex)
+			queued := q.take()
+			served[queued.namespace]++
+			if q.charge(queued, cost[queued.namespace]); queued.namespace == "greedy" {
+				put("greedy", queued.ifindex)
 			}
 		}
 		if served["greedy"] != 1 {

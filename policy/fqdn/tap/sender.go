@@ -58,19 +58,19 @@ func (s *packetSender) close() error {
 	return unix.Close(s.socket)
 }
 
-func (s *packetSender) send(a capturedResponse) error {
-	dns.SetUDPChecksum(a.packet)
-	mac, err := s.lookupMAC(neighborKey{a.ifindex, a.pod})
+func (s *packetSender) send(response capturedResponse) error {
+	dns.SetUDPChecksum(response.packet)
+	mac, err := s.lookupMAC(neighborKey{response.ifindex, response.pod})
 	if err != nil {
 		return err
 	}
-	address := &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_IP), Ifindex: a.ifindex, Halen: uint8(len(mac))}
-	if a.pod.Is6() {
+	address := &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_IP), Ifindex: response.ifindex, Halen: uint8(len(mac))}
+	if response.pod.Is6() {
 		address.Protocol = htons(unix.ETH_P_IPV6)
 	}
 	copy(address.Addr[:], mac)
-	if err := unix.Sendto(s.socket, a.packet, 0, address); err != nil {
-		return fmt.Errorf("send %d bytes on interface %d: %w", len(a.packet), a.ifindex, err)
+	if err := unix.Sendto(s.socket, response.packet, 0, address); err != nil {
+		return fmt.Errorf("send %d bytes on interface %d: %w", len(response.packet), response.ifindex, err)
 	}
 	return nil
 }

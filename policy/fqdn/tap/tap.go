@@ -124,26 +124,26 @@ func (t *Tap) Close() error {
 // flushHeld forwards all held responses that are in the queue or in the socket. The nftables table must already be
 // deleted, so that no more responses arrive.
 func (t *Tap) flushHeld() {
-	for _, w := range t.queue.releaseOverdue(time.Now().Add(maxHoldTime)) {
-		t.forward(w.capturedResponse)
+	for _, queued := range t.queue.releaseOverdue(time.Now().Add(maxHoldTime)) {
+		t.forward(queued.capturedResponse)
 	}
 	for {
 		responses, err := t.heldSocket.read(context.Background(), time.Now())
 		if err != nil {
 			return
 		}
-		for _, a := range responses {
-			t.forward(a)
+		for _, response := range responses {
+			t.forward(response)
 		}
 	}
 }
 
 // SetFilter replaces the set of monitored pods and trusted servers.
-func (t *Tap) SetFilter(a dns.CaptureFilter) error {
+func (t *Tap) SetFilter(filter dns.CaptureFilter) error {
 	t.sender.clearCache()
-	t.namespaceByPod.Store(new(maps.Clone(a.Namespaces)))
-	if err := t.table.setFilter(a); err != nil {
-		return fmt.Errorf("inspect responses of %d DNS servers to %d pod IPs: %w", len(a.Servers), len(a.Pods), err)
+	t.namespaceByPod.Store(new(maps.Clone(filter.Namespaces)))
+	if err := t.table.setFilter(filter); err != nil {
+		return fmt.Errorf("inspect responses of %d DNS servers to %d pod IPs: %w", len(filter.Servers), len(filter.Pods), err)
 	}
 	return nil
 }
@@ -193,10 +193,10 @@ func (t *Tap) readHeld(ctx context.Context) error {
 // inspected. If Kith intercepted that response (held is true) and did not merely receive a copy, enqueue forwards it to
 // the pod immediately.
 func (t *Tap) enqueue(responses []capturedResponse) {
-	for _, a := range responses {
-		a.namespace = (*t.namespaceByPod.Load())[a.pod]
-		if (t.ignores(a.packet) || !t.queue.put(a, time.Now())) && a.held {
-			t.forward(a)
+	for _, response := range responses {
+		response.namespace = (*t.namespaceByPod.Load())[response.pod]
+		if (t.ignores(response.packet) || !t.queue.put(response, time.Now())) && response.held {
+			t.forward(response)
 		}
 	}
 }
@@ -204,8 +204,8 @@ func (t *Tap) enqueue(responses []capturedResponse) {
 // processQueue inspects queued responses one at a time, and forwards those that are still held.
 func (t *Tap) processQueue(ctx context.Context) {
 	for ctx.Err() == nil {
-		w := t.queue.take()
-		if w == nil {
+		queued := t.queue.take()
+		if queued == nil {
 			select {
 			case <-ctx.Done():
 			case <-t.queue.ready:
@@ -213,17 +213,17 @@ func (t *Tap) processQueue(ctx context.Context) {
 			continue
 		}
 		start := time.Now()
-		t.inspect(ctx, w.capturedResponse)
-		t.queue.charge(w, time.Since(start))
-		if t.queue.release(w) {
-			t.forward(w.capturedResponse)
+		t.inspect(ctx, queued.capturedResponse)
+		t.queue.charge(queued, time.Since(start))
+		if t.queue.release(queued) {
+			t.forward(queued.capturedResponse)
 		}
 	}
 }
 
 // inspect parses a response and passes its records to the callback.
-func (t *Tap) inspect(ctx context.Context, a capturedResponse) {
-	pod, messages, err := dns.ExtractMessages(a.packet)
+func (t *Tap) inspect(ctx context.Context, response capturedResponse) {
+	pod, messages, err := dns.ExtractMessages(response.packet)
 	for _, message := range messages {
 		records, bad := dns.ParseResponse(message)
 		err = errors.Join(err, bad)
@@ -245,18 +245,18 @@ func (t *Tap) forwardOverdue(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			for _, w := range t.queue.releaseOverdue(now.Add(-t.holdTimeout)) {
-				t.forward(w.capturedResponse)
+			for _, queued := range t.queue.releaseOverdue(now.Add(-t.holdTimeout)) {
+				t.forward(queued.capturedResponse)
 			}
 		}
 	}
 }
 
-func (t *Tap) forward(a capturedResponse) {
-	switch err := t.sender.send(a); {
+func (t *Tap) forward(response capturedResponse) {
+	switch err := t.sender.send(response); {
 	case errors.Is(err, errNoNeighbor):
-		t.log.Debug("DNS response arrived after its pod was deleted", "pod", a.pod, "error", err)
+		t.log.Debug("DNS response arrived after its pod was deleted", "pod", response.pod, "error", err)
 	case err != nil:
-		t.log.Warn("failed to forward a DNS response", "pod", a.pod, "error", err)
+		t.log.Warn("failed to forward a DNS response", "pod", response.pod, "error", err)
 	}
 }

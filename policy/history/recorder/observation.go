@@ -287,23 +287,23 @@ func (r *Recorder) entryOf(o observe.Observation) (history.Entry, bool) {
 	return e, true
 }
 
-func endpointOf(p flow.Endpoint, cluster policy.Cluster) history.Endpoint {
+func endpointOf(e flow.Endpoint, cluster policy.Cluster) history.Endpoint {
 	inPodCIDR := func(n policy.Node) bool {
-		return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(p.Address) })
+		return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(e.Address) })
 	}
 	switch {
-	case p.Owner != nil && p.Pod != "":
-		return history.PodEndpoint(p.Namespace, p.Pod, p.Workload, p.Labels)
-	case p.APIServer:
+	case e.Owner != nil && e.Pod != "":
+		return history.PodEndpoint(e.Namespace, e.Pod, e.Workload, e.Labels)
+	case e.APIServer:
 		return history.Endpoint{Kind: history.KindAPIServer}
-	case p.Owner != nil:
-		return history.Endpoint{Kind: history.KindNode, Name: p.Node}
+	case e.Owner != nil:
+		return history.Endpoint{Kind: history.KindNode, Name: e.Node}
 	case slices.ContainsFunc(cluster.Nodes, inPodCIDR):
 		return history.Endpoint{Kind: history.KindUnknown}
-	case p.Domain != "":
-		return history.Endpoint{Kind: history.KindDomain, Name: p.Domain, Aliases: p.Domains()[1:]}
+	case e.Domain != "":
+		return history.Endpoint{Kind: history.KindDomain, Name: e.Domain, Aliases: e.Domains()[1:]}
 	}
-	return history.Endpoint{Kind: history.KindExternal, Name: p.Address.String()}
+	return history.Endpoint{Kind: history.KindExternal, Name: e.Address.String()}
 }
 
 // ipBlockAddress returns the IP that an ipBlock is compared with: the node's IP if a is a mesh IP, and otherwise a. A

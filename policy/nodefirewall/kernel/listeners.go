@@ -95,15 +95,15 @@ func (t *Table) writeListeningSet(ctx context.Context, want listeners) error {
 func (t *Table) correctTargets(ctx context.Context, all []flow.KernelEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for i, s := range all {
-		d, ok := nodefirewall.DenialOf(s.Prefix)
-		mayHaveDNAT := d.Target == flow.TargetServed && (s.FromHeaders || s.Service.IsValid())
+	for i, e := range all {
+		d, ok := nodefirewall.DenialOf(e.Prefix)
+		mayHaveDNAT := d.Target == flow.TargetServed && (e.FromHeaders || e.Service.IsValid())
 		if !ok || !dependsOnListeners(d) || mayHaveDNAT {
 			continue
 		}
 		t.refreshListeners(ctx, maxListenersAge)
 		d.Target = flow.TargetUnserved
-		if t.listeners.mayServe(s.Connection) {
+		if t.listeners.mayServe(e.Connection) {
 			d.Target = flow.TargetServed
 		}
 		all[i].Prefix = d.Chain()

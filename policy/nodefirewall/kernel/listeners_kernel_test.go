@@ -28,8 +28,8 @@ func (l *lab) readLog() (has func(line string) bool) {
 	reader.Go(func() {
 		kithtest.InNamespace(l, l.node, func() {
 			l.must(l.table.ReadLog(l.Context(), func(all []flow.KernelEvent, _ uint64) {
-				for _, s := range all {
-					logged.Store(fmt.Sprint(s.Prefix, " ", s.Source.Addr(), " ", cmp.Or(s.Service, s.Destination)), true)
+				for _, e := range all {
+					logged.Store(fmt.Sprint(e.Prefix, " ", e.Source.Addr(), " ", cmp.Or(e.Service, e.Destination)), true)
 				}
 			}))
 		})

@@ -28,17 +28,17 @@ type loggedConnection struct {
 
 func (t *Table) restoreDialedAddresses(all []flow.KernelEvent) {
 	bySet := map[string]map[loggedConnection][]netip.AddrPort{}
-	for i, s := range all {
-		d, ok := nodefirewall.DenialOf(s.Prefix)
-		if !ok || !s.FromHeaders || d.Target == flow.TargetUnserved {
+	for i, e := range all {
+		d, ok := nodefirewall.DenialOf(e.Prefix)
+		if !ok || !e.FromHeaders || d.Target == flow.TargetUnserved {
 			continue
 		}
-		set := d.LoggedSet(s.Source.Addr())
+		set := d.LoggedSet(e.Source.Addr())
 		if bySet[set] == nil {
 			bySet[set] = t.readLoggedSet(set)
 		}
-		if dialed := bySet[set][loggedConnection{s.Source, s.Destination.Port()}]; len(dialed) == 1 {
-			if all[i].FromHeaders = false; dialed[0] != s.Destination {
+		if dialed := bySet[set][loggedConnection{e.Source, e.Destination.Port()}]; len(dialed) == 1 {
+			if all[i].FromHeaders = false; dialed[0] != e.Destination {
 				all[i].Service = dialed[0]
 			}
 		}

@@ -41,12 +41,12 @@ type lossyProber struct {
 	hasLost *bool
 }
 
-func (p lossyProber) Reset(a reset.ProbeResponse, pod *cni.Attachment) error {
+func (p lossyProber) Reset(r reset.ProbeResponse, pod *cni.Attachment) error {
 	if !*p.hasLost {
 		*p.hasLost = true
 		return nil
 	}
-	return p.Prober.Reset(a, pod)
+	return p.Prober.Reset(r, pod)
 }
 
 func TestLostResetIsRepeated(t *testing.T) {

@@ -151,8 +151,8 @@ func (s *Sender) Run(ctx context.Context) error {
 			s.takeIncoming()
 		case m := <-s.messages:
 			s.onMessage(m)
-		case a := <-responses:
-			s.onResponse(a)
+		case r := <-responses:
+			s.onResponse(r)
 		case <-timerAt(s.queue.next(), nextRound):
 			s.drainResponses()
 			s.runRound()
@@ -274,26 +274,26 @@ func (s *Sender) probe(jobs []*job) error {
 	return nil
 }
 
-func (s *Sender) onResponse(a reset.ProbeResponse) {
-	switch j := s.queue.jobs[a.Socket]; {
-	case !s.session.probed[a.Socket]:
-	case a.IsNew || a.IsOpen && !s.isSuperseded(j):
-		s.sendReset(j, a)
+func (s *Sender) onResponse(r reset.ProbeResponse) {
+	switch j := s.queue.jobs[r.Socket]; {
+	case !s.session.probed[r.Socket]:
+	case r.IsNew || r.IsOpen && !s.isSuperseded(j):
+		s.sendReset(j, r)
 	default:
 		s.finish(j)
 	}
 }
 
-func (s *Sender) sendReset(j *job, a reset.ProbeResponse) {
+func (s *Sender) sendReset(j *job, r reset.ProbeResponse) {
 	pod := s.pods[j.Local.Addr()]
-	if s.session.Reset(a, pod) != nil {
+	if s.session.Reset(r, pod) != nil {
 		return // the next probe reports a lasting error
 	}
-	if a.IsOpen && j.resets == 0 {
+	if r.IsOpen && j.resets == 0 {
 		s.count(j)
 	}
-	j.response, j.resets = a, j.resets+1
-	if pod != nil || a.IsNew || j.resets == resetCopies {
+	j.response, j.resets = r, j.resets+1
+	if pod != nil || r.IsNew || j.resets == resetCopies {
 		s.finish(j)
 	}
 }
@@ -324,9 +324,9 @@ func (s *Sender) openSession() error {
 }
 
 func (s *session) readResponses() {
-	for a, err := s.Read(); err == nil; a, err = s.Read() {
+	for r, err := s.Read(); err == nil; r, err = s.Read() {
 		select {
-		case s.responses <- a:
+		case s.responses <- r:
 		case <-s.closed:
 			return
 		}

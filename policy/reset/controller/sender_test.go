@@ -60,17 +60,17 @@ func (p fakeProber) Probe(e reset.End, _ *cni.Attachment) (reset.ProbeOutcome, e
 
 func (p fakeProber) Read() (reset.ProbeResponse, error) {
 	select {
-	case a := <-p.answers:
-		return a, nil
+	case r := <-p.answers:
+		return r, nil
 	case <-p.closed:
 		return reset.ProbeResponse{}, net.ErrClosed
 	}
 }
 
-func (p fakeProber) Reset(a reset.ProbeResponse, _ *cni.Attachment) error {
+func (p fakeProber) Reset(r reset.ProbeResponse, _ *cni.Attachment) error {
 	p.node.resetMu.Lock()
 	defer p.node.resetMu.Unlock()
-	p.node.resets = append(p.node.resets, a.Socket)
+	p.node.resets = append(p.node.resets, r.Socket)
 	return nil
 }
 

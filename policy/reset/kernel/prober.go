@@ -65,8 +65,8 @@ func updateFilter(f *tcpprobe.Filter, all map[reset.Socket]bool, added []reset.S
 
 // Read waits for the next answer. It may run concurrently with the other methods, on any thread.
 func (p *Prober) Read() (reset.ProbeResponse, error) {
-	a, err := p.segments.Read()
-	return reset.ProbeResponse{Socket: reset.Socket(a.Connection), IsOpen: a.IsOpen, IsNew: a.IsNew, NextSeq: a.NextSeq}, err
+	r, err := p.segments.Read()
+	return reset.ProbeResponse{Socket: reset.Socket(r.Connection), IsOpen: r.IsOpen, IsNew: r.IsNew, NextSeq: r.NextSeq}, err
 }
 
 // Probe asks an end for its sequence number. pod is the local pod that has the end, or nil.
@@ -97,12 +97,12 @@ func ignoreLoss(err error) error {
 }
 
 // Reset resets the end that has sent an answer. pod is as for Probe.
-func (p *Prober) Reset(a reset.ProbeResponse, pod *cni.Attachment) error {
-	path, err := p.pathTo(a.Socket, pod)
+func (p *Prober) Reset(r reset.ProbeResponse, pod *cni.Attachment) error {
+	path, err := p.pathTo(r.Socket, pod)
 	if err != nil {
 		return err
 	}
-	return p.segments.Reset(path, tcpprobe.Connection(a.Socket), a.NextSeq)
+	return p.segments.Reset(path, tcpprobe.Connection(r.Socket), r.NextSeq)
 }
 
 var (

@@ -22,32 +22,32 @@ type Gateways struct {
 
 // inspectGateway adds the checks for a flow that an EgressGateway selects, on the pod's node or on the gateway. It
 // reports whether it has done so.
-func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint, p *agentapi.NodeTrace) bool {
+func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint, trace *agentapi.NodeTrace) bool {
 	if n.Gateways.UseOf == nil || from.location != localPod && from.location != remotePodCIDR {
 		return false
 	}
 	use, err := n.Gateways.UseOf(ctx, f.Source, f.Destination)
 	if err != nil {
-		p.Checks = append(p.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "egress gateways were not checked: %v", err))
+		trace.Checks = append(trace.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "egress gateways were not checked: %v", err))
 	}
-	if p.EgressGateway = use; use == nil {
+	if trace.EgressGateway = use; use == nil {
 		return false
 	}
 	network := n.Network()
 	c := netwalk.Connection{Protocol: f.Protocol, Source: f.Source, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port), Client: from.netwalkSide()}
 	if from.location == localPod {
-		p.Checks = append(p.Checks, n.checkClient(ctx, from.pod, c))
+		trace.Checks = append(trace.Checks, n.checkClient(ctx, from.pod, c))
 	}
 	// The gateway is not pinged here. It may ignore pings, and Failure already says whether it responds.
 	if use.Failure != "" {
-		p.Checks = append(p.Checks, newCheck(agentapi.CheckGateway, agentapi.CheckFailed, "%s", use.Failure))
+		trace.Checks = append(trace.Checks, newCheck(agentapi.CheckGateway, agentapi.CheckFailed, "%s", use.Failure))
 		return true
 	}
 	if c.SourceAfterSNAT = use.Source; use.Node != network.Node {
 		c.Server.Interfaces, c.Mark = compile.Devices[:], n.Gateways.Mark
 		c.SourceAfterSNAT = f.Source
 	}
-	p.Checks = append(append(p.Checks, n.checkGatewayRules(c, from)), n.checkNode(from, endpoint{}, c)...)
+	trace.Checks = append(append(trace.Checks, n.checkGatewayRules(c, from)), n.checkNode(from, endpoint{}, c)...)
 	return true
 }
 

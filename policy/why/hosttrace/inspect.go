@@ -115,42 +115,42 @@ func (e endpoint) podName() string {
 
 // Inspect adds this node's checks of flow f to the trace p. If Kith drops such traffic by design, as it does multicast,
 // that is the root cause, and its check precedes the other failed checks.
-func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
-	n.inspectPath(ctx, f, p)
+func (n Node) Inspect(ctx context.Context, f agentapi.Flow, trace *agentapi.NodeTrace) {
+	n.inspectPath(ctx, f, trace)
 	if unsupported, found := n.checkUnsupportedTraffic(f); found {
-		first := slices.IndexFunc(p.Checks, func(c agentapi.Check) bool {
+		first := slices.IndexFunc(trace.Checks, func(c agentapi.Check) bool {
 			return c.Kind != agentapi.CheckSource || c.Result == agentapi.CheckFailed
 		})
 		if first < 0 {
-			first = len(p.Checks)
+			first = len(trace.Checks)
 		}
-		p.Checks = slices.Insert(p.Checks, first, unsupported)
+		trace.Checks = slices.Insert(trace.Checks, first, unsupported)
 	}
 }
 
 // inspectPath adds the checks of the pods, routes, firewalls and tunnel on the flow's path through this node.
-func (n Node) inspectPath(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
+func (n Node) inspectPath(ctx context.Context, f agentapi.Flow, trace *agentapi.NodeTrace) {
 	network := n.Network()
 	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
-	if to.location == externalHost && p.HasDialedIP && !f.Via.IsValid() {
+	if to.location == externalHost && trace.HasDialedIP && !f.Via.IsValid() {
 		to.location, to.node = localNode, network.LocalNode()
 	}
-	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
-	if to.location != localNode && n.inspectGateway(ctx, f, from, p) {
+	trace.SourcePod, trace.DestinationPod = from.podName(), to.podName()
+	if to.location != localNode && n.inspectGateway(ctx, f, from, trace) {
 		return
 	}
 	// An earlier rule, such as that for a deleted Node, has another remedy.
-	if p.DroppedBy == "" && to.location == externalHost && anyPrefixContains(network.PodRanges, to.address) {
-		p.Checks, p.GuardCause = append(p.Checks, unknownNodeCheck(to.address)), string(compile.NodeUnknown)
+	if trace.DroppedBy == "" && to.location == externalHost && anyPrefixContains(network.PodRanges, to.address) {
+		trace.Checks, trace.GuardCause = append(trace.Checks, unknownNodeCheck(to.address)), string(compile.NodeUnknown)
 		return
 	}
 	guard := network.Exceptions.NodeGuard
 	if keepsNodeIP(guard, f, from) {
-		from.interfaces, p.Source = compile.Devices[:], from.address
+		from.interfaces, trace.Source = compile.Devices[:], from.address
 	} else {
 		from = sourceAfterSNAT(guard, f, from, n.classifyAddr(network, f.Dialed().Addr()))
 	}
-	to = resolveDestinationRoute(guard, f, from, to, p)
+	to = resolveDestinationRoute(guard, f, from, to, trace)
 	c := netwalk.Connection{
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
 		Client: from.netwalkSide(), Server: to.netwalkSide(), Masquerade: isMasqueraded(network, from, to),
@@ -158,17 +158,17 @@ func (n Node) inspectPath(ctx context.Context, f agentapi.Flow, p *agentapi.Node
 	}
 	if from.location != localPod || f.Source != c.Dialed.Addr() { // a pod's traffic to its own IP stays inside the pod
 		if from.location == localPod {
-			p.Checks = append(p.Checks, n.checkClient(ctx, from.pod, c))
+			trace.Checks = append(trace.Checks, n.checkClient(ctx, from.pod, c))
 		}
-		p.Checks = append(p.Checks, n.checkNode(from, to, c)...)
-		p.Checks = append(p.Checks, checkPeers(ctx, network, from, to)...)
-		p.Checks = append(p.Checks, checkSourceAddress(network, c, from, to)...)
-		n.inspectUnderlayHop(ctx, c, from, to, p)
+		trace.Checks = append(trace.Checks, n.checkNode(from, to, c)...)
+		trace.Checks = append(trace.Checks, checkPeers(ctx, network, from, to)...)
+		trace.Checks = append(trace.Checks, checkSourceAddress(network, c, from, to)...)
+		n.inspectUnderlayHop(ctx, c, from, to, trace)
 	}
 	if to.location == localPod {
 		check := n.checkServer(ctx, to.pod, c)
-		if p.Checks = append(p.Checks, check); check.Result == agentapi.CheckDiverted {
-			p.Listening, p.ListensOn = nil, nil
+		if trace.Checks = append(trace.Checks, check); check.Result == agentapi.CheckDiverted {
+			trace.Listening, trace.ListensOn = nil, nil
 		}
 	}
 }

@@ -73,10 +73,10 @@ func TestInspectReportsFaultsInDestinationPod(t *testing.T) {
 		{"ip link add br0 type bridge; ip link set eth0 master br0", "10.1.0.2", "virtual machine"},
 	} {
 		runInTestNode(t, tt.script, func(n Node) {
-			p := agentapi.NodeTrace{Listening: new(false)}
-			n.Inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
-			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (p.Listening == nil) {
-				t.Errorf("%q: got %s, listening %v; want %q", tt.script, got, p.Listening, tt.want)
+			trace := agentapi.NodeTrace{Listening: new(false)}
+			n.Inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &trace)
+			if got := describeChecks(trace.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (trace.Listening == nil) {
+				t.Errorf("%q: got %s, listening %v; want %q", tt.script, got, trace.Listening, tt.want)
 			}
 		})
 	}
@@ -99,9 +99,9 @@ func TestInspectReportsNodeWithoutSourceAddress(t *testing.T) {
 				if out, err := exec.Command("sh", "-ec", step.script).CombinedOutput(); err != nil {
 					t.Fatalf("%s: %v: %s", step.script, err, out)
 				}
-				var p agentapi.NodeTrace
-				n.Inspect(t.Context(), newFlow(tt.pod, tt.host, unix.IPPROTO_TCP, 443), &p)
-				if got := describeChecks(p.Checks); strings.Contains(got, "route failed n1 has no address") != step.wantReported {
+				var trace agentapi.NodeTrace
+				n.Inspect(t.Context(), newFlow(tt.pod, tt.host, unix.IPPROTO_TCP, 443), &trace)
+				if got := describeChecks(trace.Checks); strings.Contains(got, "route failed n1 has no address") != step.wantReported {
 					t.Errorf("after %q: got %s; want a missing address to be reported: %v", step.script, got, step.wantReported)
 				}
 			}

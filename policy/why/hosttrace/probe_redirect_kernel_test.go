@@ -45,10 +45,10 @@ func TestInspectMarksOnlyRedirectAsProxy(t *testing.T) {
 		"ip link add br0 type bridge; ip link set eth0 master br0":              false,
 	} {
 		runInTestNode(t, script, func(n Node) {
-			var p agentapi.NodeTrace
-			n.Inspect(t.Context(), newFlow("10.1.0.1", "10.1.0.2", unix.IPPROTO_TCP, 80), &p)
-			if got := slices.ContainsFunc(p.Checks, func(c agentapi.Check) bool { return c.Proxy }); got != want {
-				t.Errorf("%q: got the checks %v, want a proxy: %t", script, p.Checks, want)
+			var trace agentapi.NodeTrace
+			n.Inspect(t.Context(), newFlow("10.1.0.1", "10.1.0.2", unix.IPPROTO_TCP, 80), &trace)
+			if got := slices.ContainsFunc(trace.Checks, func(c agentapi.Check) bool { return c.Proxy }); got != want {
+				t.Errorf("%q: got the checks %v, want a proxy: %t", script, trace.Checks, want)
 			}
 		})
 	}

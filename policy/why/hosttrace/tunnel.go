@@ -55,7 +55,7 @@ func keepsNodeIP(guard compile.NodeGuard, f agentapi.Flow, from endpoint) bool {
 // returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
 // (guard.Covers and guard.CoversPod), only the WireGuard devices are expected, so that netwalk reports any other route as
 // a failure.
-func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to endpoint, p *agentapi.NodeTrace) endpoint {
+func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to endpoint, trace *agentapi.NodeTrace) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to
 	}
@@ -68,8 +68,8 @@ func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to 
 	if err != nil {
 		return to // netwalk.Walk reports the routing error
 	}
-	p.Encrypted = new(slices.Contains(compile.Devices[:], name))
-	if to.location == remoteNode && (*p.Encrypted || guard.Covers(f.Protocol, destination)) {
+	trace.Encrypted = new(slices.Contains(compile.Devices[:], name))
+	if to.location == remoteNode && (*trace.Encrypted || guard.Covers(f.Protocol, destination)) {
 		to.interfaces = compile.Devices[:]
 	}
 	return to

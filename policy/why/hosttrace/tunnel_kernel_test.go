@@ -55,12 +55,12 @@ func TestInspectFollowsTheMarkOfPodsConnectionsToNodes(t *testing.T) {
 				PodTargets: kithtest.Addrs(remoteNode), PodsMark: 0x47000000, ExemptPorts: []compile.ProtocolPort{{Protocol: unix.IPPROTO_TCP, Port: 22}},
 			}
 			n.Network = func() compile.Network { return network }
-			var p agentapi.NodeTrace
-			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_TCP, tt.port), &p)
-			if got := describeChecks(p.Checks); !strings.Contains(got, tt.want) {
+			var trace agentapi.NodeTrace
+			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_TCP, tt.port), &trace)
+			if got := describeChecks(trace.Checks); !strings.Contains(got, tt.want) {
 				t.Errorf("%s: got %s, want %q", tt.name, got, tt.want)
 			}
-			if got := p.Encrypted != nil && *p.Encrypted; got != tt.wantEncrypted {
+			if got := trace.Encrypted != nil && *trace.Encrypted; got != tt.wantEncrypted {
 				t.Errorf("%s: got encrypted %t, want %t", tt.name, got, tt.wantEncrypted)
 			}
 		})

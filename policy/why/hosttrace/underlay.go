@@ -12,7 +12,7 @@ import (
 
 // inspectUnderlayHop adds to p what this node knows about a flow that it sends to another node outside the tunnel: its
 // source IP, and whether a secondary address responds.
-func (n Node) inspectUnderlayHop(ctx context.Context, c netwalk.Connection, from, to endpoint, p *agentapi.NodeTrace) {
+func (n Node) inspectUnderlayHop(ctx context.Context, c netwalk.Connection, from, to endpoint, trace *agentapi.NodeTrace) {
 	if from.location != localNode && from.location != localPod {
 		return
 	}
@@ -23,19 +23,19 @@ func (n Node) inspectUnderlayHop(ctx context.Context, c netwalk.Connection, from
 	if owner == "" && (to.location != remoteNode || to.tunnelled()) {
 		return
 	}
-	p.Encrypted = new(false)
+	trace.Encrypted = new(false)
 	switch {
 	case from.location == localNode:
-		p.SentFrom = netwalk.SourceOf(c.Protocol, nonExemptPort, c.Target)
+		trace.SentFrom = netwalk.SourceOf(c.Protocol, nonExemptPort, c.Target)
 	case c.Masquerade:
-		p.SentFrom = netwalk.MasqueradedSourceOf(c.Protocol, nonExemptPort, c.Target)
+		trace.SentFrom = netwalk.MasqueradedSourceOf(c.Protocol, nonExemptPort, c.Target)
 	default:
-		p.Checks = append(p.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckFailed,
+		trace.Checks = append(trace.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckFailed,
 			"the pod's IP is not masqueraded for %s, and %s accepts pod IPs only through the tunnel: "+
 				"connect to an IP that the Node lists, or masquerade this one (masquerade: true, and no entry of nonMasqueradeCIDRs that contains it)", to.address, owner))
 	}
 	if owner != "" && !respondsToPing(ctx, to.address) {
-		p.Checks = append(p.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "%s does not respond to a ping at its secondary address %s", owner, to.address))
+		trace.Checks = append(trace.Checks, newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "%s does not respond to a ping at its secondary address %s", owner, to.address))
 	}
 }
 

@@ -33,11 +33,11 @@ func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
 			{"10.1.0.2", "192.168.82.5", ""}, // allowed: the traffic belongs to the pod that is the next hop
 			{"192.168.82.5", "10.1.0.2", ""},
 		} {
-			var p agentapi.NodeTrace
-			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_UDP, 80), &p)
-			first, _ := firstNotPassed(p.Checks)
-			if !strings.Contains(first.Detail, tt.want) || tt.want == "" && strings.Contains(fmt.Sprint(p.Checks), "routed through pod") {
-				t.Errorf("%s to %s: got %v, want the first obstacle %q", tt.from, tt.to, p.Checks, tt.want)
+			var trace agentapi.NodeTrace
+			n.Inspect(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_UDP, 80), &trace)
+			first, _ := firstNotPassed(trace.Checks)
+			if !strings.Contains(first.Detail, tt.want) || tt.want == "" && strings.Contains(fmt.Sprint(trace.Checks), "routed through pod") {
+				t.Errorf("%s to %s: got %v, want the first obstacle %q", tt.from, tt.to, trace.Checks, tt.want)
 			}
 		}
 	})
@@ -52,10 +52,10 @@ func TestPodRangeGuardSparesAnIPOfTheNode(t *testing.T) {
 		network.PodRanges = kithtest.Prefixes("10.1.0.0/16")
 		n.Network = func() compile.Network { return network }
 		for to, want := range map[string]compile.DropCause{"10.1.9.5": "", "10.1.9.6": compile.NodeUnknown} {
-			p := agentapi.NodeTrace{HasDialedIP: want == ""}
-			n.Inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &p)
-			if _, isBlocked := firstNotPassed(p.Checks); p.GuardCause != string(want) || isBlocked != (want != "") {
-				t.Errorf("%s: got the cause %q and the checks %v, want the cause %q", to, p.GuardCause, p.Checks, want)
+			trace := agentapi.NodeTrace{HasDialedIP: want == ""}
+			n.Inspect(t.Context(), newFlow("10.1.0.2", to, unix.IPPROTO_UDP, 80), &trace)
+			if _, isBlocked := firstNotPassed(trace.Checks); trace.GuardCause != string(want) || isBlocked != (want != "") {
+				t.Errorf("%s: got the cause %q and the checks %v, want the cause %q", to, trace.GuardCause, trace.Checks, want)
 			}
 		}
 	})

@@ -90,7 +90,7 @@ func Handler(n Node) http.Handler {
 		case <-r.Context().Done():
 			return
 		}
-		p, err := func() (agentapi.NodeTrace, error) {
+		trace, err := func() (agentapi.NodeTrace, error) {
 			defer func() { <-tableLock }() // release before Inspect, which may wait for another node
 			return n.traceFlow(f)
 		}()
@@ -99,10 +99,10 @@ func Handler(n Node) http.Handler {
 			return
 		}
 		if n.Inspect != nil {
-			n.Inspect(r.Context(), f, &p)
+			n.Inspect(r.Context(), f, &trace)
 		}
 		w.Header().Set("Content-Type", "application/json")
-		if err := json.NewEncoder(w).Encode(p); err != nil {
+		if err := json.NewEncoder(w).Encode(trace); err != nil {
 			n.Log.Debug("failed to send response", "error", err)
 		}
 	})
@@ -119,40 +119,40 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.NodeTrace, error) {
 	if err != nil {
 		return agentapi.NodeTrace{}, err
 	}
-	p, to := all[0], podAt(n.Pods(), f.Destination)
-	p.Source = policy.Cluster{Nodes: n.Network().Nodes}.ObservedSource(f.Source, f.Destination)
-	p.Obstacles = n.ConntrackFull()
-	p.GuardCause, p.HasDialedIP = string(guards.CauseOf(p.DroppedBy)), hasDialedIP
-	p.IsLinkLocalOfNode = f.Destination.IsLinkLocalUnicast() && n.HasAddress != nil && n.HasAddress(f.Destination)
-	toNode := p.IsLinkLocalOfNode || n.isLocalAddr(f.Destination)
+	trace, to := all[0], podAt(n.Pods(), f.Destination)
+	trace.Source = policy.Cluster{Nodes: n.Network().Nodes}.ObservedSource(f.Source, f.Destination)
+	trace.Obstacles = n.ConntrackFull()
+	trace.GuardCause, trace.HasDialedIP = string(guards.CauseOf(trace.DroppedBy)), hasDialedIP
+	trace.IsLinkLocalOfNode = f.Destination.IsLinkLocalUnicast() && n.HasAddress != nil && n.HasAddress(f.Destination)
+	toNode := trace.IsLinkLocalOfNode || n.isLocalAddr(f.Destination)
 	if !n.isLocalAddr(f.Source) && !toNode {
-		p.Obstacles = append(p.Obstacles, n.Firewalls()...)
+		trace.Obstacles = append(trace.Obstacles, n.Firewalls()...)
 	}
-	if to != nil && !f.Via.IsValid() && n.isExternal(f.Source) && p.GuardCause == "" { // another guard has another remedy
+	if to != nil && !f.Via.IsValid() && n.isExternal(f.Source) && trace.GuardCause == "" { // another guard has another remedy
 		check, err := n.checkDirectToPod(f)
 		if err != nil {
-			return p, err
+			return trace, err
 		}
-		p.Checks = append(p.Checks, check)
+		trace.Checks = append(trace.Checks, check)
 	}
 	listener := cni.Attachment{}
 	if to != nil {
 		listener = to.Attachment
 	}
 	if to == nil && !toNode || flow.Protocol != identity.TCP && flow.Protocol != identity.UDP {
-		return p, nil
+		return trace, nil
 	}
 	listening, err := n.Listening(listener, f.Protocol, netip.AddrPortFrom(f.Destination, f.Port))
 	if err != nil {
 		n.Log.Debug("failed to list listening sockets", "error", err)
-		return p, nil
+		return trace, nil
 	}
-	p.Listening = &listening
+	trace.Listening = &listening
 	if !listening && n.ListenAddresses != nil {
 		others, _ := n.ListenAddresses(listener, f.Protocol, f.Port) // the verdict is valid without this hint
-		p.ListensOn = others[:min(len(others), maxListenAddresses)]
+		trace.ListensOn = others[:min(len(others), maxListenAddresses)]
 	}
-	return p, nil
+	return trace, nil
 }
 
 // withAddress returns n with another IP of this node. Network lacks the IPs of interfaces that are down, such as that

@@ -99,13 +99,13 @@ func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 		{"no sandbox", broken, webToAPIQuery(80, 6), true, "", "null"},
 	} {
 		code, body := getTrace(Handler(tt.node), tt.query)
-		var p agentapi.NodeTrace
-		if err := json.Unmarshal([]byte(body), &p); err != nil || code != http.StatusOK {
+		var trace agentapi.NodeTrace
+		if err := json.Unmarshal([]byte(body), &trace); err != nil || code != http.StatusOK {
 			t.Errorf("%s: got %d %s, want 200 and JSON", tt.name, code, body)
 			continue
 		}
-		listening, _ := json.Marshal(p.Listening)
-		if p.Accepted != tt.wantPasses || !strings.HasPrefix(p.DroppedBy, tt.wantDroppedByPrefix) || (p.DroppedBy == "") != tt.wantPasses || string(listening) != tt.wantListeningJSON {
+		listening, _ := json.Marshal(trace.Listening)
+		if trace.Accepted != tt.wantPasses || !strings.HasPrefix(trace.DroppedBy, tt.wantDroppedByPrefix) || (trace.DroppedBy == "") != tt.wantPasses || string(listening) != tt.wantListeningJSON {
 			t.Errorf("%s: got %s, want passes %t, dropped by %q and listening %s", tt.name, body, tt.wantPasses, tt.wantDroppedByPrefix, tt.wantListeningJSON)
 		}
 	}
