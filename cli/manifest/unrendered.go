@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kithnet/kith/cli/internal/input"
+	"github.com/kithnet/kith/cli/internal/output"
 )
 
 // Kustomizations, Helm charts and templates are rejected, because they must be rendered first. If they were read
@@ -30,11 +30,11 @@ func isChart(dir string) bool {
 }
 
 func kustomizationError(file string) *ValidationError {
-	return &ValidationError{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s%s", input.Quote(filepath.Dir(file)), pipeAdvice)}
+	return &ValidationError{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s%s", output.ShellQuotePath(filepath.Dir(file)), pipeAdvice)}
 }
 
 func helmChartError(dir string) *ValidationError {
-	return &ValidationError{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s%s", input.Quote(dir), pipeAdvice)}
+	return &ValidationError{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s%s", output.ShellQuotePath(dir), pipeAdvice)}
 }
 
 const templateProblem = "is a template: render it first, with helm template CHART" + pipeAdvice

@@ -12,7 +12,6 @@ import (
 	"io"
 	"os"
 	"regexp"
-	"strings"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -77,19 +76,6 @@ func normalizeLineBreaks(data []byte) []byte {
 		}
 	}
 	return data
-}
-
-var shellSafePattern = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
-// Quote returns a path as one argument for a POSIX shell.
-func Quote(path string) string {
-	if strings.HasPrefix(path, "-") && path != "-" {
-		path = "./" + path
-	}
-	if shellSafePattern.MatchString(path) {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
 var ciphertext = regexp.MustCompile(`^(\x00GITCRYPT|\$ANSIBLE_VAULT|age-encryption\.org|-----BEGIN (AGE|PGP))`)

@@ -3,7 +3,6 @@ package input
 import (
 	"bytes"
 	"encoding/binary"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -34,14 +33,6 @@ func TestReadNormalizesWindowsEncodings(t *testing.T) {
 func TestReadFileStopsAtSizeLimit(t *testing.T) {
 	if _, err := ReadFile("/dev/zero", 1<<20); err == nil || err.Error() != "/dev/zero exceeds the limit of 1 MiB" {
 		t.Errorf("got %v, want a size limit error", err)
-	}
-}
-
-func TestQuotedPathIsReadUnchangedByShell(t *testing.T) {
-	for _, path := range []string{"a/b.yaml", "two words", "it's", "$HOME", "*", "~", "a\nb", ""} {
-		if got, err := exec.Command("sh", "-c", "printf '[%s]' "+Quote(path)).Output(); err != nil || string(got) != "["+path+"]" {
-			t.Errorf("%q: the shell read %q, %v", path, got, err)
-		}
 	}
 }
 

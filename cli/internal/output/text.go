@@ -72,8 +72,20 @@ func Row(w io.Writer, cells ...any) {
 func OneLine(text string) string { return strings.ReplaceAll(text, "\n", `\n`) }
 
 // ShellQuote quotes text for a POSIX shell, unless it needs no quotes.
-func ShellQuote(text string) string {
-	if text != "" && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-=.,:/@") == "" {
+func ShellQuote(text string) string { return quoteUnlessOnly(text, shellSafe) }
+
+// ShellQuotePath is like ShellQuote for a path, which must not be read as a flag.
+func ShellQuotePath(path string) string {
+	if strings.HasPrefix(path, "-") && path != "-" {
+		path = "./" + path
+	}
+	return quoteUnlessOnly(path, shellSafe+"%+")
+}
+
+const shellSafe = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-=.,:/@"
+
+func quoteUnlessOnly(text, safe string) string {
+	if text != "" && strings.Trim(text, safe) == "" {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
