@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/internal/config"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // clusterFlags select the cluster and the user. They have the same names and meanings as kubectl's flags.
@@ -198,7 +199,7 @@ func (f *clusterFlags) describe() string {
 		server = config.Host
 	}
 	if name := cmp.Or(f.overrides.CurrentContext, raw.CurrentContext); name != "" {
-		return output.OneLine(fmt.Sprintf("context %s at %s", name, server))
+		return phrase.OneLine(fmt.Sprintf("context %s at %s", name, server))
 	}
 	return server
 }

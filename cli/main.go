@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/internal/kube/apiendpoints"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Exit codes. Code 1 means that the command ran and its result is negative: a node is not ready, or a comparison found
@@ -107,7 +108,7 @@ func errorText(err error, args []string) string {
 		// The message has a flag's value without the flag, and may have only the last element of a path.
 		for part := range strings.FieldsFuncSeq(arg, func(r rune) bool { return r == '=' || r == '/' }) {
 			if strings.TrimSpace(part) != "" {
-				text = strings.ReplaceAll(text, part, output.OneLine(part))
+				text = strings.ReplaceAll(text, part, phrase.OneLine(part))
 			}
 		}
 	}

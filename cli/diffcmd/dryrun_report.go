@@ -62,7 +62,7 @@ type UnusedRule struct {
 }
 
 func (u UnusedRule) String() string {
-	return output.OneLine(fmt.Sprintf("%s rule %d of %s: %s", u.Direction, u.Index, u.Policy, u.Summary))
+	return phrase.OneLine(fmt.Sprintf("%s rule %d of %s: %s", u.Direction, u.Index, u.Policy, u.Summary))
 }
 
 // Print writes the effects on recorded connections, the unused rules and the coverage, without the report's notes.
@@ -155,7 +155,7 @@ func (c Connection) String() string {
 	if c.LongLived {
 		count += ", long-lived"
 	}
-	return output.OneLine(fmt.Sprintf("%s → %s %s: %s, %s %s", c.From, c.To, port, count, last, c.Last.UTC().Format(time.RFC3339)))
+	return phrase.OneLine(fmt.Sprintf("%s → %s %s: %s, %s %s", c.From, c.To, port, count, last, c.Last.UTC().Format(time.RFC3339)))
 }
 
 // Details explains the verdict, one line per cause.
@@ -164,7 +164,7 @@ func (c Connection) Details() (lines []string) {
 		lines = append(lines, cause.String())
 	}
 	if c.Uncertainty != "" {
-		lines = append(lines, output.OneLine(c.Uncertainty))
+		lines = append(lines, phrase.OneLine(c.Uncertainty))
 	}
 	return lines
 }

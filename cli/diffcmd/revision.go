@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cli/internal/input"
-	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // revision is a file or directory from a git revision (REV:PATH), extracted into a temporary directory.
@@ -273,7 +273,7 @@ func runGit(ctx context.Context, stdin []byte, args ...string) ([]byte, error) {
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
 	err := cmd.Run()
-	switch line := output.FirstLine(stderr.Bytes()); {
+	switch line := phrase.FirstLine(stderr.String()); {
 	case errors.Is(err, exec.ErrNotFound):
 		return nil, errors.New("git was not found in PATH")
 	case err != nil && line != "":

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/names"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/diff"
 	"github.com/kithnet/kith/policy/matrix"
@@ -48,7 +48,7 @@ func proxiedServices(m manifest.Manifests) map[string]names.ServiceSpec {
 	all := map[string]names.ServiceSpec{}
 	for _, s := range m.Catalog.Services {
 		if !s.Headless && s.ExternalName == "" {
-			all[output.OneLine(s.Namespace+"/"+s.Name)] = s
+			all[phrase.OneLine(s.Namespace+"/"+s.Name)] = s
 		}
 	}
 	return all

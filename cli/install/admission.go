@@ -11,7 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // checkPodAdmitted returns an error if admission refuses a DaemonSet's pods. The DaemonSet controller could then not
@@ -26,7 +26,7 @@ func (i Installer) checkPodAdmitted(ctx context.Context, set *appsv1.DaemonSet) 
 		return nil
 	}
 	return fmt.Errorf("admission refuses the pods of DaemonSet %s/%s: %s\nExempt them from that policy. "+
-		"If it refuses only your user and not the DaemonSet controller, pass --skip-preflight", Namespace, set.Name, output.OneLine(err.Error()))
+		"If it refuses only your user and not the DaemonSet controller, pass --skip-preflight", Namespace, set.Name, phrase.OneLine(err.Error()))
 }
 
 // isAdmissionRefusal reports whether an error would also stop the DaemonSet controller from replacing a pod. A full
@@ -44,5 +44,5 @@ func (i Installer) creationFailure(ctx context.Context, daemonSet string) string
 	if err != nil || last == nil {
 		return ""
 	}
-	return "; the DaemonSet controller's last error was: " + output.OneLine(last.Message)
+	return "; the DaemonSet controller's last error was: " + phrase.OneLine(last.Message)
 }

@@ -31,7 +31,7 @@ func (c Change) String() string {
 		}
 		return "not set"
 	}
-	return fmt.Sprintf("%s: %s -> %s", output.OneLine(c.Key), describe(c.From), describe(c.To))
+	return fmt.Sprintf("%s: %s -> %s", phrase.OneLine(c.Key), describe(c.From), describe(c.To))
 }
 
 // Changes compares two results of Values.String. It omits a key that is set to its default in one and absent in the
@@ -109,7 +109,7 @@ var ErrSettingsReplaced = errors.New("another tool has changed the installation 
 func (c Installation) checkHasSettings(applied Settings) error {
 	var lines []string
 	if c.Image.Name != applied.Image.Name {
-		lines = append(lines, fmt.Sprintf("image: %s -> %s", applied.Image.Name, output.OneLine(c.Image.Name)))
+		lines = append(lines, fmt.Sprintf("image: %s -> %s", applied.Image.Name, phrase.OneLine(c.Image.Name)))
 	}
 	for _, change := range Changes(applied.Config, c.Config) {
 		lines = append(lines, change.String())

@@ -11,10 +11,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/config/configvalues"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // Values is a configuration that the CLI can edit and check against the embedded defaults.
@@ -132,7 +132,7 @@ func unknownKeyError(key string) error {
 func (v Values) Check() error {
 	_, err := config.Parse(configKey, []byte(v.String()))
 	if invalid, ok := errors.AsType[*config.Error](err); ok && invalid.Key != "" {
-		return fmt.Errorf("%s: %s: %s", output.OneLine(invalid.Key), invalid.Problem, invalid.Fix)
+		return fmt.Errorf("%s: %s: %s", phrase.OneLine(invalid.Key), invalid.Problem, invalid.Fix)
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/cli/status"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/task"
 )
 
@@ -77,7 +78,7 @@ func describeUnreadyPod(pod *corev1.Pod) string {
 				c.Name, pod.Name, exit.ExitCode, pod.Namespace, pod.Name, c.Name)
 		}
 		if w := c.State.Waiting; w != nil && w.Message != "" {
-			return fmt.Sprintf("container %s is waiting: %s: %s", c.Name, w.Reason, output.OneLine(w.Message))
+			return fmt.Sprintf("container %s is waiting: %s: %s", c.Name, w.Reason, phrase.OneLine(w.Message))
 		}
 	}
 	return "the pod of DaemonSet " + pod.Labels[nameLabel] + " is starting"

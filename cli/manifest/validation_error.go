@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // ValidationError is a validation error in a manifest.
@@ -31,10 +33,8 @@ func (m *ValidationError) Error() string {
 	return escapeNewlines(b.String() + m.Problem)
 }
 
-// escapeNewlines escapes line breaks, so that a name from a manifest cannot start a new line of output.
-func escapeNewlines(text string) string {
-	return strings.NewReplacer("\n", `\n`, "\r", `\r`).Replace(text)
-}
+// escapeNewlines is phrase.OneLine for text from a manifest, which may also have carriage returns.
+func escapeNewlines(text string) string { return strings.ReplaceAll(phrase.OneLine(text), "\r", `\r`) }
 
 // yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a ValidationError.
 func yamlSyntaxError(file string, input []byte, err error) *ValidationError {

@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/internal/echo"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -136,7 +137,7 @@ func (r *Runner) lastWarning(ctx context.Context, pod *corev1.Pod) string {
 	if err != nil || len(events.Items) == 0 {
 		return ""
 	}
-	return ": " + output.OneLine(events.Items[len(events.Items)-1].Message)
+	return ": " + phrase.OneLine(events.Items[len(events.Items)-1].Message)
 }
 
 // runEchoClient runs a pod on node that connects to the server pods of the targets. It calls policies only after a
@@ -169,12 +170,12 @@ func (r *Runner) runEchoClient(ctx context.Context, node string, targets []strin
 	case err != nil || exit.ExitCode == 0:
 		return err
 	case exit.Reason == "StartError":
-		return fmt.Errorf("%w: the runtime cannot start a test container: %s", ErrUntested, output.OneLine(exit.Message))
+		return fmt.Errorf("%w: the runtime cannot start a test container: %s", ErrUntested, phrase.OneLine(exit.Message))
 	case exit.ExitCode == echo.ExitNoConnection:
 		if reason := policyDenial(policies(), pod, failedServers(servers, exit.Message)); reason != "" {
-			return fmt.Errorf("%w: a policy denies the connection between the test pods: %s", ErrUntested, output.OneLine(reason))
+			return fmt.Errorf("%w: a policy denies the connection between the test pods: %s", ErrUntested, phrase.OneLine(reason))
 		}
-		return fmt.Errorf("no connection from its test pod to the one on %s: %s", output.Abbreviate(targets), output.FirstLine([]byte(exit.Message)))
+		return fmt.Errorf("no connection from its test pod to the one on %s: %s", output.Abbreviate(targets), phrase.FirstLine(exit.Message))
 	}
 	return fmt.Errorf("%w: the test pod of image %s exited with code %d", ErrUntested, r.image.Name, exit.ExitCode)
 }
@@ -188,7 +189,7 @@ func (r *Runner) RunToCompletion(ctx context.Context, name string, spec corev1.P
 	}
 	exit, err := r.awaitExit(ctx, pod, "the "+name+" pod is still running")
 	if err == nil && exit.ExitCode != 0 {
-		return fmt.Errorf("exited with code %d: %s", exit.ExitCode, output.OneLine(strings.TrimSpace(exit.Message)))
+		return fmt.Errorf("exited with code %d: %s", exit.ExitCode, phrase.OneLine(strings.TrimSpace(exit.Message)))
 	}
 	return err
 }

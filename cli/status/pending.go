@@ -98,7 +98,7 @@ func DescribePending(pending []PendingCheck) []string {
 		peers[key] = append(peers[key], check.Peer)
 	}
 	for key, names := range peers {
-		text := output.OneLine(strings.TrimSpace(key.detail + " " + output.Abbreviate(names)))
+		text := phrase.OneLine(strings.TrimSpace(key.detail + " " + output.Abbreviate(names)))
 		nodes[text] = append(nodes[text], key.node)
 	}
 	var lines []string

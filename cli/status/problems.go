@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/problems"
 )
 
@@ -96,7 +97,7 @@ func unavailableAgentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	switch {
 	case n.CreationFailure != nil:
 		p.Detail += fmt.Sprintf("; at %s, the DaemonSet controller reported: %s",
-			n.CreationFailure.LastTimestamp.UTC().Format(time.RFC3339), output.OneLine(n.CreationFailure.Message))
+			n.CreationFailure.LastTimestamp.UTC().Format(time.RFC3339), phrase.OneLine(n.CreationFailure.Message))
 		p.Remedy = "Exempt Kith's pods from the webhook, quota or policy that rejects them. The controller retries within 17 minutes, or at once if you annotate the DaemonSet."
 	case isUnreachable(n):
 		p.Remedy = "Its kubelet has stopped posting its status too. " + problems.Of(problems.CodeNodeUnreachable).Remedy

@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 	"github.com/kithnet/kith/policy/matrix"
 	"github.com/kithnet/kith/policy/software"
@@ -172,6 +173,6 @@ func (in Input) PrintSummary(to io.Writer, prefix string, r suggest.Result) {
 		lines = append(lines, "warning: the policies may deny connections that were not recorded")
 	}
 	for _, line := range lines {
-		fmt.Fprintln(to, prefix+output.OneLine(line))
+		fmt.Fprintln(to, prefix+phrase.OneLine(line))
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // maxFileBytes limits the size of the configuration file. No valid configuration comes close to it.
@@ -39,7 +41,7 @@ func (e *Error) Error() string {
 	if e.Fix != "" {
 		fmt.Fprintf(&b, ": %s", e.Fix)
 	}
-	return strings.ReplaceAll(b.String(), "\n", `\n`) // a quoted key may contain a line break
+	return phrase.OneLine(b.String()) // a quoted key may contain a line break
 }
 
 // Load reads and parses the file at path. A file larger than 64 KiB is rejected before it is read.

@@ -1,6 +1,6 @@
-// Package phrase formats counts and abbreviated lists for messages.
+// Package phrase formats counts, abbreviated lists and single lines for messages.
 //
-// Out of scope: irregular plurals, escaping, and how many items a message shows.
+// Out of scope: irregular plurals, control characters, and how many items a message shows.
 package phrase
 
 import (
@@ -62,6 +62,15 @@ func joinFirst[T any](items []T, separator string, limit int) string {
 		texts[i] = fmt.Sprint(items[i])
 	}
 	return strings.Join(texts, separator)
+}
+
+// OneLine replaces each line break in text with \n, so that a name cannot start a line of its own.
+func OneLine(text string) string { return strings.ReplaceAll(text, "\n", `\n`) }
+
+// FirstLine returns the first non-blank line.
+func FirstLine(text string) string {
+	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	return line
 }
 
 // Family returns "IPv4" or "IPv6", the name of an IP's family.

@@ -27,7 +27,7 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/streaming/pkg/httpstream"
 
-	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // The namespace, names and label of the agents' objects in Kith's manifests. Helm can install the objects in another
@@ -287,7 +287,7 @@ func notRunning(pod *corev1.Pod) (reason string, exited bool) {
 		if exit != nil && (exit.ExitCode != 0 || c.State.Waiting != nil) {
 			// The message is the end of the container's log, and a fatal error is its last line.
 			message := strings.TrimSpace(exit.Message)
-			message = output.OneLine(message[strings.LastIndexByte(message, '\n')+1:])
+			message = phrase.OneLine(message[strings.LastIndexByte(message, '\n')+1:])
 			return strings.TrimSuffix(fmt.Sprintf("container %s exited with code %d: %s", c.Name, exit.ExitCode, message), ": "), true
 		}
 	}
@@ -332,7 +332,7 @@ func (c *Client) ExecStream(ctx context.Context, at ContainerKey, command []stri
 	}
 	var stderr bytes.Buffer
 	err = executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: stdin, Stdout: stdout, Stderr: &stderr})
-	if line := output.FirstLine(stderr.Bytes()); err != nil && line != "" {
+	if line := phrase.FirstLine(stderr.String()); err != nil && line != "" {
 		err = errors.New(line)
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -62,7 +63,7 @@ type Gap struct {
 // String describes the gap in one line.
 func (g Gap) String() string {
 	if g.Unresponsive {
-		return output.OneLine(g.Node + " is not responding: " + g.Reason)
+		return phrase.OneLine(g.Node + " is not responding: " + g.Reason)
 	}
 	var scope []string
 	switch {
@@ -78,7 +79,7 @@ func (g Gap) String() string {
 	default:
 		scope = append(scope, fmt.Sprintf("for %s from %s", formatDuration(g.Until.Sub(g.From)), formatTime(g.From)))
 	}
-	return output.OneLine(strings.TrimPrefix(strings.Join(scope, ", ")+": "+g.Reason, ": "))
+	return phrase.OneLine(strings.TrimPrefix(strings.Join(scope, ", ")+": "+g.Reason, ": "))
 }
 
 // String names the sources and the period.

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/task"
 )
 
@@ -109,7 +109,7 @@ func describeHolder(lease *coordinationv1.Lease) string {
 	if lease.Spec.HolderIdentity == nil {
 		return "see Lease kube-system/" + lockLease
 	}
-	return output.OneLine(*lease.Spec.HolderIdentity)
+	return phrase.OneLine(*lease.Spec.HolderIdentity)
 }
 
 // hold renews the Lease until ctx is canceled, and then deletes it. It returns ErrLockLost if it was taken over.

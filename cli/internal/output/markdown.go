@@ -1,6 +1,10 @@
 package output
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/kithnet/kith/internal/phrase"
+)
 
 // EscapeMarkdown keeps text from a user's file from becoming emphasis, a link, an image, HTML, an entity, a formula or a
 // table cell in GitHub Flavored Markdown. The text must not start a line, where more characters are markup.
@@ -9,5 +13,5 @@ func EscapeMarkdown(text string) string {
 	for _, c := range "\\`*_~[<|&$" {
 		pairs = append(pairs, string(c), `\`+string(c))
 	}
-	return strings.NewReplacer(pairs...).Replace(OneLine(text))
+	return strings.NewReplacer(pairs...).Replace(phrase.OneLine(text))
 }

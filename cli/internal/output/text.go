@@ -14,12 +14,6 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// FirstLine returns the first non-blank line.
-func FirstLine(text []byte) string {
-	line, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
-	return line
-}
-
 // Verdict is a policy decision that prints as "allow" if true and as "deny" if false.
 type Verdict bool
 
@@ -67,9 +61,6 @@ func Row(w io.Writer, cells ...any) {
 	}
 	fmt.Fprintln(w, strings.Join(text, "\t"))
 }
-
-// OneLine replaces each line break in text with \n, so that a name cannot start a line of its own.
-func OneLine(text string) string { return strings.ReplaceAll(text, "\n", `\n`) }
 
 // ShellQuote quotes text for a POSIX shell, unless it needs no quotes.
 func ShellQuote(text string) string { return quoteUnlessOnly(text, shellSafe) }

@@ -3,7 +3,7 @@ package lintreport
 import (
 	"strings"
 
-	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // lineWidth does not follow the terminal, so that a report is the same in a log and in a pull request.
@@ -13,7 +13,7 @@ const lineWidth = 120
 // "::", which GitHub Actions would run as a workflow command even after an indentation.
 func wrap(text, indent string, width int) string {
 	var b strings.Builder
-	words := strings.Split(output.OneLine(text), " ")
+	words := strings.Split(phrase.OneLine(text), " ")
 	line := words[0]
 	for _, word := range words[1:] {
 		visible := strings.TrimSpace(word)

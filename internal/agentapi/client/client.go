@@ -15,10 +15,10 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/agentapi/busy"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // maxResponseBytes limits the size of a response. It fits a report of about 10,000 peers.
@@ -110,7 +110,7 @@ func sendRequest(ctx context.Context, socket, method, path string) ([]byte, erro
 		return nil, fmt.Errorf("read response: %w", err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		line, _, _ := strings.Cut(strings.TrimSpace(string(body)), "\n")
+		line := phrase.FirstLine(string(body))
 		if resp.StatusCode == http.StatusTooManyRequests {
 			return nil, fmt.Errorf("%w: %s", errBusy, line)
 		}
