@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // NearMiss is a near miss: a rule that could have allowed a denied flow. Mismatches lists the mismatches in human-readable
@@ -176,14 +177,7 @@ const maxDomainsShown = 4
 
 // domainMismatch describes why the flow's peer matches none of the domains.
 func (c Cluster) domainMismatch(domains []Domain, side flowSide) string {
-	var shown []string
-	for _, d := range domains[:min(maxDomainsShown, len(domains))] {
-		shown = append(shown, string(d))
-	}
-	if len(domains) > maxDomainsShown {
-		shown = append(shown, fmt.Sprintf("%d more", len(domains)-maxDomainsShown))
-	}
-	allowed := strings.Join(shown, " or ")
+	allowed := strings.Join(phrase.Shorten(domains, maxDomainsShown, "%d more"), " or ")
 	for _, a := range c.DNSAnswers {
 		if a.Pod == side.subject.Key() && a.Address == side.peerAddr {
 			return fmt.Sprintf("the domain is %s, but the rule allows %s", a.Name, allowed)
@@ -213,12 +207,10 @@ func portMismatch(ports []Port, side flowSide, f Flow) string {
 		return "the rule has no ports"
 	}
 	var allowed []string
-	for _, p := range ports[:min(maxPortsShown, len(ports))] {
+	for _, p := range ports {
 		allowed = append(allowed, p.describe(side))
 	}
-	if len(ports) > maxPortsShown {
-		allowed = append(allowed, fmt.Sprintf("%d others", len(ports)-maxPortsShown))
-	}
+	allowed = phrase.Shorten(allowed, maxPortsShown, "%d others")
 	actual := fmt.Sprintf("the port is %d/%s", f.Port, f.Protocol)
 	if f.Port == 0 {
 		actual = "the protocol has no ports"

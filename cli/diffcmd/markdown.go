@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/cli/lintcmd/lintreport"
+	"github.com/kithnet/kith/internal/phrase"
 )
 
 // markdownBudget limits the bytes of rows and remarks. GitHub allows 65,536 characters in a comment, and the rest is
@@ -68,10 +69,7 @@ func (r DiffReport) markdownRow(c Change) string {
 	for _, cause := range c.Causes {
 		now, before = append(now, cause.After), append(before, cause.Before)
 	}
-	ports, kept := c.portText(), c.stillAllowedTexts()
-	if omitted := len(kept) - maxStillAllowedInRow; omitted > 0 {
-		kept = append(kept[:maxStillAllowedInRow], fmt.Sprintf("and %d more, which -o text prints", omitted))
-	}
+	ports, kept := c.portText(), phrase.Shorten(c.stillAllowedTexts(), maxStillAllowedInRow, "and %d more, which -o text prints")
 	switch {
 	case len(kept) > 0 && c.Partial:
 		ports += ": " + strings.Join(kept, "; ")

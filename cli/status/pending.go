@@ -107,8 +107,5 @@ func DescribePending(pending []PendingCheck) []string {
 		lines = append(lines, output.Abbreviate(nodes[text])+": "+text)
 	}
 	slices.Sort(lines)
-	if len(lines) > maxLines {
-		return append(lines[:maxLines], phrase.AndMore("", len(lines)-maxLines))
-	}
-	return lines
+	return phrase.Shorten(lines, maxLines, "and %d more")
 }

@@ -37,31 +37,32 @@ func AndMore(separator string, n int) string {
 	return fmt.Sprintf("%sand %d more", separator, n)
 }
 
-// List joins the first limit items with commas, and counts the rest: "a, b and 3 more".
-func List[T any](items []T, limit int) string {
-	return joinFirst(items, ", ", limit) + AndMore(" ", len(items)-limit)
+// Shorten returns the first limit items as text. If there are more, it appends their number, formatted with rest, as in
+// "%d others".
+func Shorten[T any](items []T, limit int, rest string) (texts []string) {
+	for _, item := range items[:min(len(items), limit)] {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	if len(items) > limit {
+		texts = append(texts, fmt.Sprintf(rest, len(items)-limit))
+	}
+	return texts
 }
 
+// List joins the first limit items with commas, and counts the rest: "a, b and 3 more".
+func List[T any](items []T, limit int) string { return list(items, limit, " and %d more") }
+
 // ListWithOthers is like [List], with another ending: "a, b and 3 others".
-func ListWithOthers(items []string, limit int) string {
-	text := joinFirst(items, ", ", limit)
-	if len(items) > limit {
-		text += fmt.Sprintf(" and %d others", len(items)-limit)
-	}
-	return text
+func ListWithOthers(items []string, limit int) string { return list(items, limit, " and %d others") }
+
+func list[T any](items []T, limit int, rest string) string {
+	texts, shown := Shorten(items, limit, rest), min(len(items), limit)
+	return strings.Join(texts[:shown], ", ") + strings.Join(texts[shown:], "")
 }
 
 // Join is like [List], but puts separator between the items and also before the count: "a; b; and 3 more".
 func Join[T any](items []T, separator string, limit int) string {
-	return joinFirst(items, separator, limit) + AndMore(separator, len(items)-limit)
-}
-
-func joinFirst[T any](items []T, separator string, limit int) string {
-	texts := make([]string, min(len(items), limit))
-	for i := range texts {
-		texts[i] = fmt.Sprint(items[i])
-	}
-	return strings.Join(texts, separator)
+	return strings.Join(Shorten(items, limit, "and %d more"), separator)
 }
 
 // OneLine replaces each line break in text with \n, so that a name cannot start a line of its own.

@@ -54,11 +54,7 @@ func describeRepository(r lint.Repository, unknown []string) string {
 	if len(unknown) > 0 {
 		line("Unknown, and not checked:")
 	}
-	for i, text := range unknown {
-		if i == maxUnknown {
-			fmt.Fprintf(&b, "  and %d more; -o json lists all\n", len(unknown)-i)
-			break
-		}
+	for _, text := range phrase.Shorten(unknown, maxUnknown, "and %d more; -o json lists all") {
 		line("  %s", text)
 	}
 	return b.String()
