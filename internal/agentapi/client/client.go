@@ -1,8 +1,8 @@
 // Package client calls the API of the local node's agent over its Unix socket.
 //
-// Each function takes the socket's path and a context that limits the wait. It returns the response as an agentapi
-// type, or an error that explains why the request failed. If the agent is busy, a function repeats its request for
-// about eight seconds.
+// Each function takes the socket's path and a context that limits the wait. Except for Do, it returns the response as
+// an agentapi type, or an error that explains why the request failed, and repeats its request for about eight seconds
+// if the agent is busy.
 //
 // Out of scope: reaching the agents of other nodes.
 package client
@@ -91,16 +91,20 @@ func callJSON(ctx context.Context, socket, method, path string, result any) erro
 	return nil
 }
 
-func sendRequest(ctx context.Context, socket, method, path string) ([]byte, error) {
-	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}
-	defer transport.CloseIdleConnections()
+// Do sends one request, and returns the response whatever its status. Closing the body closes the connection.
+func Do(ctx context.Context, socket, method, path string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := (&http.Client{Transport: transport}).Do(req)
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}
+	return (&http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}).Do(req)
+}
+
+func sendRequest(ctx context.Context, socket, method, path string) ([]byte, error) {
+	resp, err := Do(ctx, socket, method, path)
 	if err != nil {
 		return nil, err
 	}

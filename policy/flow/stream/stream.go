@@ -14,11 +14,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 
+	"github.com/kithnet/kith/internal/agentapi/client"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -65,15 +65,7 @@ func Read(ctx context.Context, socket string, q flow.Query, do func(flow.Record)
 	if err != nil {
 		return fmt.Errorf("write query: %w", err)
 	}
-	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}
-	defer transport.CloseIdleConnections()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://agent"+Path+"?"+url.Values{"query": {string(text)}}.Encode(), nil)
-	if err != nil {
-		return err
-	}
-	resp, err := (&http.Client{Transport: transport}).Do(request)
+	resp, err := client.Do(ctx, socket, http.MethodGet, Path+"?"+url.Values{"query": {string(text)}}.Encode())
 	if err != nil {
 		return fmt.Errorf("cannot reach the agent on this node: %w", err)
 	}
