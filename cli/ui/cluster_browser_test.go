@@ -15,8 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// fakeCluster supplies the UI with fixed data. It implements Cluster and the optional interfaces NodeReporter and
-// Rehearser (dry runs).
+// fakeCluster supplies the UI with fixed data.
 type fakeCluster struct {
 	inventory Inventory
 	pastFlows []flow.Record

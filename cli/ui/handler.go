@@ -35,37 +35,36 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", serveAsset)
 	mux.HandleFunc("GET /events", s.serveEvents)
-	dryRunner, supportsDryRun := s.cluster.(DryRunner)
 	handleJSON(mux, "GET /inventory", func(r *http.Request) (any, error) {
 		all, err := s.cluster.Inventory(r.Context())
 		return struct {
 			Inventory
-			SupportsDryRun bool `json:"rehearses"`
-		}{all, supportsDryRun}, err
+			SupportsDryRun bool `json:"rehearses"` // the page hides dry runs and suggestions without it
+		}{all, true}, err
 	})
 	handleJSON(mux, "GET /mesh", s.readMesh)
-	if reporter, ok := s.cluster.(NodeReporter); ok {
-		handleJSON(mux, "GET /node", func(r *http.Request) (any, error) { return reporter.NodeReport(r.Context(), r.URL.Query().Get("name")) })
-	}
-	handleJSON(mux, "GET /history", s.readHistory)
+	handleJSON(mux, "GET /node", func(r *http.Request) (any, error) {
+		return s.cluster.NodeReport(r.Context(), r.URL.Query().Get("name"))
+	})
+	handleJSON(mux, "GET /history", func(r *http.Request) (any, error) {
+		return s.cluster.History(r.Context(), r.URL.Query().Get("namespace"))
+	})
 	handleJSON(mux, "GET /why", func(r *http.Request) (any, error) {
 		return s.cluster.Trace(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
 	})
 	handleJSON(mux, "GET /denied", func(r *http.Request) (any, error) {
 		return s.cluster.Denied(r.Context(), r.URL.Query().Get("policy"))
 	})
-	if supportsDryRun {
-		handleJSON(mux, "GET /suggest", func(r *http.Request) (any, error) {
-			return dryRunner.Suggest(r.Context(), r.URL.Query().Get("workload"), flow.Direction(r.URL.Query().Get("end")))
-		})
-		handleJSON(mux, "POST /rehearse", func(r *http.Request) (any, error) {
-			manifests, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxManifestBytes))
-			if err != nil {
-				return nil, fmt.Errorf("read policies: %w", err)
-			}
-			return dryRunner.DryRun(r.Context(), string(manifests))
-		})
-	}
+	handleJSON(mux, "GET /suggest", func(r *http.Request) (any, error) {
+		return s.cluster.Suggest(r.Context(), r.URL.Query().Get("workload"), flow.Direction(r.URL.Query().Get("end")))
+	})
+	handleJSON(mux, "POST /rehearse", func(r *http.Request) (any, error) {
+		manifests, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxManifestBytes))
+		if err != nil {
+			return nil, fmt.Errorf("read policies: %w", err)
+		}
+		return s.cluster.DryRun(r.Context(), string(manifests))
+	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -87,14 +86,6 @@ func (s *Server) Handler() http.Handler {
 		}
 		http.StripPrefix("/"+token, mux).ServeHTTP(w, r)
 	})
-}
-
-func (s *Server) readHistory(r *http.Request) (any, error) {
-	reader, ok := s.cluster.(HistoryReader)
-	if !ok {
-		return History{Unavailable: "this server does not read traffic histories"}, nil
-	}
-	return reader.History(r.Context(), r.URL.Query().Get("namespace"))
 }
 
 // crossOriginReason explains why a request cannot have come from the page itself or the user's address bar. It returns

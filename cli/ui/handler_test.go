@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// idleCluster is a Cluster without pods or flows.
-type idleCluster struct{}
+// idleCluster is a Cluster without pods or flows. It implements only the methods that the tests call.
+type idleCluster struct{ Cluster }
 
 func (idleCluster) Inventory(context.Context) (Inventory, error) {
 	return Inventory{Cluster: "lab"}, nil
@@ -60,7 +60,7 @@ func TestHandlerRejectsCrossOriginAndUnauthorizedRequests(t *testing.T) {
 		{name: "POST", method: "POST", path: page + "why", want: 405},
 		{name: "DELETE", method: "DELETE", path: page + "inventory", want: 405},
 		{name: "OPTIONS", method: "OPTIONS", path: page + "inventory", want: 405},
-		{name: "dry run without a Rehearser", method: "POST", path: page + "rehearse", want: 405},
+		{name: "PUT", method: "PUT", path: page + "rehearse", want: 405},
 		{name: "nonexistent file", path: page + "nothing.js", want: 404},
 		{name: "a file outside the page directory", path: page + "..%2fui.go", want: 404},
 		{name: "error from the cluster", path: page + "mesh", want: 502},
@@ -97,21 +97,14 @@ func TestHandlerRejectsCrossOriginAndUnauthorizedRequests(t *testing.T) {
 	}
 }
 
-// dryRunCluster is an idleCluster that also implements DryRunner, the interface for dry runs and suggestions.
-type dryRunCluster struct{ idleCluster }
-
-func (dryRunCluster) Suggest(_ context.Context, workload string, end flow.Direction) (string, error) {
-	return workload + " " + string(end), nil
-}
-
-func (dryRunCluster) DryRun(_ context.Context, manifests string) (DryRunResult, error) {
+func (idleCluster) DryRun(_ context.Context, manifests string) (DryRunResult, error) {
 	return DryRunResult{Summary: manifests}, nil
 }
 
 // TestDryRunEndpointRequiresSameOriginAndLimitsBodySize checks POST /rehearse, which is the only endpoint that accepts
 // a request body.
 func TestDryRunEndpointRequiresSameOriginAndLimitsBodySize(t *testing.T) {
-	s := New(dryRunCluster{})
+	s := New(idleCluster{})
 	for origin, body := range map[string]string{"http://127.0.0.1:1234": "kind: NetworkPolicy", "https://evil.example": "", "http://127.0.0.1:1234/": strings.Repeat("x", maxManifestBytes+1)} {
 		r := httptest.NewRequest("POST", "/"+s.token+"/rehearse", strings.NewReader(body))
 		r.Host = "127.0.0.1:1234"

@@ -1,16 +1,10 @@
 package ui
 
 import (
-	"context"
 	"time"
 
 	"github.com/kithnet/kith/policy/flow"
 )
-
-// HistoryReader is an optional interface of a Cluster. It returns the traffic history of a namespace.
-type HistoryReader interface {
-	History(ctx context.Context, namespace string) (History, error)
-}
 
 // History is a namespace's traffic history, with the period that it covers.
 type History struct {

@@ -29,31 +29,36 @@ import (
 
 // Cluster is the UI's source of data. Its methods must be safe for concurrent use.
 type Cluster interface {
+	stateReader
+	flowReader
+	analyzer
+}
+
+type stateReader interface {
 	Inventory(context.Context) (Inventory, error)
 	Mesh(context.Context) (Mesh, error)
-	// Trace traces a connection. from and to have the syntax of the arguments of `kith why`.
-	Trace(ctx context.Context, from, to string) (Trace, error)
-	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
-	Denied(ctx context.Context, policy string) (Denials, error)
+	// NodeReport returns one node's full report, which the page needs when Mesh contains only summaries.
+	NodeReport(ctx context.Context, node string) (Node, error)
+}
+
+type flowReader interface {
 	// Follow streams flow records until ctx is done. It calls onRecord for each record, and warn with a message about
 	// each node that does not respond.
 	Follow(ctx context.Context, onRecord func(flow.Record), warn func(string)) error
+	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
+	Denied(ctx context.Context, policy string) (Denials, error)
+	// History returns the traffic history of a namespace.
+	History(ctx context.Context, namespace string) (History, error)
 }
 
-// DryRunner is an optional interface of a Cluster, for dry runs and suggestions of policies. Without it, the page hides
-// those features.
-type DryRunner interface {
+type analyzer interface {
+	// Trace traces a connection. from and to have the syntax of the arguments of `kith why`.
+	Trace(ctx context.Context, from, to string) (Trace, error)
 	// DryRun evaluates the policies in manifests against the recorded flows, without applying them.
 	DryRun(ctx context.Context, manifests string) (DryRunResult, error)
 	// Suggest returns least-privilege policies, as YAML, that allow a workload's recorded flows in one direction.
 	// workload has the form namespace/kind/name.
-	Suggest(ctx context.Context, workload string, end flow.Direction) (string, error)
-}
-
-// NodeReporter is an optional interface of a Cluster. It returns one node's full report, which the page needs when Mesh
-// contains only summaries.
-type NodeReporter interface {
-	NodeReport(ctx context.Context, node string) (Node, error)
+	Suggest(ctx context.Context, workload string, direction flow.Direction) (string, error)
 }
 
 // Inventory lists a cluster's pods and policies.

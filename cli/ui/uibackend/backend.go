@@ -23,8 +23,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Backend supplies the web UI with data from a real cluster. It implements ui.Cluster, ui.NodeReporter,
-// ui.HistoryReader and ui.DryRunner (dry runs and suggestions).
+// Backend supplies the web UI with data from a real cluster. It implements ui.Cluster.
 type Backend struct {
 	*cluster.Client
 	Name             string
