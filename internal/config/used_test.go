@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-const configImportPath = "github.com/kithnet/kith/config"
+const configImportPath = "github.com/kithnet/kith/internal/config"
 
 // stubImporter is a types.Importer that returns the packages that typeCheck has already loaded, and an empty package
 // for any other import. That is enough to resolve the fields of Config.
