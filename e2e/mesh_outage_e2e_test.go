@@ -257,8 +257,8 @@ func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration)
 			}
 			return nil
 		})
-		for _, path := range ff.mustAgentStatus(n.Name).Ways {
-			if path.Node != cycled && path.PeerRemade.After(start) {
+		for _, path := range ff.mustAgentStatus(n.Name).TunnelPaths {
+			if path.Node != cycled && path.PeerRecreatedAt.After(start) {
 				ff.Errorf("%s: the peer %s was recreated, want it unchanged", n.Name, path.Node)
 			}
 		}

@@ -25,8 +25,8 @@ const KithRepository = "ghcr.io/kithnet/kith"
 // registry, and nodes would never pull a newer build with the same tag.
 const KithImage = KithRepository + ":" + KithVersion
 
-// BuildKithImage builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. It also
-// writes the manifests and values.yaml to the build directory, each set to this build's image tag.
+// BuildKithImage builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its
+// path. It also writes the manifests and values.yaml to the build directory, each set to this build's image tag.
 func (b *Builder) BuildKithImage(ctx context.Context) (string, error) {
 	if usePrebuilt() {
 		return b.prebuiltPath(kithArchive)
@@ -55,7 +55,7 @@ func (b *Builder) BuildKithImage(ctx context.Context) (string, error) {
 	return archive, pinManifests(root, tag)
 }
 
-// BuildKithIndex is like Kith, but builds one index for amd64 and arm64, build/kith-image-index.tar.
+// BuildKithIndex is like BuildKithImage, but builds one index for amd64 and arm64, build/kith-image-index.tar.
 func (b *Builder) BuildKithIndex(ctx context.Context) (string, error) {
 	root := filepath.Dir(b.Module)
 	unlock, err := b.lockBuild(root)

@@ -6,7 +6,7 @@ import (
 )
 
 // KithPrograms builds the programs of a release's image for one architecture, and returns their directory. They report
-// the same version as the image that Kith builds.
+// the same version as the image that BuildKithImage builds.
 func (b *Builder) KithPrograms(ctx context.Context, architecture string) (string, error) {
 	root := filepath.Dir(b.Module)
 	unlock, err := b.lockBuild(root)

@@ -65,7 +65,7 @@ func RunServiceChecks(t *testing.T, c Cluster, kith string) {
 }
 
 // run runs the checks whose names are in the space-separated list only. If the list is empty, it runs all checks except
-// KithTestServices, which RunKithTest includes.
+// KithTestServices, which KithTest includes.
 func (s *suite) run(t *testing.T, only string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()

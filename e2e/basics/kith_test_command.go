@@ -18,8 +18,13 @@ import (
 type KithTestReport struct {
 	Nodes   []string
 	Results []struct {
-		Check, Title, Outcome, Says, Because string
-		Failures                             []struct{ From, To, Seen string }
+		Check, Title, Outcome string
+		Summary               string `json:"says"`
+		Explanation           string `json:"because"`
+		Failures              []struct {
+			From, To string
+			Observed string `json:"seen"`
+		}
 	}
 }
 

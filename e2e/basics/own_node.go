@@ -50,8 +50,8 @@ spec: {ipFamilyPolicy: PreferDualStack, selector: {app: client}, ports: [{port: 
 const ownNodeRule = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: allow, namespace: basics},
   spec: {podSelector: {}, policyTypes: [Egress], egress: [{to: [%s], ports: [{port: 18081}]}]}}`
 
-// CheckOwnNodeDenied checks that a default deny for egress closes a pod's own node, directly and through a Service, in each IP
-// family. The kubelet's probes and hairpins must keep working, and a rule must open only its port.
+// CheckOwnNodeDenied checks that a default deny for egress closes a pod's own node, directly and through a Service, in
+// each IP family. The kubelet's probes and hairpins must keep working, and a rule must open only its port.
 func CheckOwnNodeDenied(t *testing.T, c Cluster, node string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()

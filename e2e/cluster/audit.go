@@ -20,8 +20,8 @@ func (c *Cluster) auditFlags() []string {
 	return []string{"--audit-policy-file=" + filepath.Join(node.ConfigDir, auditPolicyFile), "--audit-log-path=/var/log/" + auditLogFile}
 }
 
-// AgentListRequests returns the URIs of the list requests that the API server has received from a node's agents, oldest first.
-// It needs Spec.AuditAgentLists.
+// AgentListRequests returns the URIs of the list requests that the API server has received from a node's agents, oldest
+// first. It needs Spec.AuditAgentLists.
 func (c *Cluster) AgentListRequests(nodeName string) (uris []string, err error) {
 	log, err := os.ReadFile(filepath.Join(c.NodeDir(c.Members[0].Name), "log", auditLogFile))
 	if err != nil {

@@ -117,8 +117,8 @@ current-context: %[1]s
 	return os.WriteFile(path, []byte(content), 0o600)
 }
 
-// KubeletKubeconfig returns the path of a kubeconfig with the kubelet certificate of the named node. If the cluster has no
-// such node, it issues a new certificate.
+// KubeletKubeconfig returns the path of a kubeconfig with the kubelet certificate of the named node. If the cluster has
+// no such node, it issues a new certificate.
 func (c *Cluster) KubeletKubeconfig(node string) (string, error) {
 	path := c.kubeconfigPath(node)
 	if _, err := os.Stat(path); err == nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/noproxy"
 )
 
-// ShellExports returns a shell command that points a user's shell at the cluster. It adds only kubectl and the binary at the
-// path kith to PATH, because the cluster's other programs (node, runc, containerd) would shadow the user's own.
+// ShellExports returns a shell command that points a user's shell at the cluster. It adds only kubectl and the binary
+// at the path kith to PATH, because the cluster's other programs (node, runc, containerd) would shadow the user's own.
 func (c *Cluster) ShellExports(kith string) (string, error) {
 	bin := filepath.Join(c.dir, "bin")
 	err := errors.Join(os.RemoveAll(bin), os.Mkdir(bin, 0o755),

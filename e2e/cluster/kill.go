@@ -65,7 +65,8 @@ func (c *Cluster) Signal(node, program string, signal unix.Signal) error {
 	return errors.Join(failed...)
 }
 
-// BlockAPIServer makes the API server unreachable until UnblockAPIServer is called. New and established connections get a TCP reset.
+// BlockAPIServer makes the API server unreachable until UnblockAPIServer is called. New and established connections get
+// a TCP reset.
 func (c *Cluster) BlockAPIServer() error {
 	return c.runNftOnControlPlane("add table inet away; add chain inet away input { type filter hook input priority -300; }; " +
 		fmt.Sprintf("add rule inet away input tcp dport %d reject with tcp reset", apiPort))

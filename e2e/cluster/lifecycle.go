@@ -180,7 +180,7 @@ func (c *Cluster) InstallWithConfig(ctx context.Context, imageArchive, manifest 
 	return c.Install(ctx, imageArchive, edited)
 }
 
-// PowerCycle power-cycles a node: it kills all its processes and recreates its network namespace. The node's files are
+// PowerCycle kills all of a node's processes and recreates its network namespace. The node's files are
 // kept.
 func (c *Cluster) PowerCycle(name string) error {
 	n, err := c.nodeByName(name)
@@ -196,7 +196,7 @@ func (c *Cluster) PowerCycle(name string) error {
 	return c.startNode(n)
 }
 
-// Wipe powers a node off, and erases the state of its kubelet and of its CNI plugin. Restart then boots it as a new
+// Wipe powers a node off, and erases the state of its kubelet and of its CNI plugin. PowerCycle then boots it as a new
 // machine with the same name, IPs and images.
 func (c *Cluster) Wipe(name string) error {
 	n, err := c.nodeByName(name)

@@ -31,8 +31,8 @@ const requiredRuleset = `table inet required {
 	chain in { type filter hook input priority filter; tcp dport 1 reject; }
 }`
 
-// CheckMachine builds a cluster's network and starts one node without Kubernetes, and then removes both. It takes about a
-// second, and finds most obstacles on a machine before the long build. dir is the parent of all cluster directories.
+// CheckMachine builds a cluster's network and starts one node without Kubernetes, and then removes both. It takes about
+// a second, and finds most obstacles on a machine before the long build. dir is the parent of all cluster directories.
 func CheckMachine(ctx context.Context, dir string, builder *artifacts.Builder) (err error) {
 	set, err := builder.ClusterSet(ctx, artifacts.MachineCheck)
 	if err != nil {

@@ -267,10 +267,10 @@ func (c *Cluster) setPort(port string, state portState) error {
 	return h.LinkSetUp(link)
 }
 
-// Disconnect disconnects a node from the underlay. Its link stays up.
+// Disconnect detaches a node from the underlay. Its link stays up.
 func (c *Cluster) Disconnect(node string) error { return c.setNodePort(node, portDetached) }
 
-// Reconnect reconnects a node after Disconnect.
+// Reconnect reverts Disconnect.
 func (c *Cluster) Reconnect(node string) error { return c.setNodePort(node, portAttached) }
 
 // BlockTunnels makes the node network drop WireGuard's UDP ports until UnblockTunnels is called. Unlike a rule on a

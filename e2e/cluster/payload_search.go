@@ -14,8 +14,8 @@ import (
 // maxPacketLen is the maximum number of bytes read per packet.
 const maxPacketLen = 1 << 16
 
-// PayloadSearch looks for a marker string in the payload of all packets in a network namespace. For each match, it collects
-// the rest of the line after the marker.
+// PayloadSearch looks for a marker string in the payload of all packets in a network namespace. For each match, it
+// collects the rest of the line after the marker.
 type PayloadSearch struct {
 	socket     *packetSocket
 	done       chan struct{}

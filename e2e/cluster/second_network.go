@@ -13,8 +13,8 @@ const SecondInterface = "eth1"
 
 const secondBridge = "lan2"
 
-// AddSecondNetwork connects the nodes to a second network that is unknown to the kubelets and the API server, and returns
-// their IPs on it in node order. A node that restarts loses the interface.
+// AddSecondNetwork connects the nodes to a second network that is unknown to the kubelets and the API server, and
+// returns their IPs on it in node order. A node that restarts loses the interface.
 func (c *Cluster) AddSecondNetwork() ([]netip.Addr, error) {
 	lan, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {

@@ -1,9 +1,9 @@
 package demo
 
-// Colors colors text with ANSI escape codes. The zero value leaves text unchanged.
+// Colors styles text with ANSI escape codes. The zero value leaves text unchanged.
 type Colors struct{ ansiCodes map[string]string }
 
-// ANSIColors returns a Colors that emits ANSI colors.
+// ANSIColors returns the colors for a terminal.
 func ANSIColors() Colors {
 	return Colors{ansiCodes: map[string]string{"bold": "\x1b[1m", "open": "\x1b[32m", "closed": "\x1b[90m", "wrong": "\x1b[1;37;41m"}}
 }
@@ -19,7 +19,7 @@ func (p Colors) colorize(kind, text string) string {
 // bold styles a title.
 func (p Colors) bold(text string) string { return p.colorize("bold", text) }
 
-// allowed, denied and unexpected style a matrix cell that is allowed, denied or unexpected, respectively.
+// allowed, denied and unexpected style a matrix cell by its result.
 func (p Colors) allowed(text string) string    { return p.colorize("open", text) }
 func (p Colors) denied(text string) string     { return p.colorize("closed", text) }
 func (p Colors) unexpected(text string) string { return p.colorize("wrong", text) }

@@ -8,7 +8,8 @@ import (
 	"regexp"
 )
 
-// WithSharedLibraries returns the given programs and the shared libraries that they load, each at the same path as on the host.
+// WithSharedLibraries returns the given programs and the shared libraries that they load, each at the same path as on
+// the host.
 func WithSharedLibraries(ctx context.Context, programs ...string) ([]File, error) {
 	libs := regexp.MustCompile(`/\S+`)
 	var files []File

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ImportImagesAndExec waits for containerd, imports any new image archives, and then execs args, the kubelet's command line. Importing
-// first keeps pods out of image pull backoff.
+// ImportImagesAndExec waits for containerd, imports any new image archives, and then execs args, the kubelet's command
+// line. Importing first keeps pods out of image pull backoff.
 func ImportImagesAndExec(ctx context.Context, args []string) error {
 	if err := waitContainerd(ctx); err != nil {
 		return err

@@ -209,8 +209,9 @@ func (s *side) checkPolicies(deniedClient *window.Endpoint) error {
 	return nil
 }
 
-// suspendIdleComponents suspends the Kubernetes components that the measurement does not need, because they would compete for the
-// host's cores. It then removes the bare side's rules, which nothing can restore now, and finds each side's processes.
+// suspendIdleComponents suspends the Kubernetes components that the measurement does not need, because they would
+// compete for the host's cores. It then removes the bare side's rules, which nothing can restore now, and finds each
+// side's processes.
 func (l *crossNodeLab) suspendIdleComponents(ctx context.Context) error {
 	// The kernel truncates a process's name to 15 characters.
 	errs := []error{l.Signal(l.Members[0].Name, "kube-controller", unix.SIGSTOP), l.Signal(l.Members[0].Name, "kube-scheduler", unix.SIGSTOP)}

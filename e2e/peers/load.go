@@ -166,7 +166,7 @@ func echoUDP(from, to *window.Endpoint, inFlight int, d time.Duration) (int, err
 	return echo(clientFD, serverFD, inFlight, d)
 }
 
-// echo sends requests on the socket near and answers them on far, and returns the number of responses. A lost message
+// echo sends requests on clientFD and responds to them on serverFD, and returns the number of responses. A lost message
 // is an error. The first request travels alone, because a policy agent may hold back a connection's first packet.
 func echo(clientFD, serverFD, inFlight int, d time.Duration) (int, error) {
 	var answering sync.WaitGroup

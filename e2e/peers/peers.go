@@ -1,7 +1,7 @@
 // Package peers benchmarks Kith against other NetworkPolicy agents, and against a node without any agent.
 //
 // [Up] prepares the cluster, and [Lab.Run] returns a [Table] with the median and range of each measurement. The package
-// does not judge the results.
+// does not evaluate the results.
 //
 // Each contender has its own node in one local test cluster, so a run measures all of them within a few minutes on the
 // same kernel. While one agent is measured under policy and pod changes, the others are suspended. Nodes without Kith

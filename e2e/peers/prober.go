@@ -181,7 +181,7 @@ func (pr *prober) awaitAllowed(change time.Time, limit time.Duration) (time.Dura
 const lossesUntilDenied = 20
 
 // awaitDenied waits until datagrams stop arriving, and returns the time from change until the last delivered one was
-// sent. flight is the maximum transit time of a datagram. It returns false if limit expires first.
+// sent. maxTransit is the maximum transit time of a datagram. It returns false if limit expires first.
 func (pr *prober) awaitDenied(change time.Time, maxTransit, limit time.Duration) (time.Duration, bool) {
 	for time.Since(change) < limit {
 		if last, over := pr.lastDelivered(change, maxTransit); over {
@@ -193,8 +193,8 @@ func (pr *prober) awaitDenied(change time.Time, maxTransit, limit time.Duration)
 }
 
 // lastDelivered returns the send time of the last delivered datagram, or change if that is later. It also reports
-// whether the next lossesUntilDenied datagrams are all lost, which means that each was sent more than flight ago and
-// has not arrived.
+// whether the next lossesUntilDenied datagrams are all lost, which means that each was sent more than maxTransit ago
+// and has not arrived.
 func (pr *prober) lastDelivered(change time.Time, maxTransit time.Duration) (time.Time, bool) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()

@@ -128,7 +128,7 @@ func echoDatagrams(c net.PacketConn) {
 	}
 }
 
-// Unreachable tries all connections concurrently, retrying each for up to the duration within. It returns the sorted names
+// Unreachable tries all connections concurrently, retrying each for up to timeout. It returns the sorted names
 // of the connections that never got a response.
 func Unreachable(paths []Path, timeout time.Duration) (all []string) {
 	var mu sync.Mutex

@@ -147,7 +147,7 @@ func (f *Flow) countDelivery(r record, now time.Time) {
 	f.stats.LastDeliveredSentAt, f.stats.lastArrival = at, now
 }
 
-// ResetStats resets the flow's Count. From then on, records sent before at are not counted.
+// ResetStats resets the flow's statistics. From then on, records sent before at are not counted.
 func (f *Flow) ResetStats(at time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WatchedNode identifies a node to watch for pods: its name, its root directory as seen by this process, and the address
-// family of the flows (unix.AF_INET or unix.AF_INET6).
+// WatchedNode identifies a node to watch for pods: its name, its root directory as seen by this process, and the
+// address family of the flows (unix.AF_INET or unix.AF_INET6).
 type WatchedNode struct {
 	Node, Root string
 	Family     int

@@ -1,9 +1,9 @@
 // Package window measures, packet by packet, when traffic between pods is allowed, starting at a pod's creation.
 //
-// An [Endpoint] is a pod's network namespace in the local test cluster, found as soon as the container runtime creates it,
-// before CNI ADD. This process opens sockets in it, so no container has to run. A [Flow] periodically sends a datagram
-// or a TCP message from one Endpoint to another, and counts what was sent and delivered. All nodes share the host's kernel,
-// so all times are on one monotonic clock.
+// An [Endpoint] is a pod's network namespace in the local test cluster, found as soon as the container runtime creates
+// it, before CNI ADD. This process opens sockets in it, so no container has to run. A [Flow] periodically sends a
+// datagram or a TCP message from one Endpoint to another, and counts what was sent and delivered. All nodes share the
+// host's kernel, so all times are on one monotonic clock.
 //
 // Each flow has its own source port, so it never matches another flow's conntrack entry. A record counts as delivered
 // only when it reaches a socket in the receiving pod. The tests decide which flows should pass.
@@ -30,7 +30,7 @@ const (
 	flowPortCount = 50000
 )
 
-// Sender is the sender of a set of flows. It sends the records of all its flows from one goroutine.
+// Sender sends the records of a set of flows from one goroutine.
 type Sender struct {
 	mu            sync.Mutex
 	flows         map[uint32]*Flow
@@ -74,7 +74,7 @@ func (l *Sender) IntervalPercentiles() Percentiles {
 	return PercentilesOf(l.sendIntervals)
 }
 
-// StartUDPFlow starts a UDP flow between the current addresses of two Ends. It sends until it is stopped.
+// StartUDPFlow starts a UDP flow between the current addresses of two endpoints. It sends until it is stopped.
 func (l *Sender) StartUDPFlow(from, to *Endpoint) (*Flow, error) {
 	f := l.newFlow(from, to)
 	var err error
@@ -115,7 +115,7 @@ func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
 	return &unix.SockaddrInet6{Port: int(port), Addr: a.As16()}
 }
 
-// Endpoint is a traffic endpoint: a pod's network namespace and IP address.
+// Endpoint is a pod's network namespace and IP address.
 type Endpoint struct {
 	Node           string
 	Address        netip.Addr

@@ -161,17 +161,17 @@ func untrustedInputMutants() []mutant {
 			pkg: "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
 		{
-			name: "pod IP hints from unknown sources are accepted", file: "identity/announce/run.go",
+			name: "pod IP announcements from unknown sources are accepted", file: "identity/announce/run.go",
 			right: "if !known || from.Port() != a.port {", wrong: "if !known && false {",
 			pkg: "./identity/announce", test: "TestAnnouncementsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
-			name: "hints about another node's pod IPs are accepted", file: "identity/announce/run.go",
+			name: "announcements of another node's pod IPs are accepted", file: "identity/announce/run.go",
 			right: "|| !sender.podCIDRsContainAll(h.Addresses)", wrong: "",
 			pkg: "./identity/announce", test: "TestAnnouncementsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
-			name: "hints from outside the tunnel are accepted", file: "identity/announce/socket.go",
+			name: "announcements from outside the tunnel are accepted", file: "identity/announce/socket.go",
 			right: "bpf.RetConstant{Val: 0}", wrong: "bpf.RetConstant{Val: 1 << 16}",
 			pkg: "./identity/announce", test: "TestAnnouncementsFromUnauthorizedSourcesAreIgnored",
 		},

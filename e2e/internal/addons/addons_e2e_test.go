@@ -70,8 +70,8 @@ func (s scenario) mustStep(name string, run func(*fixture.Cluster)) {
 	}
 }
 
-// follow runs one section of the guide. Unlike Terminal.RunPage, it repeats no command, because a second trial would hide
-// the denials of the first. The trial is shorter than the guide's.
+// follow runs one section of the guide. Unlike Terminal.RunPage, it repeats no command, because a second trial would
+// hide the denials of the first. The trial is shorter than the guide's.
 func (s scenario) follow(c *fixture.Cluster, section string) {
 	path := strings.Join([]string{filepath.Dir(c.CLI.Path), c.Set.Bin(), os.Getenv("PATH")}, ":")
 	term := fixture.NewTerminal(c.T, []string{"PATH=" + path, "KUBECONFIG=" + c.Kubeconfig()}, "env", "-C", s.dir)

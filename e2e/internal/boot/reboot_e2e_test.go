@@ -45,9 +45,9 @@ while true; do send pod %s; send node %s; read -t 0.1 <>/run/pause; done 2>/dev/
 %[1]s/var/kith-install /var/lib/kith-install none bind
 `
 
-	// responseCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts too.
-	// The sets identify each unwanted answer, and their expiry tells when it arrived. An ICMP error is identified by the
-	// ports of the probe that it quotes.
+	// responseCounters count whatever the scanned node sends, so that a late answer, a reset or an ICMP error counts
+	// too. The sets identify each unwanted answer, and their expiry tells when it arrived. An ICMP error is identified
+	// by the ports of the probe that it quotes.
 	//
 	// An ICMP redirect does not count, because it comes from no port. While Linux adds the first routing rule of a boot,
 	// it briefly routes the node's own IP like a neighbor's (fib_unmerge in net/ipv4/fib_frontend.c).

@@ -57,7 +57,7 @@ func newPaths(client string, destinations []destination, messages ...message) (p
 	return paths
 }
 
-// podDestinations returns the ways to n's ordinary server that use no node's IP.
+// podDestinations returns the destinations of n's ordinary server that use no node's IP.
 func (n *node) podDestinations() []destination {
 	return []destination{
 		{name: n.pod.name, ips: n.pod.ips, port: serverPort},
@@ -65,7 +65,7 @@ func (n *node) podDestinations() []destination {
 	}
 }
 
-// nodeIPDestinations returns the ways from a client on the node from to n's servers that lead to n's IP.
+// nodeIPDestinations returns the destinations that lead from a client on the node from to n's servers through n's IP.
 func (n *node) nodeIPDestinations(from *node) []destination {
 	return []destination{
 		{name: n.host.name, ips: n.Addresses, port: serverPort, wantSources: from.Addresses},

@@ -170,7 +170,7 @@ func (s scenario) runEvents() {
 	s.cluster.Must(s.cluster.CheckNoDisagreement(s.cluster.T.Context(), ""))
 }
 
-// undo removes the policies. The stranger must then connect, which shows that nothing else blocked it.
+// undo removes the policies. The unlisted client must then connect, which shows that nothing else blocked it.
 func (s scenario) undo(c *fixture.Cluster) {
 	var omissions []string // the guide says to omit the files of the steps that were not taken
 	for _, file := range []string{"ingress.yaml", "egress.yaml", "workloads.yaml"} {
@@ -185,7 +185,8 @@ func (s scenario) undo(c *fixture.Cluster) {
 // The results of a connection.
 const denied, connected = "nc: timed out", "connected"
 
-// checkUnlistedClient returns an error unless the stranger gets the wanted result at each port of each running server.
+// checkUnlistedClient returns an error unless the unlisted client gets the wanted result at each port of each running
+// server.
 func checkUnlistedClient(c *fixture.Cluster, want string) error {
 	const (
 		servers = `go-template={{range $pod := .items}}{{range (index .spec.containers 0).ports}}{{$pod.status.podIP}}:{{.containerPort}} {{end}}{{end}}`

@@ -71,8 +71,8 @@ func (r *run) observe(s *subject, e connectionEnd) (seen string, ok bool) {
 	return report.Detail, report.Detail == tcpend.Closed && e.want == peerNotified
 }
 
-// checkOutcomes logs a summary of one event, and fails the test with a line for each path and wrong outcome. Times count from
-// CNI DEL, or from the denial.
+// checkOutcomes logs a summary of one event, and fails the test with a line for each path and wrong outcome. Times
+// count from CNI DEL, or from the denial.
 func (r *run) checkOutcomes(s *subject) {
 	counts, wrong := map[string]int{}, map[string][]string{}
 	var delays []float64

@@ -1,6 +1,6 @@
 // Package ends checks what applications see when a pod ends, or a policy denies its open TCP connections.
 //
-// Each event strikes its own pod, the subject, so that all events of a Scenario share their waiting time. A subject has
+// Each event affects its own pod, the subject, so that all events of a Scenario share their waiting time. A subject has
 // connections in both directions with peers on its own node (near), on the other node (far) and outside the cluster.
 // The applications are the containers' main processes, and the test reaches them with kubectl attach. A node may
 // therefore run in a QEMU guest.
@@ -59,15 +59,15 @@ type run struct {
 	commands   sync.WaitGroup // runs of the CLI
 }
 
-// subject is the pod that one event strikes.
+// subject is the pod that one event affects.
 type subject struct {
 	eventSpec
 	*process
 	connections []connection
 	// triggeredAt is the time before the event's first API request.
 	triggeredAt time.Time
-	// effectiveAt is the time of CNI DEL, or from which a policy was seen to deny connections. For other events it is the
-	// time after the last API request.
+	// effectiveAt is the time of CNI DEL, or from which a policy was seen to deny connections. For other events it is
+	// the time after the last API request.
 	effectiveAt time.Time
 }
 
@@ -125,7 +125,7 @@ func (r *run) awaitVethRemoval(index string) time.Time {
 }
 
 // awaitEnds waits until the connections that must end have ended, and a wrong reset of the others would have occurred.
-// It leaves failures to judge.
+// It leaves failures to checkOutcomes.
 func (r *run) awaitEnds() {
 	for _, s := range r.subjects {
 		_, latest := r.expectedEndInterval(s)

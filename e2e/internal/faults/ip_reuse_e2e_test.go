@@ -137,7 +137,7 @@ func (c *testCluster) skipToLastFreedIP(n *node) error {
 }
 
 // sendDeniedProbes probes the denied flows between the target's trusted pod and the next node's untrusted pod, with
-// stranger in place of the untrusted pod.
+// the given sockets in place of the untrusted pod's.
 func (f *runningFault) sendDeniedProbes(untrusted *endpointSockets) {
 	sockets := map[*endpoint]*endpointSockets{
 		f.target.trustedPod:        f.traffic.socketsOf(f.target.trustedPod),

@@ -27,7 +27,7 @@ type testCluster struct {
 	unlistedIPs []netip.Addr
 }
 
-// withExternalOperator installs Kith and adds the strangers. From then on, the CLI runs on the external host and
+// withExternalOperator installs Kith and adds the unlisted IPs. From then on, the CLI runs on the external host and
 // confirms every prompt.
 func withExternalOperator(base *fixture.Cluster) *testCluster {
 	c := &testCluster{Cluster: base}
@@ -112,7 +112,7 @@ func (c *testCluster) serve(netns string, ports ...int) {
 
 func (c *testCluster) unlistedIP(to netip.Addr) netip.Addr { return c.unlistedIPs[to.BitLen()/128] }
 
-// dial connects from a stranger.
+// dial connects from an unlisted IP.
 func (c *testCluster) dial(protocol string, to netip.AddrPort) (conn net.Conn, err error) {
 	d := net.Dialer{Timeout: 2 * time.Second, LocalAddr: &net.TCPAddr{IP: c.unlistedIP(to.Addr()).AsSlice()}}
 	if protocol == "udp" {
@@ -145,7 +145,7 @@ func (c *testCluster) awaitPort(to netip.AddrPort, wantOpen bool) {
 	c.Await(fmt.Sprintf("%s is open: %t", to, wantOpen), func() error { return c.checkPort("tcp", to, wantOpen) })
 }
 
-// scan sends a SYN from a stranger to every TCP port, and returns those that respond, even with a reset.
+// scan sends a SYN from an unlisted IP to every TCP port, and returns those that respond, even with a reset.
 func (c *testCluster) scan(to netip.Addr) (responding []int) {
 	sockaddr := func(a netip.Addr, port int) unix.Sockaddr {
 		if a.Is4() {

@@ -79,11 +79,11 @@ func (c *guideCluster) try(manifest string, texts ...string) string {
 	return strings.Replace(manifest, "metadata:\n", "metadata:\n  annotations: {"+strings.Join(annotations, ", ")+"}\n", 1)
 }
 
-// awaitSSH waits until the first node's public SSH port admits exactly the given clients, of the stranger and the
-// external host's own address.
-func (c *guideCluster) awaitSSH(stranger, operator bool) {
+// awaitSSH waits until the first node's public SSH port admits exactly the given clients, of the unlisted client and
+// the external host's own address.
+func (c *guideCluster) awaitSSH(unlisted, operator bool) {
 	c.T.Helper()
-	c.awaitPort(c.nodePort(0, 22), stranger)
+	c.awaitPort(c.nodePort(0, 22), unlisted)
 	c.Await(fmt.Sprint("the operator's public address reaches SSH: ", operator), func() error {
 		return checkConnects(c.OutsideNetns(), c.OutsideAddresses()[0], c.nodePort(0, 22), operator)
 	})
@@ -131,7 +131,7 @@ func (c *guideCluster) withListEntry(entry string) string {
 	return strings.Replace(c.committed, "[10.8.0.0/24", "["+entry, 1)
 }
 
-// whileUnlistedClientIsDenied fails the test if a stranger reaches SSH or the API server at any time during do.
+// whileUnlistedClientIsDenied fails the test if an unlisted client reaches SSH or the API server at any time during do.
 func (c *guideCluster) whileUnlistedClientIsDenied(do func()) {
 	done, result := make(chan struct{}), make(chan error, 1)
 	go func() {

@@ -86,7 +86,7 @@ func applyFeatures(c *fixture.Cluster) {
 }
 
 // AwaitFeatures waits until the scenario's gateways and its firewall act on traffic, on both nodes and in each IP
-// family. A row with several disturbances calls it between them.
+// family. An environment with several disturbances calls it between them.
 func AwaitFeatures(c *fixture.Cluster) {
 	c.T.Helper()
 	c.MustKubectl("wait", timeoutFlag(c), "--for=condition=Enforced", "egressgateway/matrix-0", "egressgateway/matrix-1", "nodefirewall/matrix")

@@ -1,5 +1,5 @@
 // Package matrix holds the scenario that Kith must pass beside each program, and on each version of Kubernetes, that the
-// manual lists as tested. One such environment is a row of the matrix.
+// manual lists as tested.
 //
 // The scenario sends its traffic from pods and from the external host, so a node may run in a QEMU guest.
 package matrix
@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// Environment is what one environment adds to the scenario. Every field is optional.
+// Environment is what one program or Kubernetes version adds to the scenario. Every field is optional.
 type Environment struct {
 	// Config has further lines of the agents' configuration.
 	Config string
@@ -30,7 +30,7 @@ type Environment struct {
 func Spec(name string) cluster.Spec { return cluster.Spec{Name: name, Nodes: 2, Stack: cluster.Dual} }
 
 // Run installs Kith with node encryption, egress gateways and a node firewall, and verifies them before and after the
-// row's disturbance. It then uninstalls Kith, which must leave the nodes as they were.
+// environment's disturbance. It then uninstalls Kith, which must leave the nodes as they were.
 //
 // The cluster needs two nodes with Kith's image, as from fixture.StartForInstaller. c.Poller.Timeout limits each step.
 func Run(c *fixture.Cluster, environment Environment) {

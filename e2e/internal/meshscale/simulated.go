@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// realNodes counts the bystander, which is measured, and the node that joins.
+	// realNodes counts the measured node and the node that joins.
 	realNodes = 2
 	// oldGeneration is the key generation after a year of weekly rotations.
 	oldGeneration = 53
@@ -26,7 +26,7 @@ const (
 	announcedPods     = 20
 )
 
-// runAmongSimulatedPeers measures one real agent, the bystander, in an old cluster of simulated peers.
+// runAmongSimulatedPeers measures one real agent in an old cluster of simulated peers.
 func (m *mesh) runAmongSimulatedPeers(ctx context.Context) (err error) {
 	if m.cluster, err = scale.StartCluster(ctx, m.Cluster); err != nil {
 		return err
@@ -75,12 +75,13 @@ func (m *mesh) startMeasuredNode(ctx context.Context) error {
 		return err
 	}
 	m.logPhase("settled")
-	// The bystander now retransmits every member's claim 12 times, in 12 packets a second that hold at least three each.
+	// The measured node now retransmits every member's claim 12 times, in 12 packets a second that hold at least three
+	// each.
 	backlog := time.Duration(m.Cluster.Simulated) * time.Second / 3
 	return errors.Join(sleep(ctx, backlog), m.awaitQuietGossip(ctx), m.addPeakMemory("Start", m.nodes[0]))
 }
 
-// awaitAllSettled asks the bystander last, because its reports would add to the measured CPU time.
+// awaitAllSettled queries the measured node last, because its reports would add to the measured CPU time.
 func (m *mesh) awaitAllSettled(ctx context.Context) error {
 	newest := m.nodes[len(m.nodes)-1]
 	for err := newest.CheckSimulatedPeers(ctx); err != nil; err = newest.CheckSimulatedPeers(ctx) {
@@ -111,7 +112,7 @@ func (m *mesh) awaitQuietGossip(ctx context.Context) error {
 	}
 }
 
-// measureNodeUsage runs work, and returns what the bystander used meanwhile. It records the bystander's peak memory.
+// measureNodeUsage runs work, and returns what the measured node used meanwhile. It records that node's peak memory.
 func (m *mesh) measureNodeUsage(ctx context.Context, name string, work func() error) (usage, error) {
 	if err := m.nodes[0].ResetPeakMemory(); err != nil {
 		return usage{}, err
@@ -167,8 +168,8 @@ func (m *mesh) measureJoin(ctx context.Context) error {
 	return m.addPeakMemory("New node", m.nodes[1])
 }
 
-// measureAnnouncements starts pods on the bystander, which announces each pod's IP to every peer, and counts the packets
-// that did not fit in the queues of the WireGuard devices.
+// measureAnnouncements starts pods on the measured node, which announces each pod's IP to every peer, and counts the
+// packets that did not fit in the queues of the WireGuard devices.
 func (m *mesh) measureAnnouncements(ctx context.Context) error {
 	const lastRetransmission = 2 * time.Second
 	if err := m.nodes[0].ResetPeakMemory(); err != nil {

@@ -17,14 +17,14 @@ type status struct {
 		Lane               uint32
 		LastHandshake      time.Time
 	}
-	Ways []struct {
+	TunnelPaths []struct {
 		Node        string
 		SilentSince time.Time
-	}
+	} `json:"ways"`
 }
 
 func (s status) silentPeers() (count int) {
-	for _, w := range s.Ways {
+	for _, w := range s.TunnelPaths {
 		if !w.SilentSince.IsZero() {
 			count++
 		}

@@ -20,8 +20,8 @@ import (
 
 const (
 	podSubnet = "192.168.0.0/16,fd00:10:244::/56"
-	// lanHost and hostInNextBlocks are in a part of podSubnet that no Node has, and hostInNextBlocks is in the allocator's next blocks.
-	// The nodes reach them through their default route.
+	// lanHost and hostInNextBlocks are in a part of podSubnet that no Node has, and the latter is in the allocator's
+	// next blocks. The nodes reach them through their default route.
 	lanHost          = "192.168.200.5"
 	hostInNextBlocks = "192.168.7.5"
 	marker           = "readable:"

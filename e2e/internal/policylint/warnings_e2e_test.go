@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// exposureCase is a policy that allows an unwanted connection. Replacing slip with meant corrects it.
+// exposureCase is a policy that allows an unwanted connection. Replacing wrongText with correctText corrects it.
 type exposureCase struct {
 	code, policy, wrongText, correctText string
 	unwanted                             probe

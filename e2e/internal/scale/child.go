@@ -66,8 +66,8 @@ func (c Child) Run(ctx context.Context, newJob func(dir, logs string) any, resul
 	return err
 }
 
-// ServeChildJob is the child's side of Child.Run. It decodes the job, calls measure, and writes the results as JSON even if
-// measure fails.
+// ServeChildJob is the child's side of Child.Run. It decodes the job, calls measure, and writes the results as JSON
+// even if measure fails.
 func ServeChildJob[Job any](ctx context.Context, encoded string, out io.Writer, measure func(context.Context, Job) (any, error)) error {
 	if os.Getpid() != 1 {
 		return errors.New("this command is internal: it must be the first process of a new PID namespace")

@@ -17,7 +17,7 @@ func TestKithWorksOnEachKubernetesRelease(t *testing.T) {
 		spec := matrix.Spec("versions")
 		spec.Variant.Kubernetes = minor
 		if spec.Variant.Version() == artifacts.KubernetesVersion {
-			continue // all other rows of the matrix run this release
+			continue // all other tests run this release
 		}
 		if minor < "1.33" { // the release in which the nftables mode became stable
 			spec.Proxy = cluster.IPTables

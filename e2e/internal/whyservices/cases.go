@@ -24,7 +24,7 @@ const (
 	policy       // the families that the backend's NetworkPolicy admits
 	entryNode    // the node that has the NodePort, load balancer IP or external IP
 	sourceRanges // the clients that loadBalancerSourceRanges lists
-	targetForm   // how the question names the target
+	targetForm   // how the query names the target
 	feature      // only in listed cases
 	dimensionCount
 )

@@ -21,8 +21,8 @@ const (
 	concurrentCommands = 4
 )
 
-// Compare asks kith why about every case. It fails the test if a verdict is wrong, or if more than one case in ten has
-// an unknown result. It returns the number of questions with each outcome.
+// Compare runs kith why for every case. It fails the test if a verdict is wrong, or if more than one case in ten has
+// an unknown result. It returns the number of queries with each outcome.
 func (s *Scenario) Compare(c *fixture.Cluster) map[string]int {
 	s.awaitProxies(c)
 	var queries []query
@@ -53,7 +53,7 @@ func (s *Scenario) Compare(c *fixture.Cluster) map[string]int {
 	return counts
 }
 
-// compareOne returns the outcome of a question. The caller takes a slot for it, which compareOne frees.
+// compareOne returns the outcome of a query. The caller takes a slot for it, which compareOne frees.
 func (s *Scenario) compareOne(c *fixture.Cluster, q query, slots chan struct{}) string {
 	cmd := c.KithCommand(slices.Concat(q.args, []string{"-o", "json"})...)
 	out, runErr := cmd.Output()
@@ -87,7 +87,7 @@ func (s *Scenario) compareOne(c *fixture.Cluster, q query, slots chan struct{}) 
 	return outcome
 }
 
-// connectAll makes the real connections of a question, and returns whether each family works.
+// connectAll makes the real connections of a query, and returns whether each family works.
 func (s *Scenario) connectAll(c *fixture.Cluster, q query) (works map[string]bool, description string) {
 	ctx, cancel := context.WithCancel(c.T.Context())
 	defer cancel()

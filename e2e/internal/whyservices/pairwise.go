@@ -7,7 +7,7 @@ import (
 )
 
 // blockers returns the sets of dimensions whose values are likely to block the connection in both families. They only
-// guide the choice of cases, and never judge a verdict.
+// guide the choice of cases, and never decide whether a verdict is right.
 func (c Case) blockers() (all [][2]dimension) {
 	dialsClusterIP := c.is(target, clusterIP, noSelector, externalName)
 	disjoint := func(a, b dimension) bool { return c.is(a, ipv4, ipv6) && c.is(b, ipv4, ipv6) && c[a] != c[b] }
@@ -40,14 +40,14 @@ func (c Case) blockers() (all [][2]dimension) {
 // pair is two values, as indexes into dimension.values. a is less than b.
 type pair struct{ a, b, valueA, valueB int8 }
 
-// pairs returns the pairs that a case covers. An obstacle in a third dimension would decide the result alone, so the
+// pairs returns the pairs that a case covers. A blocker in a third dimension would decide the result alone, so the
 // case does not cover such a pair.
 func (c Case) pairs() (all []pair) {
 	var index [dimensionCount]int8
 	for d := range dimensionCount {
 		index[d] = int8(slices.Index(d.values(), c[d]))
 		if index[d] < 0 && c[d] != "" {
-			return nil // obstacles knows only the generated values
+			return nil // blockers knows only the generated values
 		}
 	}
 	blockers := c.blockers()

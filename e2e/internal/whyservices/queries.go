@@ -51,7 +51,7 @@ func (s *Scenario) destination(c *fixture.Cluster, in instance) (name string, ip
 	return name, parseIPs(s.clusterIPs[in.name]), in.port
 }
 
-// queries returns the ways in which a user asks about a case. A question with an IP covers only that IP's family.
+// queries returns the commands that a user may run for a case. A query with an IP covers only that IP's family.
 func (s *Scenario) queries(c *fixture.Cluster, in instance) (all []query) {
 	name, ips, port := s.destination(c, in)
 	name = fmt.Sprint(name, ":", port)

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// The verdicts of kith why, and the two further outcomes that a question can have.
+// The verdicts of kith why, and the two further outcomes that a query can have.
 const (
 	passes, blocked, unclear = "passes", "stops", "unclear"
 	dependsOnFamily, wrong   = "depends on the family", "wrong"
@@ -27,7 +27,7 @@ func (a response) familiesDiffer() bool {
 	return has(passes) && has(blocked)
 }
 
-// check returns an error if a real connection contradicts the answer. works has an entry for each family in which the
+// check returns an error if a real connection contradicts the response. works has an entry for each family in which the
 // client has an IP to connect to.
 func (a response) check(exitCode int, primary string, works map[string]bool) error {
 	if exitCode < 0 || exitCode != slices.Index([]string{passes, blocked, unclear}, a.Verdict) {
@@ -61,7 +61,7 @@ func (a response) check(exitCode int, primary string, works map[string]bool) err
 	return nil
 }
 
-// outcome classifies an answer that is not wrong.
+// outcome classifies a response that is not wrong.
 func (a response) outcome() string {
 	switch {
 	case a.familiesDiffer():

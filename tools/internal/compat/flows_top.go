@@ -15,8 +15,8 @@ func topInvocations() []invocation {
 	}
 }
 
-// serveNamespaceAPI starts an API server whose user may read only the traffic history of the namespace shop, and writes that
-// user's kubeconfig.
+// serveNamespaceAPI starts an API server whose user may read only the traffic history of the namespace shop, and writes
+// that user's kubeconfig.
 func serveNamespaceAPI(inputs, kubeconfig string) (stop func(), err error) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/apis/kith.network/v1alpha1/namespaces/shop/traffichistories/kith" {
