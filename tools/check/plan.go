@@ -144,7 +144,7 @@ func e2eStages() []stage {
 		e2eStage("node-encryption", "encrypted node traffic on a dual-stack cluster", "./internal/nodeencryption"),
 		e2eStage("sites", "relays behind NAT routers; at full length, failures of hubs, routers and lines", "./internal/sites"),
 		e2eStage("site-status", "kith status with wrong CNI directories, and for sites without a tunnel", "./internal/sitestatus"),
-		e2eStage("egress", "egress gateways: pod starts, failover, a floating IP, overlaps, and pods behind NAT", "./policy/egress"),
+		e2eStage("egress", "egress gateways: pod starts, failover, a floating IP, overlaps, and pods behind NAT", "./internal/egress"),
 		e2eStage("firewall", "the node firewall: scans with both kube-proxy modes, lock-outs, the guide, secondary addresses, NAT and an upgrade", "./internal/firewall"),
 		e2eStage("tenants", "policies, history and previews with access to one namespace", "./internal/tenants"),
 		e2eStage("policy-lint", "the denials that kith policy lint predicts and its fixes, also read without Kith and by a tenant", "./internal/policylint"),

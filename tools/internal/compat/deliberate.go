@@ -20,6 +20,8 @@ func deliberateChanges() []deliberateChange {
 		},
 		{"command kith-agent -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
 		{"command kith-agent install-cni -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
+		{"JSON field strangers", []string{"removed"}, "the status has one field for this count, undecryptable"},
+		{"JSON field unheard", []string{"removed"}, "the status has one field for this list, dropped"},
 	}
 }
 
