@@ -237,8 +237,8 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 	}
 }
 
-// TestNoDoubtOfARendererHidesAMutant runs the CLI's test of doubts with those that need kubectl and Helm.
-func TestNoDoubtOfARendererHidesAMutant(t *testing.T) {
+// TestRenderingErrorsHideNoMutant runs the CLI's test of unreadable files with the cases that need kubectl and Helm.
+func TestRenderingErrorsHideNoMutant(t *testing.T) {
 	const test = "TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal"
 	path := []string{filepath.Dir(fixture.ToolPath(t, "helm")), filepath.Dir(fixture.ToolPath(t, "kubectl")), os.Getenv("PATH")}
 	env := []string{"PATH=" + strings.Join(path, ":"), "KITH_MUTATION_RENDERERS=1", "KITH_MUTATION_DOUBTS=100"}
