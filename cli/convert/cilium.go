@@ -45,8 +45,8 @@ func (p *parser) parseCiliumPolicy(root field) {
 	}
 }
 
-// requiresCiliumEndpoint reports whether t matches only endpoints that do not exist without Cilium: its health checkers,
-// and pods whose labels it does not know yet.
+// requiresCiliumEndpoint reports whether t matches only endpoints that do not exist without Cilium: its health
+// checkers, and pods whose labels it does not know yet.
 func requiresCiliumEndpoint(t labelTerm) bool {
 	return (t.key == "reserved:health" || t.key == "reserved:init") && !t.isNegative()
 }

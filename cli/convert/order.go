@@ -12,8 +12,8 @@ func (s *inputObject) sortKey() string {
 	return s.name + "/" + s.namespace + "/" + s.object.Kind
 }
 
-// sortKeysByVersion returns the text by which each version of Calico sorts policies of the same order. Recent versions keep a
-// name as written, and older ones always start it with the namespace and the tier.
+// sortKeysByVersion returns the text by which each version of Calico sorts policies of the same order. Recent versions
+// keep a name as written, and older ones always start it with the namespace and the tier.
 func (s *inputObject) sortKeysByVersion() [2]string {
 	written := s.root().lookup("metadata").lookup("name").scalarText()
 	return [2]string{written + "/" + s.namespace + "/" + s.object.Kind, policy.Name{Namespace: s.namespace, Name: "default." + s.name}.String()}

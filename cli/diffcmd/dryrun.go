@@ -36,8 +36,8 @@ func (p PolicyChange) readPolicies() (manifest.Manifests, error) {
 }
 
 // DryRun evaluates a policy change against recorded flows. It needs access only to the namespaces of the changed
-// NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in DryRunReport.Notes instead of
-// printing them, so that both the CLI and the web UI can show them.
+// NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in DryRunReport.Notes instead
+// of printing them, so that both the CLI and the web UI can show them.
 func DryRun(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
 	var applied manifest.Manifests
 	var err error

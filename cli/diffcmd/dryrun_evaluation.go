@@ -75,8 +75,8 @@ func (r *DryRunReport) add(s *diff.RecordedFlow) {
 // changeKinds describes a change as far as that decides which gaps in the records matter.
 type changeKinds struct{ widensAccess, narrowsEgress bool }
 
-// classifyGaps marks the gaps that do not matter as minor, and lists the others as missing. A missing denial matters only if
-// the change could turn it into an allowed connection, and a pod's startup only if the change restricts egress.
+// classifyGaps marks the gaps that do not matter as minor, and lists the others as missing. A missing denial matters
+// only if the change could turn it into an allowed connection, and a pod's startup only if the change restricts egress.
 func (r *DryRunReport) classifyGaps(change changeKinds) {
 	for i, g := range r.Coverage.Gaps {
 		r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !change.widensAccess || g.OnlyStartup && !change.narrowsEgress
@@ -154,8 +154,8 @@ func (e evaluation) unusedRules(flows []*diff.RecordedFlow) (unused []UnusedRule
 	return unused
 }
 
-// mayMatchOwnNode reports whether a rule may match traffic between a pod and its own node. Older agents do not
-// record that traffic, and a rare client on the node may be taken for the kubelet.
+// mayMatchOwnNode reports whether a rule may match traffic between a pod and its own node. A history stored
+// before 0.8.0 may lack that traffic, and a rare client on the node may be taken for the kubelet.
 func (e evaluation) mayMatchOwnNode(p policy.Policy, r policy.Rule) bool {
 	nodeIPs := e.nodeIPs[p.Namespace]
 	if p.Namespace == "" {

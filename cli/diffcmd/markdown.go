@@ -18,7 +18,8 @@ const markdownBudget = 64_000
 // maxStillAllowedInRow keeps one row from using up markdownBudget.
 const maxStillAllowedInRow = 30
 
-// printMarkdown prints a comment for a pull request. If the rows do not all fit, those that allow traffic have priority.
+// printMarkdown prints a comment for a pull request. If the rows do not all fit, those that allow traffic have
+// priority.
 func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
 	var footnotes strings.Builder
 	if len(r.findings) > 0 {

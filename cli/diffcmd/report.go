@@ -63,7 +63,8 @@ type Change struct {
 	CIDRs        []netip.Prefix `json:"cidrs,omitempty"`
 	// Destinations limits a change of a NodeFirewall to some of the addresses that clients connect to.
 	Destinations []netip.Prefix `json:"destinations,omitempty"`
-	// EgressGateway is true if the traffic takes another route out of the cluster. Now is deny if the traffic is dropped.
+	// EgressGateway is true if the traffic takes another route out of the cluster. Verdict is deny if the traffic is
+	// dropped.
 	EgressGateway bool `json:"egressGateway,omitempty"`
 }
 

@@ -91,7 +91,8 @@ func revisionLacksPath(ctx context.Context, name string) bool {
 }
 
 // checkRootRelativePath returns an error if the revision's path was probably meant to start in the working directory.
-// Git resolves it from the repository's root, so the comparison would use the wrong files. other names the other version.
+// Git resolves it from the repository's root, so the comparison would use the wrong files. other names the other
+// version.
 func (r revision) checkRootRelativePath(ctx context.Context, other string) error {
 	rev, file, _ := strings.Cut(r.name, ":")
 	if strings.HasPrefix(file, "./") || strings.HasPrefix(file, "../") {
@@ -169,8 +170,8 @@ func (r *revision) extractTree(ctx context.Context, tree, dir string) error {
 	return r.extractFiles(ctx, names, objects.Bytes())
 }
 
-// followLink extracts a linked directory behind a link, so that it is read like one in a working tree. For a linked file,
-// it replaces the object and the size in the entry of git ls-tree.
+// followLink extracts a linked directory behind a link, so that it is read like one in a working tree. For a linked
+// file, it replaces the object and the size in the entry of git ls-tree.
 func (r *revision) followLink(ctx context.Context, name string, entry []string) (isFile bool, err error) {
 	full := strings.Replace(strings.TrimSuffix(r.name, "/")+"/"+name, ":/", ":", 1)
 	text, err := runGit(ctx, []byte(full+"\n"), "cat-file", "--batch-check", "--follow-symlinks")

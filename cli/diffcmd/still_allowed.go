@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/policy/diff"
 )
 
-// allowedTraffic is traffic that stays allowed beside a Change that denies. Its fields mean the same as those of a Change by
-// selector.
+// allowedTraffic is traffic that stays allowed beside a Change that denies. Its fields mean the same as those of a
+// Change by selector.
 type allowedTraffic struct {
 	Subject   string      `json:"subject"`
 	Peers     []string    `json:"others"`

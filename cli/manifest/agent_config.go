@@ -30,7 +30,8 @@ func (r *reader) readAgentConfig(at objectLocation) {
 	r.objects.maxElements = max(r.objects.maxElements, values.ElementLimit())
 }
 
-// ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before Cluster.SeparateUnenforced.
+// ignoredAuditAnnotations names the objects whose annotations the agents ignore. It must run before
+// Cluster.SeparateUnenforced.
 func (o *objectSet) ignoredAuditAnnotations() (names []string) {
 	if !o.cluster.IgnoreTenantAudit {
 		return nil

@@ -95,7 +95,8 @@ func (o lintObject) subjects(spec *yaml.Node) (all []subject) {
 	return []subject{{conditionsAt(spec, "subject.namespaces", "subject.pods.namespaceSelector"), conditionsAt(spec, "podSelector", "subject.pods.podSelector")}}
 }
 
-// ciliumSubjects translates an endpointSelector. It returns nil if that requires a reserved identity, which no running pod has.
+// ciliumSubjects translates an endpointSelector. It returns nil if that requires a reserved identity, which no running
+// pod has.
 func ciliumSubjects(conditions []condition) []subject {
 	var s subject
 	for _, c := range conditions {
@@ -146,7 +147,8 @@ func calicoSubject(namespaces, pods string) (s subject) {
 	return s
 }
 
-// mayAllowPods reports whether another plugin's rule is anything but Cilium's egress to the API server, nodes or the outside.
+// mayAllowPods reports whether another plugin's rule is anything but Cilium's egress to the API server, nodes or the
+// outside.
 func mayAllowPods(rule *yaml.Node) bool {
 	names := nodesAt(rule, "toEntities", "toServices.k8sService.serviceName", "toServices.k8sServiceSelector", "toEndpoints")
 	return len(names) == 0 || !hasOnly(names, "kube-apiserver", "kubernetes", "host", "remote-node", "world")

@@ -10,7 +10,7 @@
 //   - Every object of Kith's API group is returned, reported as an error, or listed in Manifests.Omissions.
 //   - Every document that differs between two versions is evaluated, has a type that cannot affect connections, or is
 //     listed in Manifests.UnevaluatedChanges.
-//   - Every validation error ([ValidationError]) names its file, line and field.
+//   - Every [ValidationError] names its file, line and field.
 //   - The order of files and objects does not affect the result.
 //
 // What the manifests lack is filled in, with a note: namespaces that only pods refer to, IPs for pods that have none
@@ -66,7 +66,8 @@ type Source struct {
 	NodeFirewalls bool
 	// Lint makes Read return Manifests.Lint.
 	Lint bool
-	// AllowHostBits makes an ipBlock with host bits a note instead of an error. The block then matches its whole network.
+	// AllowHostBits makes an ipBlock with host bits a note instead of an error. The block then matches its whole
+	// network.
 	AllowHostBits bool
 	// LintFileName, if set, returns the name under which findings show a file.
 	LintFileName func(path string) string
@@ -80,8 +81,8 @@ type Source struct {
 // Manifests is the result of reading a Source.
 type Manifests struct {
 	Cluster policy.Cluster
-	// Endpoints are the traffic endpoints for the pods on the pod network, sorted by name. HostNetworkEndpoints are the endpoints for the
-	// hostNetwork pods, which policies treat as their node.
+	// Endpoints are the traffic endpoints for the pods on the pod network, sorted by name. HostNetworkEndpoints are the
+	// endpoints for the hostNetwork pods, which policies treat as their node.
 	Endpoints, HostNetworkEndpoints []matrix.Endpoint
 	// Services are the Services that have IPs, sorted by name. Policies never match a Service IP, because they are
 	// evaluated after DNAT.
@@ -102,8 +103,8 @@ type Manifests struct {
 	// UnknownChanges names the fields in which a placeholder was added, removed or replaced, so that the effect is
 	// unknown. ReadVersions sets it in the second version.
 	UnknownChanges []string
-	// LacksObjects means that the version leaves out an invalid object or something that may hold a policy, and the other
-	// version does not repeat it. ReadVersions sets it.
+	// LacksObjects means that the version leaves out an invalid object or something that may hold a policy, and the
+	// other version does not repeat it. ReadVersions sets it.
 	LacksObjects bool
 	// InvalidPolicies maps each policy that the agents would not enforce as written to its first error.
 	InvalidPolicies map[policy.Name]string
@@ -127,7 +128,7 @@ func (m Manifests) HasDNSCache() bool {
 	return slices.ContainsFunc(m.HostNetworkEndpoints, func(e matrix.Endpoint) bool { return software.IsDNSCache(e.Labels) })
 }
 
-// Read reads all manifests of a source. If they are invalid, the error joins a *Mistake for each validation error.
+// Read reads all manifests of a source. If they are invalid, the error joins a *ValidationError for each problem.
 func Read(s Source) (Manifests, error) {
 	files, err := listFiles(s.Paths)
 	if err != nil {
@@ -148,9 +149,9 @@ func Read(s Source) (Manifests, error) {
 // paths, which may be an empty directory. Pipes are read only once, and a pod without status.podIP gets the same
 // placeholder IP in both versions. A workload that has no replicas in either version counts as one pod.
 //
-// A Mistake in only the first version is one of its Omissions, so that a change that repairs it can be compared. An
-// object that the API server would reject is then absent, and an unknown field is dropped. A Mistake that a placeholder
-// causes remains an error.
+// A ValidationError in only the first version is one of its Omissions, so that a change that repairs it can be
+// compared. An object that the API server would reject is then absent, and an unknown field is dropped. A
+// ValidationError that a placeholder causes remains an error.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
 	pipes, seed := pipeCache{}, maphash.MakeSeed()

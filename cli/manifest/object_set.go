@@ -67,8 +67,9 @@ func (o *objectSet) addMissingNamespaces() []string {
 	return added
 }
 
-// buildEndpoints adds the pods to o.cluster, and appends an endpoint for each to to.Ends or, for a hostNetwork pod, to
-// to.Hosts. It skips and counts terminated pods. It also skips and names the pods whose IPs belong to a newer pod.
+// buildEndpoints adds the pods to o.cluster, and appends an endpoint for each to to.Endpoints or, for a hostNetwork
+// pod, to to.HostNetworkEndpoints. It skips and counts terminated pods. It also skips and names the pods whose IPs
+// belong to a newer pod.
 func (o *objectSet) buildEndpoints(to *Manifests) (finished int, superseded []string) {
 	nodes := map[string]policy.Node{}
 	for _, n := range o.cluster.Nodes {

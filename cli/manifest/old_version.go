@@ -86,7 +86,8 @@ func (d *objectDecoder) prune(at objectLocation, fields []unknownField) {
 	}
 }
 
-// firewallSchema returns the schema of a NodeFirewall's spec. Without one, no field is pruned, and the object is rejected.
+// firewallSchema returns the schema of a NodeFirewall's spec. Without one, no field is pruned, and the object is
+// rejected.
 func firewallSchema() *crdSchema {
 	_, definition, _ := strings.Cut(deploy.Manifest(), "\n  name: nodefirewalls."+kinds.Group+"\n") // only its first document is parsed
 	schema, _ := parseSpecSchema("metadata:\n"+definition, path.Base(kinds.APIVersion))

@@ -34,7 +34,7 @@ type verdictField struct {
 	needsBoth      bool   // adding or removing the object changes no verdict
 }
 
-// addVerdictFields records the deciding fields of an object of any type.
+// addVerdictFields records the verdictFields of an object of any type.
 func (u *unevaluatedInput) addVerdictFields(at objectLocation, t metav1.TypeMeta) {
 	if u == nil || at.fromAPIServer {
 		return

@@ -133,8 +133,8 @@ func isBareList(node *yaml.Node) bool {
 	})
 }
 
-// readObject reads one object or list. preset is the item type of the enclosing list, if any, and applies if the object
-// specifies no type.
+// readObject reads one object or list. impliedType is the item type of the enclosing list, if any, and applies if the
+// object specifies no type.
 func (r *reader) readObject(at objectLocation, impliedType metav1.TypeMeta) {
 	if at.node.Kind == yaml.AliasNode {
 		r.decoder.addFieldError(at, "", "is a YAML alias: replace it with the object")

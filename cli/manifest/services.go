@@ -59,8 +59,8 @@ func (r *reader) readService(at objectLocation) (evaluated bool) {
 	return true
 }
 
-// resolveServices returns the Services, each with its IPs and those of the pods in ends that back it. IPs that also
-// belong to a node are left out, and so are Services that have no other IP.
+// resolveServices returns the Services, each with its IPs and those of the pods in endpoints that back it. IPs that
+// also belong to a node are left out, and so are Services that have no other IP.
 func (o *objectSet) resolveServices(endpoints []matrix.Endpoint) []Service {
 	var out []Service
 	for _, s := range o.services {

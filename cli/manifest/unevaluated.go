@@ -107,7 +107,8 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 }
 
 // mayConfigurePolicies reports whether a ConfigMap or Secret has a policy, the agents' settings or Helm values, or
-// describes a cluster or repository to Argo CD. An ApplicationSet finds such a Secret by its labels, and not by its name.
+// describes a cluster or repository to Argo CD. An ApplicationSet finds such a Secret by its labels, and not by its
+// name.
 func mayConfigurePolicies(at objectLocation) bool {
 	hasValues := valueAt(at.node, "data", "values.yaml") != nil || valueAt(at.node, "stringData", "values.yaml") != nil
 	isForArgoCD := valueAt(at.node, "metadata", "labels", "argocd.argoproj.io/secret-type") != nil

@@ -73,7 +73,8 @@ func (r *reader) readOtherKind(at objectLocation, t metav1.TypeMeta) (evaluated 
 // validKind matches the kinds that a CRD may declare. A workload's kind can become part of a pod's name.
 var validKind = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]*$`)
 
-// embeddedKind matches the field that declares a policy or one of Kith's kinds, in YAML or in JSON, which may be escaped.
+// embeddedKind matches the field that declares a policy or one of Kith's kinds, in YAML or in JSON, which may be
+// escaped.
 var embeddedKind = regexp.MustCompile(`(?m)(^|[{,])[\s\\"'-]*kind[ \\"']*:[\s\\"']*(\w*NetworkPolicy|` + strings.Join(kinds.Names(), "|") + `)\b`)
 
 // embedsPolicy reports whether a value below node is the manifest of a policy, as an object, as text or in base64. The

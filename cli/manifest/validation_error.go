@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/internal/phrase"
 )
 
-// ValidationError is a validation error in a manifest.
+// ValidationError locates and describes one problem in a manifest.
 type ValidationError struct {
 	File string
 	Line int

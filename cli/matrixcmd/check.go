@@ -22,8 +22,8 @@ type CheckQuery struct {
 	Resolver lookup.Resolver
 }
 
-// Check prints the verdict and the deciding rules for each port of a pair. If the names refer to several pods, it prints
-// one pair of pods for each distinct result.
+// Check prints the verdict and the deciding rules for each port of a pair. If the names refer to several pods, it
+// prints one pair of pods for each distinct result.
 func (p Printer) Check(ctx context.Context, found manifest.Manifests, f CheckQuery) error {
 	from, err := resolveEndpoints(ctx, f.Resolver, f.From, found)
 	if err != nil {

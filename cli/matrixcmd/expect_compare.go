@@ -27,7 +27,7 @@ type comparison struct {
 type comparedEndpoint struct {
 	matrix.Endpoint
 	isExtension bool
-	patterns    big.Int // bit i is set if expectation.patternLines[i] selects this end
+	patterns    big.Int // bit i is set if expectation.patternLines[i] selects this endpoint
 }
 
 func newComparison(e *expectation, q resolvedQuery, x extension) *comparison {
@@ -59,7 +59,8 @@ func (e *expectation) comparedEndpoints(field int, ofQuery, ofExtension []matrix
 	for bit, l := range e.patternLines {
 		matches := names.Glob(l.fields[field])
 		for i := range all {
-			// A wildcard selects only the ends of the matrix, so that one line's IP does not widen the other lines.
+			// A wildcard selects only the endpoints of the matrix, so that one line's IP does not widen the other
+			// lines.
 			if end := &all[i]; end.Name == l.fields[field] || !end.isExtension && matches(end.Name) {
 				end.patterns.SetBit(&end.patterns, bit, 1)
 			}
@@ -89,8 +90,8 @@ func (c *comparison) differences(yield func(matrix.Cell, *expectedLine) bool) {
 	}
 }
 
-// findCandidatePorts sets c.suspect to the ports of a pair that may differ from its lines, and counts the cells of the
-// other ports. The file's last line comes first.
+// findCandidatePorts sets c.candidates to the ports of a pair that may differ from its lines, and counts the cells of
+// the other ports. The file's last line comes first.
 func (c *comparison) findCandidatePorts(from, to *comparedEndpoint, lines []*expectedLine) {
 	c.candidates.SetInt64(0)
 	if !from.isExtension && !to.isExtension {
@@ -143,7 +144,7 @@ func (c *comparison) isOwnIP(from, to *comparedEndpoint) bool {
 	return false
 }
 
-// compareCandidatePorts yields the differences among c.suspect. It returns false if yield does.
+// compareCandidatePorts yields the differences among c.candidates. It returns false if yield does.
 func (c *comparison) compareCandidatePorts(from, to *comparedEndpoint, lines []*expectedLine, yield func(matrix.Cell, *expectedLine) bool) bool {
 	var contradicted []*expectedLine
 	for port := range bitSet(c.candidates.Bits()).members {

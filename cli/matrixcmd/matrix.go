@@ -77,7 +77,7 @@ func (p Printer) Matrix(ctx context.Context, found manifest.Manifests, f Query) 
 	return different, p.printOmittedKinds(p.Out, found.OmittedKinds)
 }
 
-// compareWithExpectation compares e with the matrix q, and with the further ends and ports that e covers.
+// compareWithExpectation compares e with the matrix q, and with the further endpoints and ports that e covers.
 func (p Printer) compareWithExpectation(ctx context.Context, found manifest.Manifests, f Query, q resolvedQuery, e *expectation) (different bool, err error) {
 	x, err := e.extend(q, f, found)
 	if err != nil {

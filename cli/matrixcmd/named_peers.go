@@ -17,7 +17,7 @@ func namesAPIServer(n names.Name, known names.Catalog) bool {
 	return lookup.MeansAPIServer(n) && (n.Kind == names.Service || n.Kind == names.Labels || known.Check(n) != nil)
 }
 
-// noteNamedPeers prints what was assumed about the API server and the domains among ends.
+// noteNamedPeers prints what was assumed about the API server and the domains among endpoints.
 func (p Printer) noteNamedPeers(c policy.Cluster, endpoints []matrix.Endpoint) {
 	// Do not repeat the note about placeholders. manifest.Read has already returned it if a policy names the API
 	// server.

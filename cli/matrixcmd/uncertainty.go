@@ -37,8 +37,8 @@ func withSourceListed(c policy.Cluster, source matrix.Endpoint) policy.Cluster {
 	return c
 }
 
-// egressUncertainty returns checkedCell.uncertainty for a denied query that NodeLocal DNSCache would answer. No object shows
-// whether a node's secondary address is that of such a cache.
+// egressUncertainty returns checkedCell.uncertainty for a denied query that NodeLocal DNSCache would answer. No object
+// shows whether a node's secondary address is that of such a cache.
 func egressUncertainty(c policy.Cluster, cell matrix.Cell) string {
 	f := cell.Flow
 	f.Untracked = slices.ContainsFunc(c.Nodes, func(n policy.Node) bool { return slices.Contains(n.SecondaryIPs, f.Destination) })
@@ -92,7 +92,7 @@ func (o *outsideClients) ingressUncertainty(ctx context.Context, m *matrix.Matri
 	return ""
 }
 
-// blockSamples returns an IP of each range that the ipBlocks have in the family of like.
+// blockSamples returns an IP of each range that the ipBlocks have in the family of familyOf.
 func blockSamples(policies []policy.Policy, familyOf netip.Addr) (ips []netip.Addr) {
 	for _, p := range policies {
 		for _, peer := range p.AllPeers() {

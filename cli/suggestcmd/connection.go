@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// PolicyForConnection returns a NetworkPolicy that allows one connection in the direction that s specifies: egress from its
-// source, or ingress to its destination.
+// PolicyForConnection returns a NetworkPolicy that allows one connection in the direction that s specifies: egress from
+// its source, or ingress to its destination.
 func PolicyForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	name := s.Peer.Name
 	peer := policy.Peer{

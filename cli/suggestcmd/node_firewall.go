@@ -63,7 +63,8 @@ type FirewallDraft struct {
 
 	selector                                       *metav1.LabelSelector
 	loadBalancers, nodePorts, hostPorts, listeners portUsers
-	// hostPods names the hostNetwork pods that declare each port, and metricsPorts the ports that they declare for metrics.
+	// hostPods names the hostNetwork pods that declare each port, and metricsPorts the ports that they declare for
+	// metrics.
 	hostPods        portUsers
 	metricsPorts    map[exposedPort]bool
 	managementPorts []uint16

@@ -137,8 +137,8 @@ func (in Input) Generate(req suggest.Request, format output.Format) (suggest.Res
 	return result, text, result.Check(parsed.Cluster.Policies)
 }
 
-// PrintSummary lists the connections that the policies do not allow, and states which period they were generated from. Each
-// line starts with prefix.
+// PrintSummary lists the connections that the policies do not allow, and states which period they were generated from.
+// Each line starts with prefix.
 func (in Input) PrintSummary(to io.Writer, prefix string, r suggest.Result) {
 	var lines []string
 	for _, note := range r.Notes {

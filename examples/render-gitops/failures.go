@@ -51,8 +51,8 @@ func (r *renderer) checkReferences() {
 	}
 }
 
-// checkNamespaces fails the run if the arguments have a policy or workload whose namespace a missing Application may set.
-// Kith would put all such objects into one namespace, where one team's policy can hide a change to another's.
+// checkNamespaces fails the run if the arguments have a policy or workload whose namespace a missing Application may
+// set. Kith would put all such objects into one namespace, where one team's policy can hide a change to another's.
 func (r *renderer) checkNamespaces(fromArguments []object) {
 	i := slices.IndexFunc(fromArguments, func(o object) bool {
 		needsNamespace := slices.Contains([]string{"NetworkPolicy", "Pod", "CronJob"}, o.text("kind")) || o.get("spec.template.spec.containers") != nil

@@ -110,7 +110,8 @@ func (r *renderer) substitute(objects []object, variables map[string]string) (ou
 	return out
 }
 
-// substituteArguments replaces only ${NAME} for the variables on the command line, in objects that Flux does not deploy.
+// substituteArguments replaces only ${NAME} for the variables on the command line, in objects that Flux does not
+// deploy.
 func (r *renderer) substituteArguments(objects []object) (out []object) {
 	var pairs []string
 	for name, value := range r.variables {

@@ -80,7 +80,8 @@ func (r *renderer) kustomizeEdited(dir string, fields object) ([]byte, error) {
 	return kustomize(filepath.Dir(edited))
 }
 
-// linkAllExcept mirrors the checkout with symbolic links, except for one file. It returns that file's path in the mirror.
+// linkAllExcept mirrors the checkout with symbolic links, except for one file. It returns that file's path in the
+// mirror.
 func (r *renderer) linkAllExcept(file string) (string, error) {
 	dir, err := filepath.EvalSymlinks(filepath.Dir(file))
 	if err != nil {

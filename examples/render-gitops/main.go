@@ -3,8 +3,8 @@
 //	render-gitops CHECKOUT PATH... [VARIABLE=VALUE...] [--skip=PATH...]
 //
 // It renders each PATH of the checkout, and then the paths that the resulting objects deploy. It runs kubectl and helm,
-// and contacts no cluster. It exits with 2 if a path does not build. What it does not support, and each path that --skip
-// names, becomes an object that `kith policy diff` lists as not compared.
+// and contacts no cluster. It exits with 2 if a path does not build. What it does not support, and each path that
+// --skip names, becomes an object that `kith policy diff` lists as not compared.
 //
 // This is an example to use or adapt, and not a stable interface. See docs/policy/pull-requests.md.
 package main

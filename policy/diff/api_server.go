@@ -12,8 +12,8 @@ import (
 // apiServerName is the name of the API server in lists of peers.
 const apiServerName = "the API server"
 
-// collectAPIServer adds an Endpoint for each IP of the API server that is outside the cluster, if a policy names the API
-// server. An IP of a node already has an Endpoint.
+// collectAPIServer adds an Endpoint for each IP of the API server that is outside the cluster, if a policy names the
+// API server. An IP of a node already has an Endpoint.
 func (d *differ) collectAPIServer() {
 	if !slices.ContainsFunc(d.snapshots[:], func(s *snapshot) bool { return s.refs.namesAPIServer }) {
 		return
@@ -72,8 +72,8 @@ func (s *connectionSpace) apiServerEgressRegion(r policy.Rule, version int) regi
 	return matched
 }
 
-// apiServerEndpointFor returns the Endpoint that represents the flow endpoint p, if its record marks it as the API server at an
-// IP that is not among the compared endpoints. Otherwise it returns nil.
+// apiServerEndpointFor returns the Endpoint that represents the flow endpoint p, if its record marks it as the API
+// server at an IP that is not among the compared endpoints. Otherwise it returns nil.
 func (r Result) apiServerEndpointFor(p flow.Endpoint) (found *Endpoint) {
 	if !p.APIServer {
 		return nil

@@ -24,7 +24,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// EndpointType is the type of an endpoint (End).
+// EndpointType is the type of an endpoint.
 type EndpointType uint8
 
 // The endpoint types.
@@ -60,8 +60,8 @@ type Endpoint struct {
 	pods     [numVersions]*identity.Pod
 }
 
-// PeerRelation describes where a pod runs relative to the other endpoint of a connection, for example on the node that it
-// connects to.
+// PeerRelation describes where a pod runs relative to the other endpoint of a connection, for example on the node that
+// it connects to.
 type PeerRelation uint8
 
 // The relative locations of a pod and the other endpoint.
@@ -103,12 +103,12 @@ type DecisionChange struct {
 // Result is the difference between two versions of a cluster.
 type Result struct {
 	Lines []Line
-	// Removed and Added list the removed and the added pods and nodes. Their flows are not compared.
+	// Removed and Added list the pods and nodes that exist in only one version. Their flows are not compared.
 	Removed, Added []string
 	Endpoints      []*Endpoint // all endpoints that were compared
 	// Selectors lists the changes for hypothetical pods (any pod that a selector could match) that Lines does not
-	// cover. TooComplex is true if the selector analysis exceeded its step limit. Compare sets both fields; CompareExisting
-	// does not.
+	// cover. TooComplex is true if the selector analysis exceeded its step limit. Compare sets both fields;
+	// CompareExisting does not.
 	Selectors  []SelectorLine
 	TooComplex bool
 }
@@ -126,8 +126,8 @@ func CompareExisting(before, after policy.Cluster) Result {
 	return d.run()
 }
 
-// Compare is like CompareExisting, but for two versions of manifests, which may describe only part of a cluster. It also
-// reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
+// Compare is like CompareExisting, but for two versions of manifests, which may describe only part of a cluster. It
+// also reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
 func Compare(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
 	d.addNewWorkloads(d.collectPods())
@@ -224,8 +224,8 @@ func (d *differ) recordAddedOrRemoved(v int, name string) {
 	}
 }
 
-// collectPods adds an Endpoint for each pod that has an IP in both versions. It returns Endpoints for the pods that have an IP
-// only after the change.
+// collectPods adds an Endpoint for each pod that has an IP in both versions. It returns Endpoints for the pods that
+// have an IP only after the change.
 func (d *differ) collectPods() (added []*Endpoint) {
 	d.nodeIDs = map[string]int32{}
 	for _, sn := range d.snapshots {

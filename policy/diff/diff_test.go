@@ -86,8 +86,8 @@ func (d *diffChecker) newestPodWithIP(v int, a netip.Addr) identity.PodKey {
 	return found.Key()
 }
 
-// diffChecker holds the result of CompareExisting and both clusters, in order to verify the result against the reference
-// evaluator, policy.Decide.
+// diffChecker holds the result of CompareExisting and both clusters, in order to verify the result against the
+// reference evaluator, policy.Decide.
 type diffChecker struct {
 	clusters    [numVersions]policy.Cluster
 	endpoints   []*Endpoint
@@ -179,7 +179,8 @@ func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*Endpoint {
 	})
 }
 
-// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares CompareExisting with policy.Decide on random policy changes.
+// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares CompareExisting with policy.Decide on random policy
+// changes.
 func TestDiffContainsExactlyTheFlowsWhoseVerdictChanges(t *testing.T) {
 	const parts = 4
 	firstSeed, seeds := testscale.Seed(t, 0), testscale.Count(t, 250)

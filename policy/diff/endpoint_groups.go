@@ -83,8 +83,8 @@ func (d *differ) diffGroups(a, b *endpointGroup) {
 	}
 }
 
-// possibleRelations returns the pod-to-node relations (own node, other node, and so on) that occur between a and b in IP
-// family f. One of the two groups contains pods, and the other contains node IPs.
+// possibleRelations returns the pod-to-node relations (own node, other node, and so on) that occur between a and b in
+// IP family f. One of the two groups contains pods, and the other contains node IPs.
 func possibleRelations(a, b *endpointGroup, f int) []PeerRelation {
 	pods, nodes := a, b
 	if a.endpointType() == Node {

@@ -68,8 +68,8 @@ func (l Line) covers(f Flow) bool {
 	return ok && l.matchesRelation(subject, other)
 }
 
-// externalEndpoint returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server, it
-// returns the endpoint of type APIServer, if there is one.
+// externalEndpoint returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server,
+// it returns the endpoint of type APIServer, if there is one.
 func (r Result) externalEndpoint(a netip.Addr) *Endpoint {
 	var found *Endpoint
 	for _, e := range r.Endpoints {
@@ -113,8 +113,8 @@ func (l Line) pairs() iter.Seq2[*Endpoint, *Endpoint] {
 	}
 }
 
-// matchesRelation reports whether the pod subject has the relation to other that l.Place requires, for example that other
-// is the pod's own node. Only node endpoints are restricted.
+// matchesRelation reports whether the pod subject has the relation to other that l.PeerRelation requires, for example
+// that other is the pod's own node. Only node endpoints are restricted.
 func (l Line) matchesRelation(subject, other *Endpoint) bool {
 	if other.Type != Node {
 		return true

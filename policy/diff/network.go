@@ -28,7 +28,7 @@ func linkLocalFlag(a netip.Addr) uint8 {
 }
 
 // collectNetworks splits the address space outside the cluster at the boundaries of the policies' CIDRs. It adds one
-// End per CIDR, which represents that CIDR minus the narrower ones inside it.
+// Endpoint per CIDR, which represents that CIDR minus the narrower ones inside it.
 func (d *differ) collectNetworks() {
 	named := map[netip.Prefix]bool{}
 	for _, sn := range d.snapshots {
@@ -165,7 +165,7 @@ func (c clusterAddrs) findExternalAddr(e *Endpoint) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// ipBlocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
+// ipBlocks summarizes the CIDR endpoints among endpoints as a short list of CIDRs with exceptions.
 func ipBlocks(endpoints []*Endpoint) []policy.IPBlock {
 	included := map[*Endpoint]bool{}
 	for _, e := range endpoints {

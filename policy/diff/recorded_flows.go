@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/internal/podip"
 )
 
-// RecordedFlow summarizes the recorded connections between two endpoints on one port, and how the policy change affects their
-// verdict.
+// RecordedFlow summarizes the recorded connections between two endpoints on one port, and how the policy change affects
+// their verdict.
 type RecordedFlow struct {
 	Source, Destination         flow.Endpoint
 	Protocol                    string
@@ -26,9 +26,10 @@ type RecordedFlow struct {
 	Last                        time.Time
 	AllowedBefore, AllowedAfter bool // whether the policies allow the connection before and after the change
 	DecisionChanges             []DecisionChange
-	// Uncertainty explains why the effect cannot be determined. It is empty if AllowedBefore and AllowedAfter are certain.
+	// Uncertainty explains why the effect cannot be determined. It is empty if AllowedBefore and AllowedAfter are
+	// certain.
 	Uncertainty string
-	// CannotRecur is true if the namespace of an endpoint no longer exists, so that the connection cannot recur.
+	// CannotRecur is true if the namespace of an endpoint no longer exists.
 	CannotRecur bool
 	// Unaffected is true if Uncertainty is set, but the change keeps the verdict whatever that is.
 	Unaffected bool
@@ -47,8 +48,8 @@ func (s *RecordedFlow) AlwaysDenied() bool {
 	return !s.gotReply && slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
 }
 
-// EvaluateRecords evaluates recorded flows against the cluster before and after the policy change. A pod that no longer exists is
-// reconstructed from the labels in its flow record. The result is sorted by last occurrence, newest first.
+// EvaluateRecords evaluates recorded flows against the cluster before and after the policy change. A pod that no longer
+// exists is reconstructed from the labels in its flow record. The result is sorted by last occurrence, newest first.
 func EvaluateRecords(before, after policy.Cluster, records []flow.Record) []*RecordedFlow {
 	var out []*RecordedFlow
 	known := map[string]*RecordedFlow{}
@@ -121,9 +122,9 @@ type flowGuess struct {
 	port   policy.Port
 }
 
-// evaluate sets s.Before, s.After and s.Turns. It evaluates the flow once for each guess of the details that the record
-// lacks, and keeps the guesses that agree with the recorded verdicts. If the remaining guesses give different results,
-// it sets s.Doubt instead.
+// evaluate sets s.AllowedBefore, s.AllowedAfter and s.DecisionChanges. It evaluates the flow once for each guess of the
+// details that the record lacks, and keeps the guesses that agree with the recorded verdicts. If the remaining guesses
+// give different results, it sets s.Uncertainty instead.
 func (s *RecordedFlow) evaluate(evaluators [numVersions]*flowEvaluator) {
 	s.CannotRecur = s.namespaceDeleted(evaluators)
 	if s.Uncertainty = s.uncertaintyReason(evaluators); s.Uncertainty != "" || s.CannotRecur {

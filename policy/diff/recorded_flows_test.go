@@ -53,8 +53,8 @@ func flowRecords(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 	return all
 }
 
-// TestRecordedFlowVerdictsMatchReferenceEvaluator checks on random clusters that EvaluateRecords either gives the verdicts of
-// policy.Decide for a recorded flow, or reports that the result is uncertain.
+// TestRecordedFlowVerdictsMatchReferenceEvaluator checks on random clusters that EvaluateRecords either gives the
+// verdicts of policy.Decide for a recorded flow, or reports that the result is uncertain.
 func TestRecordedFlowVerdictsMatchReferenceEvaluator(t *testing.T) {
 	certain, uncertain, changed := 0, 0, 0
 	for seed := range testscale.Seeds(t, 200) {

@@ -18,9 +18,9 @@ type SelectorLine struct {
 	// Partial is true if the change affects only some of the connections that the line describes, because other rules
 	// decide the rest.
 	Partial bool
-	// StillAllowed lists, for a line that denies, the rules that keep some of its connections allowed. For the subjects'
-	// first NetworkPolicy, it lists all that stays allowed. The entries' Old is not set. The list is empty if the
-	// selectors are too complex.
+	// StillAllowed lists, for a line that denies, the rules that keep some of its connections allowed. For the
+	// subjects' first NetworkPolicy, it lists all that stays allowed. The entries' Old is not set. The list is empty if
+	// the selectors are too complex.
 	StillAllowed []SelectorLine
 
 	regions                   lineRegions

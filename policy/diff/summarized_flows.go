@@ -127,9 +127,9 @@ func (e *flowEvaluator) selectorsByKey() map[string][]labels.Selector {
 	return e.selectorCache
 }
 
-// addressVariants returns parties, which are the variants of one party, followed by copies with other IPs. It adds an
-// IP on each side of every CIDR boundary within the party's possible IPs. The CIDRs come from the policies that select
-// others, which are the variants of the other party.
+// addressVariants returns endpoints, which are the variants of one endpoint, followed by copies with other IPs. It adds
+// an IP on each side of every CIDR boundary within the endpoint's possible IPs. The CIDRs come from the policies that
+// select others, which are the variants of the other endpoint.
 func addressVariants(endpoints, others []flow.Endpoint, evaluators []*flowEvaluator) []flow.Endpoint {
 	p := endpoints[0]
 	if p.Summary == nil {
@@ -158,7 +158,7 @@ func addressVariants(endpoints, others []flow.Endpoint, evaluators []*flowEvalua
 	return all
 }
 
-// blockPrefixes returns the CIDRs and exceptions in the policies that select any of the parties.
+// blockPrefixes returns the CIDRs and exceptions in the policies that select any of the endpoints.
 func blockPrefixes(endpoints []flow.Endpoint, evaluators []*flowEvaluator) (all []netip.Prefix) {
 	if endpoints[0].QualifiedPodName() == "" {
 		return nil

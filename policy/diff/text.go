@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// NameIndex abbreviates lists of endpoints for display. If a list contains all pods of a workload or namespace, the pods
-// are replaced by the name of the workload or namespace.
+// NameIndex abbreviates lists of endpoints for display. If a list contains all pods of a workload or namespace, the
+// pods are replaced by the name of the workload or namespace.
 type NameIndex struct {
 	workloads       []workload // sorted by namespace and name
 	countsByGroup   map[int32][]workloadCount
@@ -28,7 +28,8 @@ type workload struct {
 	pods            []*Endpoint
 }
 
-// workloadCount is the number of a workload's pods in one endpoint group. workload is an index into NameIndex.workloads.
+// workloadCount is the number of a workload's pods in one endpoint group. workload is an index into
+// NameIndex.workloads.
 type workloadCount struct{ workload, pods int }
 
 // NameIndex returns an index for abbreviating the endpoints of r.
@@ -134,7 +135,7 @@ func (n NameIndex) groupNames(groups []Group) []string {
 	return append(out, formatCIDRs(networks)...)
 }
 
-// apiServerNames returns the name of the API server. It adds each IP if ends has only some of its family.
+// apiServerNames returns the name of the API server. It adds each IP if endpoints has only some of its family.
 func (n NameIndex) apiServerNames(endpoints []*Endpoint) (out []string) {
 	missing := n.apiServerAddrs
 	for _, e := range endpoints {

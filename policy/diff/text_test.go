@@ -58,7 +58,7 @@ func TestPortRangesAreFormattedInShortestForm(t *testing.T) {
 	}
 }
 
-// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Removed (removed) and Result.Added (added). A pod whose IP
+// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Removed and Result.Added. A pod whose IP
 // family changed appears in both lists.
 func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	pod := func(name, address string) identity.Pod {

@@ -94,8 +94,8 @@ func findDomainEndpoint(name string, endpoints map[string]*Endpoint) *Endpoint {
 	return e
 }
 
-// UnmatchedCount counts the recorded connections that LineUsage ignores because their source or destination is not a known
-// endpoint. It counts only connections that involve one of the compared namespaces.
+// UnmatchedCount counts the recorded connections that LineUsage ignores because their source or destination is not a
+// known endpoint. It counts only connections that involve one of the compared namespaces.
 func (r Result) UnmatchedCount(flows []*RecordedFlow) (count uint64) {
 	endpoints, namespaces := r.endpointsByName(), map[string]bool{}
 	for _, e := range r.Endpoints {

@@ -4,8 +4,8 @@
 // sees the receiving node's IP. A recording shows only one placement, so advice must derive the other from the Service.
 //
 // A load balancer that is a proxy connects to a NodePort from its own IPs, so no policy sees a client. Not every
-// proxy shows in the Service's status: Hetzner and OpenStack publish ipMode: VIP unless the PROXY protocol is on. Advice
-// that needs the clients' IPs must therefore state that condition.
+// proxy shows in the Service's status: Hetzner and OpenStack publish ipMode: VIP unless the PROXY protocol is on.
+// Advice that needs the clients' IPs must therefore state that condition.
 //
 // Out of scope: reading Services (cli/manifest) and tracing one connection (policy/why).
 package frontend
@@ -32,7 +32,8 @@ type Port struct {
 	IsLoadBalancer     bool
 	// IsProxied is set if the Service's status indicates a proxy: it has ipMode: Proxy, or a hostname without an IP.
 	IsProxied bool
-	// Families has the unspecified address of each of the Service's IP families. It is empty if the manifest names none.
+	// Families has the unspecified address of each of the Service's IP families. It is empty if the manifest names
+	// none.
 	Families []netip.Addr
 	// SourceRanges are the loadBalancerSourceRanges, if those may be the IPs from which the nodes receive the clients.
 	// A hostname keeps them, because it proves no proxy: an AWS Network Load Balancer preserves the clients' IPs.
@@ -59,8 +60,8 @@ func (p Port) TargetPortOn(pod identity.Pod) uint16 {
 	return 0
 }
 
-// ClientRanges returns the networks from which the Service accepts outside clients in the IP family of like. kube-proxy
-// admits every client of a family that has no source range.
+// ClientRanges returns the networks from which the Service accepts outside clients in the IP family of familyOf.
+// kube-proxy admits every client of a family that has no source range.
 func (p Port) ClientRanges(familyOf netip.Addr) []netip.Prefix {
 	ranges := slices.DeleteFunc(slices.Clone(p.SourceRanges), func(r netip.Prefix) bool { return r.Addr().Is4() != familyOf.Is4() })
 	if len(ranges) == 0 {
@@ -69,7 +70,8 @@ func (p Port) ClientRanges(familyOf netip.Addr) []netip.Prefix {
 	return ranges
 }
 
-// NodeSourceIPs returns the IP with which each node matches an ipBlock when it forwards a client in the family of like.
+// NodeSourceIPs returns the IP with which each node matches an ipBlock when it forwards a client in the family of
+// familyOf.
 func NodeSourceIPs(nodes []policy.Node, familyOf netip.Addr) (all []netip.Addr) {
 	for _, n := range nodes {
 		candidates := slices.Concat(n.Addresses, n.MeshIPs)

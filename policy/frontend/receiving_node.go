@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/peercidrs"
 )
 
-// NodeDependenceFix says how to make a verdict independent of the receiving node. ProxyFix replaces it if the Service's status
-// indicates a proxy, and also works if that indication is wrong.
+// NodeDependenceFix says how to make a verdict independent of the receiving node. ProxyFix replaces it if the Service's
+// status indicates a proxy, and also works if that indication is wrong.
 const (
 	NodeDependenceFix = "admit the nodes and all clients of the Service; to restrict the clients, " +
 		"set externalTrafficPolicy: Local and admit their IPs, unless the load balancer is a proxy"
@@ -153,7 +153,8 @@ func hasPrivateIPs(p netip.Prefix) bool {
 	return p.Addr().IsPrivate() || slices.ContainsFunc(peercidrs.PrivateRanges(), p.Overlaps)
 }
 
-// externalRanges returns the part of some networks that hosts outside the pod network can have, in the family of like.
+// externalRanges returns the part of some networks that hosts outside the pod network can have, in the family of
+// familyOf.
 func (a *ingressAnalysis) externalRanges(networks []netip.Prefix, familyOf netip.Addr) *netipx.IPSetBuilder {
 	var b netipx.IPSetBuilder
 	for _, p := range networks {

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Address is a host that a configuration value may name. It counts only if it is a Service's name, or hasHostAndPort.
+// Address is a host that a configuration value may name. It counts only if it is a Service's name, or if hasHostAndPort
+// is set.
 type Address struct {
 	Location
 	Setting string // the variable, the ConfigMap's key, "args" or "command"

@@ -69,7 +69,7 @@ func (l *linter) redacted(client pod, a Address) Address {
 // checkSharedAddresses finds the addresses of a ConfigMap that none of its readers may reach. A workload that reads the
 // whole ConfigMap may need only some of its keys.
 func (l *linter) checkSharedAddresses(configMap Object, readers []pod) {
-	// All addresses are judged first, because each finding adds a fix that later verdicts must consider.
+	// All addresses are evaluated first, because each finding adds a fix that later verdicts must consider.
 	unreached := filter(l.ConfigMaps[configMap], func(a Address) bool { return l.isDeniedToAll(readers, a) })
 	for _, a := range unreached {
 		s, _ := l.serviceAt(readers[0], a)
@@ -151,8 +151,8 @@ func (l *linter) lacksRule(s connectionSide) bool {
 	return !isFixed && !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.ForeignPolicies, s.isAffectedBy)
 }
 
-// evaluateAddress returns the sides that deny a client's connection to an address. If the denial rests on a guess, dial lists the
-// address as unknown instead. mayReach means that the client may be one for which the address works.
+// evaluateAddress returns the sides that deny a client's connection to an address. If the denial rests on a guess, it
+// lists the address as unknown instead. mayReach means that the client may be one for which the address works.
 func (l *linter) evaluateAddress(client pod, a Address) (denied []connectionSide, mayReach bool) {
 	d := l.destinationOf(client, a)
 	if len(d.servers) == 0 {
@@ -163,7 +163,7 @@ func (l *linter) evaluateAddress(client pod, a Address) (denied []connectionSide
 	}
 	if d.unknownReason == "" {
 		l.declare(declaration{by: a.Object, host: a.String()}, declaredConnection{client, d.servers, d.ports})
-	} else if a.usage == dialed && len(d.ports) > 0 { // too doubtful for a finding, but it may need a wide rule
+	} else if a.usage == dialed && len(d.ports) > 0 { // too uncertain for a finding, but it may need a wide rule
 		l.declared = append(l.declared, declaredConnection{client, d.servers, d.ports})
 	}
 	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.unknownReason == "" {
@@ -199,8 +199,8 @@ func (l *linter) mayDeny(client pod, a Address) bool {
 	return a.Host == "" && slices.ContainsFunc(l.policies[client.Namespace], func(p policy.Policy) bool { return p.Ingress != nil })
 }
 
-// isCopiedToJob reports whether a Job has an HTTP URL in the same variable as a Deployment. A migration usually gets its
-// application's whole environment, and dials only the database.
+// isCopiedToJob reports whether a Job has an HTTP URL in the same variable as a Deployment. A migration usually gets
+// its application's whole environment, and dials only the database.
 func (l *linter) isCopiedToJob(client pod, a Address) bool {
 	isVariable := a.Setting != "args" && a.Setting != "command"
 	if client.isSynthetic() || client.workload.Object.Kind != "Job" || !a.isHTTP || !isVariable {

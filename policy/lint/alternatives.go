@@ -24,7 +24,8 @@ type Repository struct {
 	HasInvalidPolicies bool `json:"hasInvalidPolicies,omitempty"`
 }
 
-// Merger checks the alternative clusters of one repository, and combines their reports. Its zero value is ready for use.
+// Merger checks the alternative clusters of one repository, and combines their reports. Its zero value is ready for
+// use.
 type Merger struct {
 	// IsUsedElsewhere, if set, reports whether an environment that is no alternative may use a file or directory.
 	IsUsedElsewhere func(path string) bool
@@ -245,8 +246,8 @@ type editKey struct {
 
 func (e Edit) key() editKey { return editKey{e.target(), fmt.Sprint(e.Value), e.position()} }
 
-// distinctPrefixesFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A reader of
-// only the first entries then sees each kind of text.
+// distinctPrefixesFirst removes duplicates, and moves a text to the end if an earlier one starts with the same words. A
+// reader of only the first entries then sees each kind of text.
 func distinctPrefixesFirst(texts []string) []string {
 	const leadingWords = 4
 	var first, later []string

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/software"
 )
 
-// findAddOns returns the pods that may serve routes or scrape metrics. A policy for such pods gives a stand-in if the
-// input lacks the pods themselves.
+// findAddOns returns the pods that may serve routes or scrape metrics. A policy for such pods gives a synthetic pod if
+// the input lacks the pods themselves.
 func (l *linter) findAddOns() (all []pod) {
 	isAddOn := func(labels map[string]string) bool {
 		return software.IsIngressController(labels) || software.MayScrape(labels)
@@ -95,8 +95,8 @@ func (l *linter) withController(b Backend, denied []connectionSide, servers []po
 	return denied, false
 }
 
-// deniedToKonnectivity returns the sides that keep Konnectivity's agents from a webhook. That is no finding, because the
-// API server may call webhooks directly.
+// deniedToKonnectivity returns the sides that keep Konnectivity's agents from a webhook. That is no finding, because
+// the API server may call webhooks directly.
 func (l *linter) deniedToKonnectivity(b Backend, servers []pod, ports []policy.Port) (denied []connectionSide) {
 	isInScope := l.OnlyNamespace == "" || b.Namespace == l.OnlyNamespace
 	if b.Code != WebhookDenied || !isInScope {

@@ -34,7 +34,8 @@ func (l *linter) declare(d declaration, c declaredConnection) {
 	}
 }
 
-// declareOutsideClients records the connections to NodePorts and external IPs. They give no finding, but may need a wide rule.
+// declareOutsideClients records the connections to NodePorts and external IPs. They give no finding, but may need a
+// wide rule.
 func (l *linter) declareOutsideClients() {
 	for _, f := range l.Frontends {
 		servers := filter(l.pods[f.Namespace], func(p pod) bool { return f.IsExternal && f.TargetPortOn(p.Pod) != 0 })

@@ -60,7 +60,8 @@ func (l *linter) serviceDestination(s service, a Address) (d destination) {
 	return d
 }
 
-// mayAdvertise reports whether an address of a Service may be the workload's own, which it announces and does not dial.
+// mayAdvertise reports whether an address of a Service may be the workload's own, which it advertises and does not
+// dial.
 func (p pod) mayAdvertise(s service, a Address) bool {
 	namesSecondReplica := !p.isSynthetic() && p.workload.Replicated && strings.HasPrefix(a.Host, p.workload.Object.Name+"-1.")
 	return !namesSecondReplica && slices.ContainsFunc(s.backends, p.isSame)
@@ -107,8 +108,8 @@ func (l *linter) resolveService(client pod, a Address) (service, bool) {
 	return l.unknownService(client, Object{"Service", namespace, parts[last-1]}, a), namespace != ""
 }
 
-// resolvesWith reports whether a host may have that many labels before the Service's name. One leading label names a pod
-// of a headless Service.
+// resolvesWith reports whether a host may have that many labels before the Service's name. One leading label names a
+// pod of a headless Service.
 func (s service) resolvesWith(leadingLabels int) bool {
 	namesPod := leadingLabels == 1 && s.ClusterIP == "None"
 	return leadingLabels == 0 || namesPod
@@ -210,7 +211,8 @@ func (l *linter) usesProxy(p pod) bool {
 	return uses
 }
 
-// mayResolveIntoCluster reports whether an outside name may lead back into the cluster, or is an example that will be replaced.
+// mayResolveIntoCluster reports whether an outside name may lead back into the cluster, or is an example that will be
+// replaced.
 func (p pod) mayResolveIntoCluster(a Address) bool {
 	return strings.Contains(a.Host, "example.") || p.mayReachIngressController()
 }

@@ -95,8 +95,8 @@ func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.P
 	return p
 }
 
-// editToAllow returns an edit that allows a denied side. It changes a policy only if that policy selects no other workload, or
-// if a rule evidently lacks UDP.
+// editToAllow returns an edit that allows a denied side. It changes a policy only if that policy selects no other
+// workload, or if a rule evidently lacks UDP.
 func (l *linter) editToAllow(s connectionSide) Edit {
 	if r, found := l.ruleWithoutUDP(s); found && !r.isForAnyone() {
 		return l.addPort(r, s.port)
@@ -151,8 +151,8 @@ func (l *linter) hasOutdatedPort(r rule, s connectionSide) bool {
 func (l *linter) addRule(p policy.Policy, s connectionSide, ports ...policy.Port) Edit {
 	peers, peerList := l.peersFor(s.peer, p.Namespace)
 	if peers == nil {
-		// Later checks assume a rule for the API server, which also matches an unknown client, but no pod. An outside host
-		// with unknown IPs may match any such rule, so each of those hosts needs its own finding.
+		// Later checks assume a rule for the API server, which also matches an unknown client, but no pod. An outside
+		// host with unknown IPs may match any such rule, so each of those hosts needs its own finding.
 		if s.peer.host == nil || s.peer.isUnknownAPIServer() {
 			l.assumeNewRule(p, s.direction, policy.Rule{Peers: []policy.Peer{{APIServer: true}}, Ports: ports})
 		}

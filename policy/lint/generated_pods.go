@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// checkChartValues finds the Services that a chart's values name, and that admit no pod of the chart's namespace. Egress
-// is not checked, because the chart may have its own policies.
+// checkChartValues finds the Services that a chart's values name, and that admit no pod of the chart's namespace.
+// Egress is not checked, because the chart may have its own policies.
 func (l *linter) checkChartValues() {
 	for _, namespace := range slices.Sorted(maps.Keys(l.ChartValues)) {
 		client := l.syntheticPod(namespace, nil)
@@ -43,8 +43,8 @@ func (l *linter) checkDatabase(db Database) {
 	}
 }
 
-// unknownService represents a Service that the input lacks. If a policy selects missing pods by the Service's name, those
-// pods are its backends. Otherwise the backends are any pod of the namespace, and the alternatives.
+// unknownService represents a Service that the input lacks. If a policy selects missing pods by the Service's name,
+// those pods are its backends. Otherwise the backends are any pod of the namespace, and the alternatives.
 func (l *linter) unknownService(client pod, name Object, a Address, alternatives ...pod) service {
 	s := Service{Ports: l.possibleTargets(client, name.Namespace, a)}
 	for _, p := range l.policies[name.Namespace] {

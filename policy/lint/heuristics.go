@@ -47,7 +47,7 @@ var (
 	openShiftAPIServerWords = newWordList("openshift kube apiserver")
 )
 
-// admissionRoleWords names the roles that only let a pod start, and are no sign that it calls the API server.
+// admissionRoleWords names the roles that only let a pod start, and are no evidence that it calls the API server.
 var admissionRoleWords = newWordList("scc", "psp", "*privileged", "anyuid", "image puller")
 
 // IsAdmissionRole reports whether a role only lets a pod start.
@@ -77,7 +77,8 @@ func usualDNSLabels() labels.Set { return labels.Set{"k8s-app": "kube-dns"} }
 
 const usualAPIPort = 6443
 
-// apiServerPorts returns the ports of the API servers of most installers, of managed clusters, of minikube and of MicroK8s.
+// apiServerPorts returns the ports of the API servers of most installers, of managed clusters, of minikube and of
+// MicroK8s.
 func apiServerPorts() []uint16 { return []uint16{usualAPIPort, 443, 8443, 16443} }
 
 // k3sServiceRange returns the default Service range of k3s and RKE2, whose API servers have usualAPIPort.
@@ -119,7 +120,8 @@ func ConfigurationFields() []string {
 	return []string{"spec.routes", "spec.rules", "spec.scaleTargetRef"}
 }
 
-// InstallerFields returns the fields in which Flux, Argo CD and similar tools name or hold the manifests that they apply.
+// InstallerFields returns the fields in which Flux, Argo CD and similar tools name or hold the manifests that they
+// apply.
 func InstallerFields() []string {
 	return []string{
 		"spec.chart", "spec.chartRef", "spec.source", "spec.sources", "spec.sourceRef", "spec.template.spec.source", "spec.template.spec.sources",

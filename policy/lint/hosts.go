@@ -37,7 +37,7 @@ func (h *host) widen(policies []policy.Policy) (all []policy.Policy) {
 	return all
 }
 
-// externalHost returns a stand-in for a host with the given IPs, or with any IP if there are none.
+// externalHost returns a synthetic pod for a host with the given IPs, or with any IP if there are none.
 func externalHost(name string, ips ...netip.Addr) pod {
 	return pod{host: &host{name, ips, func(peer policy.Peer) bool {
 		if peer.Block != nil && len(ips) > 0 {
@@ -47,8 +47,8 @@ func externalHost(name string, ips ...netip.Addr) pod {
 	}}}
 }
 
-// apiServer returns a stand-in for the API server, and the ports that it may have. Without the EndpointSlice
-// default/kubernetes, any ipBlock that is not for Service IPs may match the stand-in.
+// apiServer returns a synthetic pod for the API server, and the ports that it may have. Without the EndpointSlice
+// default/kubernetes, any ipBlock that is not for Service IPs may match the synthetic pod.
 func (l *linter) apiServer() (server pod, ports []policy.Port) {
 	if !l.Cluster.APIServerIsPlaceholder() {
 		var ips []netip.Addr

@@ -41,8 +41,8 @@ type Input struct {
 	ChartValues map[string][]Address
 	Databases   []Database
 	Roles       map[Object][]Object // by ServiceAccount
-	// ConfigReaders is the set of Roles that only read ConfigMaps and Secrets. Many pods have such a Role but only mount
-	// those objects. WithoutToken is the set of ServiceAccounts that mount no token by default.
+	// ConfigReaders is the set of Roles that only read ConfigMaps and Secrets. Many pods have such a Role but only
+	// mount those objects. WithoutToken is the set of ServiceAccounts that mount no token by default.
 	ConfigReaders, WithoutToken map[Object]bool
 	// Endpoints holds the endpoints that are not pods, by Service.
 	Endpoints map[Object][]ServiceEndpoint
@@ -62,7 +62,7 @@ type Input struct {
 	OnlyNamespace string
 }
 
-// IsEmpty reports whether the input has no policy and no pod, and no sign of one in what was not read.
+// IsEmpty reports whether the input has no policy and no pod, and no evidence of one in what was not read.
 func (in Input) IsEmpty() bool {
 	return len(in.Policies)+len(in.Workloads)+len(in.PodGenerators)+len(in.ForeignPolicies) == 0 && !in.HasUnreadObjects
 }

@@ -1,8 +1,8 @@
 // Package lint finds mistakes in network policies, for `kith policy lint`, `diff` and `apply`.
 //
-// Input: policies, and the objects that declare connections. Output: findings, warnings and the workloads that are open.
-// Most findings are connections that an object declares and policy.Decide denies, and have an edit that fixes them.
-// Warnings are about policies that allow more than they seem to. They have no edit, because it could cut traffic.
+// Input: policies, and the objects that declare connections. Output: findings, warnings and the workloads that are
+// open. Most findings are connections that an object declares and policy.Decide denies, and have an edit that fixes
+// them. Warnings are about policies that allow more than they seem to. They have no edit, because it could cut traffic.
 //
 // Lint guesses what the manifests do not state, so these inputs can cause a false finding or warning:
 //   - A workload only displays a URL, or dials only pod IPs and needs no DNS.
@@ -19,7 +19,7 @@
 // Invariants:
 //   - A connection counts as denied only if no label, port name or IP that the input lacks could allow it, and no
 //     policy that lint cannot read or evaluate.
-//   - A finding that such a doubt withholds is listed as a possible denial (possible_denials.go).
+//   - A finding that is withheld for that reason is listed as a possible denial (possible_denials.go).
 //   - One cause gives one finding, because later checks assume that the earlier findings are fixed.
 //   - No edit adds, extends or activates a rule without peers (unsafe_edits.go).
 //   - A finding contains no part of a configuration value except a host and a port.
@@ -49,8 +49,8 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 	// Warnings change the exit code only with --strict.
 	Warnings []Finding `json:"warnings,omitempty"`
-	// PossibleDenials would be findings if the input had nothing that lint cannot read or evaluate. They have no fix, and
-	// do not change the exit code.
+	// PossibleDenials would be findings if the input had nothing that lint cannot read or evaluate. They have no fix,
+	// and do not change the exit code.
 	PossibleDenials []Finding `json:"possibleDenials,omitempty"`
 	Policies        int       `json:"policies"` // the number of checked policies
 	// UncheckedPolicies counts the policies that were read, but belong to another plugin or are not enforced.

@@ -11,7 +11,8 @@ import (
 // maxMerged keeps one finding small enough for a pull request comment.
 const maxMerged = 20
 
-// causeOf identifies the cause of a denial: a server's closed port, or the egress policies that close a namespace or host.
+// causeOf identifies the cause of a denial: a server's closed port, or the egress policies that close a namespace or
+// host.
 func causeOf(f Finding, denied []connectionSide) any {
 	s := denied[len(denied)-1]
 	if s.direction == policy.Ingress {

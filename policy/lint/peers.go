@@ -37,8 +37,8 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 	}
 }
 
-// splitPeerEvidence describes the evidence that peer i of a rule belongs to the namespaceSelector beside it, or returns "".
-// It also returns the index of that other peer.
+// splitPeerEvidence describes the evidence that peer i of a rule belongs to the namespaceSelector beside it, or returns
+// "". It also returns the index of that other peer.
 func (l *linter) splitPeerEvidence(r rule, i int) (evidence string, index int) {
 	peer, namespace := r.Peers[i], r.policy.Namespace
 	if !peer.OwnNamespace || !requiresPodLabel(peer) || misspelledKey(peer) != "" || len(l.selectedPods(scopeOf(r.policy, peer))) > 0 {

@@ -16,7 +16,8 @@ const (
 	Kith Plugins = 1 << iota
 	// Cilium matches no pod with an ipBlock, and by default no node (cilium/cilium issues 9209 and 20550).
 	Cilium
-	// AmazonVPC evaluates egress before DNAT, so it sees a Service's IP and port (aws/aws-network-policy-agent issue 166).
+	// AmazonVPC evaluates egress before DNAT, so it sees a Service's IP and port (aws/aws-network-policy-agent issue
+	// 166).
 	AmazonVPC
 )
 
@@ -26,7 +27,7 @@ const (
 	unknownOnAmazon = "egress to Services, which Amazon's plugin evaluates before DNAT, from"
 )
 
-// PluginEvidence is the evidence for the plugin that enforces the policies.
+// PluginEvidence is what the input shows about which plugin enforces the policies.
 type PluginEvidence struct {
 	Installed    Plugins // the input has their DaemonSet, chart or configuration
 	WithPolicies Plugins // the input has policies of their own kinds
@@ -119,7 +120,7 @@ func (l *linter) beforeDNAT(s connectionSide) (all []connectionSide) {
 	return all
 }
 
-// serviceIP returns a stand-in for a Service's IP on EKS. If the IP is unknown, any private block may contain it.
+// serviceIP returns a synthetic pod for a Service's IP on EKS. If the IP is unknown, any private block may contain it.
 func serviceIP(text string) pod {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		return externalHost(text, ip)

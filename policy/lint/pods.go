@@ -14,17 +14,17 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// pod is a workload's pod, or a stand-in for pods that the input lacks. A stand-in has the labels of the selector that
-// mentions it, and may have any other labels and ports. The zero pod stands in for any client outside the server's
-// namespace.
+// pod is a workload's pod, or a synthetic pod that represents pods which the input lacks. A synthetic pod has the
+// labels of the selector that mentions it, and may have any other labels and ports. The zero pod represents any client
+// outside the server's namespace.
 type pod struct {
 	identity.Pod
-	workload        *Workload // nil for a stand-in
-	host            *host     // set if the stand-in is for a destination outside the pod network
+	workload        *Workload // nil for a synthetic pod
+	host            *host     // set if the synthetic pod is for a destination outside the pod network
 	namespaceLabels labels.Set
 	knowsNamespace  bool            // otherwise the namespace may have more labels
 	policies        []policy.Policy // the policies that certainly select the pod
-	// cannotMatch, if set, reports whether a stand-in is known to lack the labels that a scope requires.
+	// cannotMatch, if set, reports whether a synthetic pod is known to lack the labels that a scope requires.
 	cannotMatch func(scope policy.Policy) bool
 	// What a fix knows about a client that is no pod.
 	sourceRanges []netip.Prefix
@@ -197,7 +197,8 @@ func (l *linter) selectedPods(scope policy.Policy) (all []pod) {
 	return all
 }
 
-// possiblePods is like selected, and adds a stand-in for each namespace in which scope may mean pods outside the input.
+// possiblePods is like selectedPods, and adds a synthetic pod for each namespace in which scope may mean pods outside
+// the input.
 func (l *linter) possiblePods(scope policy.Policy) []pod {
 	all := l.selectedPods(scope)
 	if scope.Subject == nil {
@@ -221,7 +222,7 @@ func (l *linter) possiblePods(scope policy.Policy) []pod {
 	return all
 }
 
-// hasAllPods reports whether a namespace has pods in the input, and no sign of others.
+// hasAllPods reports whether a namespace has pods in the input, and no evidence of others.
 func (l *linter) hasAllPods(namespace string) bool {
 	return len(l.PodGenerators[namespace]) == 0 && l.hasAllPodsWith(namespace, nil)
 }
@@ -240,7 +241,7 @@ func (g PodGenerator) mayCreate(podLabels labels.Set) bool {
 	return g.IsInstaller || areCopied || slices.ContainsFunc(g.LabelSubstrings, func(substring string) bool { return strings.Contains(text, substring) })
 }
 
-// service is a Service with its pods. It has a stand-in if its selector matches no pod of the input.
+// service is a Service with its pods. It has a synthetic pod if its selector matches no pod of the input.
 type service struct {
 	Service
 	backends []pod

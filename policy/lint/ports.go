@@ -35,7 +35,7 @@ func (l *linter) checkPorts(p policy.Policy) {
 				if l.listensOn(server, port) {
 					return true
 				}
-				// A Service shows the numbers of a stand-in's ports, but not their names.
+				// A Service shows the numbers of a synthetic pod's ports, but not their names.
 				isPortUnknown := port.Name != "" || l.servicesOf(server) == nil
 				return server.isSynthetic() && isPortUnknown
 			}

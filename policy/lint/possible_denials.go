@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// A doubt is a part of the input that lint cannot read or evaluate, and that may have further policies or pods. The
-// checks give no finding that a doubt could remove. They therefore run a second time without the doubts, and what only
-// that run finds is a possible denial. No check has to know about this, so none can withhold a result silently.
+// Lint cannot read or evaluate some parts of the input, and those parts may have further policies or pods. The checks
+// give no finding that such a part could remove. They therefore run a second time as if the input were complete, and
+// what only that run finds is a possible denial. No check has to know about this, so none can withhold a result
+// silently.
 
 // assumingComplete returns the input as if it were complete, and whether that changed it.
 func (in Input) assumingComplete() (complete Input, wasIncomplete bool) {
@@ -21,8 +22,8 @@ func (in Input) assumingComplete() (complete Input, wasIncomplete bool) {
 	return in, wasIncomplete
 }
 
-// withPossibleDenials adds what the doubts of an input withhold from its report. It also drops the fixes of all possible
-// denials, because such a fix may allow what is already allowed elsewhere.
+// withPossibleDenials adds the findings that were withheld because the input is incomplete. It also drops the fixes of
+// all possible denials, because such a fix may allow what is already allowed elsewhere.
 func withPossibleDenials(r Report, in Input) Report {
 	candidates := r.PossibleDenials
 	if complete, wasIncomplete := in.assumingComplete(); wasIncomplete {

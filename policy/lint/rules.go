@@ -77,8 +77,8 @@ func (l *linter) mayBeUnused(s connectionSide) bool {
 	return isFromOperator || hasNoReplica || mayBeRemoved
 }
 
-// intendedPeers returns the pods for which a rule has a peer. A stand-in replaces the pods of a whole namespace if none of
-// them serves a port of an egress rule.
+// intendedPeers returns the pods for which a rule has a peer. A synthetic pod replaces the pods of a whole namespace if
+// none of them serves a port of an egress rule.
 func (l *linter) intendedPeers(r rule, peer policy.Peer) []pod {
 	scope := scopeOf(r.policy, peer)
 	all := l.possiblePods(scope)
@@ -107,8 +107,8 @@ func isMonitoring(peer policy.Peer) bool {
 	return requiresWord(peer, monitoringWords)
 }
 
-// isRestrictedController reports whether the subject is an ingress controller with a route into the peer's namespace, and
-// with egress rules for other backends. Its chart then has no policy that allows all backends.
+// isRestrictedController reports whether the subject is an ingress controller with a route into the peer's namespace,
+// and with egress rules for other backends. Its chart then has no policy that allows all backends.
 func (l *linter) isRestrictedController(s connectionSide) bool {
 	isForBackend := func(r policy.Rule) bool { return !hasDNS(r) && slices.ContainsFunc(r.Peers, requiresLabels) }
 	isRoute := func(b Backend) bool { return b.Code == RouteDenied && b.Namespace == s.peer.Namespace }

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// likelihood says whether a selector that matches nothing is meant for a workload with similar labels. The alternative is that
-// it is meant for pods outside the input, which a corrected selector would cut off.
+// likelihood says whether a selector that matches nothing is meant for a workload with similar labels. The alternative
+// is that it is meant for pods outside the input, which a corrected selector would cut off.
 type likelihood int
 
 const (
@@ -21,7 +21,8 @@ const (
 	confirmed
 )
 
-// likelihoodOf weighs the evidence that a selector is meant for a workload. inbound holds the rules that treat it as a server.
+// likelihoodOf weighs the evidence that a selector is meant for a workload. inbound holds the rules that treat it as a
+// server.
 func (l *linter) likelihoodOf(p pod, wanted labels.Set, inbound policy.Rules) likelihood {
 	if p.workload.File == "" {
 		return confirmed // a cluster lacks no pods

@@ -60,8 +60,8 @@ func isSamePodPeer(a, b policy.Peer) bool {
 	return a.SelectsPods() && b.SelectsPods() && hasSameNamespaces && keyOfSelector(a.Pods) == keyOfSelector(b.Pods)
 }
 
-// checkCopiedLabels finds a peer for DNS servers, an ingress controller or the pods of another namespace that also requires
-// the policy's own labels. It returns the selector without those labels.
+// checkCopiedLabels finds a peer for DNS servers, an ingress controller or the pods of another namespace that also
+// requires the policy's own labels. It returns the selector without those labels.
 func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field string) labels.Selector {
 	wanted, exact := exactLabels(peer.Pods)
 	intended, own := maps.Clone(wanted), l.Policies[p.Key()].Labels
@@ -92,8 +92,8 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	return intended.AsSelector()
 }
 
-// checkPodSelector checks the pod selector of scope, which is a field of p. inbound holds the rules in which the selected
-// pods are the servers. It returns the selector that later checks should assume instead, if any.
+// checkPodSelector checks the pod selector of scope, which is a field of p. inbound holds the rules in which the
+// selected pods are the servers. It returns the selector that later checks should assume instead, if any.
 func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound policy.Rules) labels.Selector {
 	namespaces := l.namespacesOf(scope)
 	if len(namespaces) != 1 || selectsAllNamespaces(scope) || len(l.selectedPods(scope)) > 0 {
@@ -168,7 +168,8 @@ func isolationAdvice(p policy.Policy, field string, workload pod) string {
 	return ""
 }
 
-// resembles reports whether a workload's name ends in one of the wanted values, and none of its labels contradicts the others.
+// resembles reports whether a workload's name ends in one of the wanted values, and none of its labels contradicts the
+// others.
 func resembles(wanted labels.Set, p pod) (hasName bool) {
 	for key, value := range wanted {
 		if strings.HasSuffix("-"+p.workload.Object.Name, "-"+value) {
@@ -225,8 +226,8 @@ func (l *linter) checkNamespaceSelector(p policy.Policy, peer policy.Peer, field
 	return intended.AsSelector()
 }
 
-// correctedLabels returns the labels of have that wanted seems to mean, or nil. Each wanted label needs a counterpart with
-// the same key and nearly the same value, or with the same value under another key.
+// correctedLabels returns the labels of have that wanted seems to mean, or nil. Each wanted label needs a counterpart
+// with the same key and nearly the same value, or with the same value under another key.
 func correctedLabels(wanted, have labels.Set) labels.Set {
 	intended := labels.Set{}
 	keys := slices.Sorted(maps.Keys(have))

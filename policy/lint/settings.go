@@ -28,7 +28,7 @@ var (
 	notDialedSetting = wholeWords(`non? ?proxy|allowed|trusted|(white|allow) ?list(ed)?|cors|origin|issuer|audience|advertised?|redirect(ion)?|callback|` +
 		`listen(er|ing)?|description|image (registry|repo|repository)|(public|external) ?(base ?)?(host|hostname|addr|address|endpoint|url|uri)|` +
 		`^(href|echo)$|^(vite|react app|(next|nuxt|expo) public)`)
-	// ambiguousSetting matches the words that are passive alone, but may also be part of a server's name.
+	// ambiguousSetting matches the words that mean notDialed on their own, but may also be part of a server's name.
 	ambiguousSetting = wholeWords(`image|public|external`)
 	// serviceSetting matches the names that end with a Service, whatever that Service is called.
 	serviceSetting = regexp.MustCompile(`\b(service|svc)( base)?( (` + hostWords + `))?$`)
@@ -46,7 +46,8 @@ func wholeWords(words string) *regexp.Regexp {
 	return regexp.MustCompile(`\b(` + words + `)(` + hostWords + `|origin)?s?\b`)
 }
 
-// settingWords returns the words of a name in lower case, separated by spaces: "api url" for API_URL, apiURL or --api-url.
+// settingWords returns the words of a name in lower case, separated by spaces: "api url" for API_URL, apiURL or
+// --api-url.
 func settingWords(name string) string {
 	letters := []rune(name)
 	isLower := func(i int) bool { return i >= 0 && i < len(letters) && unicode.IsLower(letters[i]) }
@@ -66,7 +67,7 @@ func settingWords(name string) string {
 	return strings.Join(strings.Fields(string(words)), " ")
 }
 
-// usageOf judges a setting by the words of its name. The last words say what the value is.
+// usageOf classifies a setting by the words of its name. The last words say what the value is.
 func usageOf(setting string) usage {
 	words := settingWords(setting)
 	endsWith := func(patterns ...*regexp.Regexp) bool {
@@ -92,7 +93,8 @@ func usageOf(setting string) usage {
 	return notDialed
 }
 
-// namesServiceAfterKeyword reports whether a passive word is the name of a Service, as in CALLBACK_SERVICE_URL.
+// namesServiceAfterKeyword reports whether a word of notDialedSetting is the name of a Service, as in
+// CALLBACK_SERVICE_URL.
 func namesServiceAfterKeyword(words string) bool {
 	word, service := notDialedSetting.FindStringIndex(words), serviceSetting.FindStringIndex(words)
 	return service != nil && service[0] == word[1]+1

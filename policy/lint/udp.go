@@ -6,7 +6,8 @@ import (
 )
 
 // deniedOverUDP checks an address that a client may reach, if its Service has one port for both TCP and UDP. Many
-// clients need only TCP, so a denial of UDP is a finding only if the port is that of DNS, or if a rule shows the mistake.
+// clients need only TCP, so a denial of UDP is a finding only if the port is that of DNS, or if a rule shows the
+// mistake.
 func (l *linter) deniedOverUDP(client pod, a Address, d destination) []connectionSide {
 	if len(d.ports) < 2 || d.servers[0].Namespace == "" {
 		return nil
@@ -38,8 +39,8 @@ func (l *linter) deniedOverUDP(client pod, a Address, d destination) []connectio
 	return nil
 }
 
-// ruleWithoutUDP returns the rule that was evidently meant to allow a side over UDP. Either it lists the same port twice
-// for TCP, which is the default protocol, or it says which of the unknown clients are wanted.
+// ruleWithoutUDP returns the rule that was evidently meant to allow a side over UDP. Either it lists the same port
+// twice for TCP, which is the default protocol, or it says which of the unknown clients are wanted.
 func (l *linter) ruleWithoutUDP(s connectionSide) (rule, bool) {
 	if s.port.Protocol != identity.UDP {
 		return rule{}, false

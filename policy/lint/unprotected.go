@@ -68,8 +68,8 @@ func (l *linter) openServers(p policy.Policy) []pod {
 	return all
 }
 
-// openMatchInOtherNamespace returns an open workload that p would isolate if p were in that workload's namespace. A policy for all
-// pods fits every namespace, so it counts only if its own namespace is misspelled or missing.
+// openMatchInOtherNamespace returns an open workload that p would isolate if p were in that workload's namespace. A
+// policy for all pods fits every namespace, so it counts only if its own namespace is misspelled or missing.
 func (l *linter) openMatchInOtherNamespace(p policy.Policy) (pod, bool) {
 	for _, namespace := range l.namespaceNames {
 		isMisspelled := !l.namespaceExists(p.Namespace) && isTypo(p.Namespace, namespace)

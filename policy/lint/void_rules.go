@@ -67,8 +67,8 @@ func (l *linter) checkVoidDeny(p policy.Policy, d policy.Direction, subjects []p
 	}
 }
 
-// checkEmptyLists finds the lists of peers or ports without an entry. They seem to allow nothing, and a template renders
-// an unset value in that way.
+// checkEmptyLists finds the lists of peers or ports without an entry. They seem to allow nothing, and a template
+// renders an unset value in that way.
 func (l *linter) checkEmptyLists(p policy.Policy) {
 	for _, field := range l.Policies[p.Key()].EmptyLists {
 		l.add(Finding{

@@ -16,7 +16,7 @@ type Group struct {
 	Endpoints []Endpoint
 }
 
-// Groups partitions the endpoints in ends into groups with identical connectivity. others holds the endpoints on the
+// Groups partitions endpoints into groups with identical connectivity. others holds the endpoints on the
 // other axis of the matrix. If any of them is not a pod, then pods on different nodes are put in different groups,
 // because a verdict may depend on the node.
 func (m *Matrix) Groups(endpoints, others []Endpoint) []Group {

@@ -5,8 +5,8 @@
 // per class of pods that no policy distinguishes, on only the relevant policies, namespaces and nodes. Ten thousand
 // pods therefore cost little more than their few hundred classes.
 //
-// Out of scope: policy semantics (package policy), rendering, and DNS. Cluster.DNSAnswers is ignored, so domain name rules
-// match only a DomainEndpoint.
+// Out of scope: policy semantics (package policy), rendering, and DNS. Cluster.DNSAnswers is ignored, so domain name
+// rules match only a DomainEndpoint.
 package matrix
 
 import (
@@ -26,8 +26,8 @@ type Endpoint struct {
 	Namespace string            // empty unless it is a pod
 	Labels    map[string]string // nil unless it is a pod
 	Addresses []netip.Addr
-	// ReplicaAddresses holds the IPs of a second replica, if the endpoint represents several pods. Traffic from the endpoint to
-	// itself is evaluated between the two replicas.
+	// ReplicaAddresses holds the IPs of a second replica, if the endpoint represents several pods. Traffic from the
+	// endpoint to itself is evaluated between the two replicas.
 	ReplicaAddresses []netip.Addr
 
 	apiServer []netip.AddrPort // set by APIServerEndpoint
@@ -49,8 +49,8 @@ type Cell struct {
 // Verdict returns the result of policy.Decide for the cell's flow.
 func (c Cell) Verdict() policy.Verdict { return c.VerdictWithNames(c.srcPodName, c.dstPodName) }
 
-// VerdictWithNames is like Verdict, but names the two pods from and to in the reason text. Callers use it to show group names
-// instead of pod names.
+// VerdictWithNames is like Verdict, but names the two pods from and to in the reason text. Callers use it to show group
+// names instead of pod names.
 func (c Cell) VerdictWithNames(from, to string) policy.Verdict {
 	v := *c.verdict
 	names := strings.NewReplacer(sourcePlaceholder, from, destinationPlaceholder, to)

@@ -113,8 +113,8 @@ func TestMatrixAgreesWithReferenceEvaluator(t *testing.T) {
 	}
 }
 
-// TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas checks that the IPs of an endpoint's second replica (Twin) are
-// used only when the endpoint is both source and destination.
+// TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas checks that the IPs of an endpoint's second replica
+// (ReplicaAddresses) are used only when the endpoint is both source and destination.
 func TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas(t *testing.T) {
 	addr := netip.MustParseAddr
 	web := matrix.Endpoint{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, ReplicaAddresses: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// APIServerEndpoint returns the endpoint for the API server of c. As a destination, it treats TCP port 443 as the port of
-// the Service default/kubernetes, and its verdict is a denial if any of the Service's endpoints is denied.
+// APIServerEndpoint returns the endpoint for the API server of c. As a destination, it treats TCP port 443 as the port
+// of the Service default/kubernetes, and its verdict is a denial if any of the Service's endpoints is denied.
 func APIServerEndpoint(c policy.Cluster) Endpoint {
 	e := Endpoint{Name: "api-server", apiServer: c.APIServer}
 	for _, endpoint := range c.APIServer {
@@ -18,8 +18,8 @@ func APIServerEndpoint(c policy.Cluster) Endpoint {
 	return e
 }
 
-// DomainEndpoint returns the endpoint for an external host. As a destination, it assumes that the source has resolved name
-// to a placeholder IP, which no network routes.
+// DomainEndpoint returns the endpoint for an external host. As a destination, it assumes that the source has resolved
+// name to a placeholder IP, which no network routes.
 func DomainEndpoint(name policy.Domain) Endpoint {
 	return Endpoint{Name: string(name), Addresses: []netip.Addr{netip.MustParseAddr("192.0.0.12"), netip.MustParseAddr("100::12")}, domain: name}
 }

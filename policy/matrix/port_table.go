@@ -32,7 +32,8 @@ func (m *Matrix) PortTable(ports []Port) *PortTable {
 	return t
 }
 
-// PairVerdicts sets allowed and denied to the ports for which [Matrix.PairCells] returns a single cell with that verdict.
+// PairVerdicts sets allowed and denied to the ports for which [Matrix.PairCells] returns a single cell with that
+// verdict.
 func (t *PortTable) PairVerdicts(from, to *Endpoint, allowed, denied *big.Int) {
 	allowed.Set(t.all)
 	denied.Set(t.all)
@@ -62,7 +63,7 @@ func (t *PortTable) PairVerdicts(from, to *Endpoint, allowed, denied *big.Int) {
 	}
 }
 
-// evaluateCells is Between for any two endpoints. It shares no results with other pairs.
+// evaluateCells is PairVerdicts for any two endpoints. It shares no results with other pairs.
 func (t *PortTable) evaluateCells(from, to *Endpoint, allowed, denied *big.Int) {
 	var endpoints []*addrInfo
 	for _, a := range slices.Concat(from.Addresses, from.ReplicaAddresses, to.Addresses, to.ReplicaAddresses) {
@@ -146,7 +147,7 @@ func (t *PortTable) appendDecisionKey(key []byte, d policy.Direction, src, dst *
 	return key
 }
 
-// portClasses partitions the ports into sets that the policies of the given ends do not distinguish.
+// portClasses partitions the ports into sets that the policies of the given endpoints do not distinguish.
 func (t *PortTable) portClasses(endpoints ...*addrInfo) (classes []*big.Int) {
 	ranges := map[policy.Port]bool{}
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {

@@ -10,7 +10,8 @@ import (
 	"slices"
 )
 
-// MaxCIDRs is the most CIDRs that Merge returns. Every release rejects a traffic history with a longer list.
+// MaxCIDRs is the most CIDRs that Merge returns. Readers reject a traffic history with a longer list, so the value is
+// part of the stored format.
 const MaxCIDRs = 8
 
 // PrivateRanges returns the ranges of RFC 1918 and RFC 6598, from which clusters take their pod and node IPs.
@@ -28,8 +29,8 @@ func Covers(summary []netip.Prefix, p netip.Prefix) bool {
 	return slices.ContainsFunc(summary, func(c netip.Prefix) bool { return contains(c, p) && scopeOf(c) == scopeOf(p) })
 }
 
-// Merge returns at most MaxCIDRs sorted CIDRs that cover all the given ones. It widens by whole bytes, so that a stream of new
-// IPs changes the result only a few times. It modifies all.
+// Merge returns at most MaxCIDRs sorted CIDRs that cover all the given ones. It widens by whole bytes, so that a stream
+// of new IPs changes the result only a few times. It modifies all.
 func Merge(all []netip.Prefix) []netip.Prefix {
 	for {
 		slices.SortFunc(all, compareByScope)
@@ -83,8 +84,8 @@ func contains(outer, inner netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
 
-// compareByScope groups CIDRs by scope. The private ranges come first, so that Merge widens them in a tie, because a wide
-// public CIDR makes a port count as public.
+// compareByScope groups CIDRs by scope. The private ranges come first, so that Merge widens them in a tie, because a
+// wide public CIDR makes a port count as public.
 func compareByScope(a, b netip.Prefix) int {
 	return cmp.Or(cmp.Compare(scopeOf(b).Bits(), scopeOf(a).Bits()), compare(a, b))
 }

@@ -1,7 +1,9 @@
-// Package software recognizes ingress controllers, metrics scrapers, Konnectivity and NodeLocal DNSCache by their pods' labels.
+// Package software recognizes ingress controllers, metrics scrapers, Konnectivity and NodeLocal DNSCache by their pods'
+// labels.
 //
-// No API object links a route or a monitor to the pods that act on it, so these tables are guesses. They hold the labels
-// that each program's own chart or operator sets, and the words that only suggest a program. Both match whole words.
+// No API object links a route or a monitor to the pods that act on it, so these tables are guesses. They hold the
+// labels that each program's own chart or operator sets, and the words that only suggest a program. Both match whole
+// words.
 package software
 
 import (
@@ -16,7 +18,8 @@ type program struct {
 	// words only suggest the program, in any name or label. Each is a regular expression for whole words in lower case,
 	// in which a leading * matches any prefix.
 	words []string
-	// isDedicated means that a pod with one of the words does nothing else. An nginx pod, for example, may be a web server.
+	// isDedicated means that a pod with one of the words does nothing else. An nginx pod, for example, may be a web
+	// server.
 	isDedicated bool
 
 	class       string // a word in the names of an ingress controller's classes

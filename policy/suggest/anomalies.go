@@ -151,9 +151,9 @@ func (s trafficStats) oneOffReason(t *trafficGroup) string {
 	return reasonOneOff
 }
 
-// applyOneOffRule returns oneOffReason, unless the single connection may be a regular one. It then sets t.doubt. The
-// exception applies to a pooled connection, to one from a known ingress controller to any Service, and to one that the
-// history has known for less than ten minutes.
+// applyOneOffRule returns oneOffReason, unless the single connection may be a regular one. It then sets
+// t.oneOffException. The exception applies to a pooled connection, to one from a known ingress controller to any
+// Service, and to one that the history has known for less than ten minutes.
 func (cs *clusterSnapshot) applyOneOffRule(t *trafficGroup, stats trafficStats) string {
 	switch reason := stats.oneOffReason(t); {
 	case reason == "":

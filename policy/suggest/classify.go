@@ -16,7 +16,7 @@ type omittedGroup struct {
 }
 
 // classifyTraffic adds each traffic group of the subjects either to r.allowedTraffic or, with a
-// reason, to r.omitted.
+// reason, to r.omittedTraffic.
 func (r *Result) classifyTraffic(req Request) {
 	all := r.allTraffic
 	concerns := func(t *trafficGroup) bool {
@@ -69,7 +69,7 @@ func (r *Result) classifyTraffic(req Request) {
 	}
 }
 
-// listOmissions adds the omitted traffic to r.Left, unless a rule for other traffic allows it anyway.
+// listOmissions adds the omitted traffic to r.Omissions, unless a rule for other traffic allows it anyway.
 func (r *Result) listOmissions(directions []policy.Direction, added []policy.Policy) {
 	with := *r.snapshot
 	for _, o := range r.omittedTraffic {
@@ -90,8 +90,8 @@ func (r *Result) listOmissions(directions []policy.Direction, added []policy.Pol
 	}
 }
 
-// addOmission adds t to r.Left, the list of connections that the policies will not allow. It merges entries that differ
-// only in the external client's IP or in the ports of a scan.
+// addOmission adds t to r.Omissions, the list of connections that the policies will not allow. It merges entries that
+// differ only in the external client's IP or in the ports of a scan.
 func (r *Result) addOmission(t *trafficGroup, reason string) {
 	l := Omission{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Reason: reason}
 	if t.from.isExternal() {

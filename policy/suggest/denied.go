@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// permitDenied permits new rules for connections that the subject's own NetworkPolicies deny in the given directions, if
-// Request.IncludeDenied asks for that.
+// permitDenied permits new rules for connections that the subject's own NetworkPolicies deny in the given directions,
+// if Request.IncludeDenied is set.
 func (cs *clusterSnapshot) permitDenied(namespace string, subject labels.Selector, directions ...policy.Direction) {
 	if !cs.allowsDenied || subject == nil {
 		return
@@ -43,8 +43,8 @@ func (r *Result) limitToRepairs(req Request) {
 	}
 }
 
-// currentDenial returns the reason why the connection of a workload or node in t is denied now and will stay denied, or "". The
-// connection may have been allowed when it was recorded.
+// currentDenial returns the reason why the connection of a workload or node in t is denied now and will stay denied, or
+// "". The connection may have been allowed when it was recorded.
 func (cs *clusterSnapshot) currentDenial(t *trafficGroup) string {
 	if t.scan || t.unattributedReason != "" || t.from.isExternal() || protocolOf(t.protocol) == 0 {
 		return ""

@@ -40,8 +40,8 @@ func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*t
 
 // unrecordedDNSClientRule returns a rule for the cluster's DNS servers, if s connects to Services but has no recorded
 // query. Such a client has usually resolved its servers before the records begin, and does so again when it restarts.
-// With NodeLocal DNSCache, whose queries are not recorded, every client may use names. The members of a StatefulSet find
-// each other by name.
+// With NodeLocal DNSCache, whose queries are not recorded, every client may use names. The members of a StatefulSet
+// find each other by name.
 func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (dns rule, isNeeded bool) {
 	isTightened := r.snapshot.isTightened(s, policy.Egress)
 	isNeeded = len(members) > 0

@@ -249,7 +249,7 @@ func TestNameThatNoRuleCanHoldIsUndecided(t *testing.T) {
 	checkUndecided(t, s.suggestWith(t, Request{}), "allow a parent domain with kith.network/subdomains-of")
 }
 
-// An older agent merges nine clients of a VPN in 100.64.0.0/10 into 100.0.0.0/8.
+// A stored history may have merged nine clients of a VPN in 100.64.0.0/10 into 100.0.0.0/8.
 func TestMergedPrivateClientsDoNotProveAPublicPort(t *testing.T) {
 	for _, tt := range []struct {
 		cidr                 string

@@ -146,8 +146,8 @@ func (cs *clusterSnapshot) findPodRange(req Request, traffic []*trafficGroup) {
 	cs.markUnknownPods(traffic, certain)
 }
 
-// markUnknownPods keeps the unknown IPs of the pod range from getting a rule, which would admit a later pod. Outside the
-// networks that certainly have only pods, such an IP may also be a host's.
+// markUnknownPods keeps the unknown IPs of the pod range from getting a rule, which would admit a later pod. Outside
+// the networks that certainly have only pods, such an IP may also be a host's.
 func (cs *clusterSnapshot) markUnknownPods(traffic []*trafficGroup, certain []netip.Prefix) {
 	for _, t := range traffic {
 		for _, e := range []endpoint{t.from, t.to} {

@@ -38,8 +38,8 @@ func (w *workload) isIngressController() bool {
 	return w != nil && w.selector != nil && software.IsIngressController(w.pods[0].Labels)
 }
 
-// addNamespacePolicies adds the policies for one scope. Beside an earlier policy by namespace, it adds only the border
-// rules that the earlier one lacks.
+// addNamespacePolicies adds the policies for one scope. Beside an earlier policy by namespace, it adds only the
+// cross-namespace rules that the earlier one lacks.
 func (r *Result) addNamespacePolicies(scope namespaceScope) {
 	cs, d := r.snapshot, scope.direction
 	var crossNamespace []*trafficGroup

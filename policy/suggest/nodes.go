@@ -74,7 +74,7 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 	return rule
 }
 
-// anyNode returns an endpoint that represents every node in the IP family of like.
+// anyNode returns an endpoint that represents every node in the IP family of familyOf.
 func anyNode(familyOf netip.Addr) endpoint {
 	return endpoint{node: "*", address: netip.PrefixFrom(familyOf, 0).Masked().Addr()}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/peercidrs"
 )
 
-// minPublicNetworks is the number of unrelated networks (IPv4 /16 or IPv6 /32) with clients from which a port is probably
-// public. The clients may still be partners or offices.
+// minPublicNetworks is the number of unrelated networks (IPv4 /16 or IPv6 /32) with clients from which a port is
+// probably public. The clients may still be partners or offices.
 const minPublicNetworks = 4
 
 // maxPartnerNetworks is the number of such networks above which a port clearly is public. A traffic history keeps no
@@ -35,8 +35,8 @@ func isPublic(a netip.Addr) bool {
 	return internetOf(a).Contains(a) && !isPrivate && !a.IsLinkLocalUnicast() && !a.IsLoopback()
 }
 
-// publicPortSet holds the ports of a workload, by portText, whose clients are in so many networks that the port probably
-// is public, and the subset that clearly is.
+// publicPortSet holds the ports of a workload, by portText, whose clients are in so many networks that the port
+// probably is public, and the subset that clearly is.
 type publicPortSet struct{ likely, certain map[string]bool }
 
 // isUndecided reports whether t has a client on the internet, and the records cannot tell whether its port is public.
@@ -67,7 +67,8 @@ func (r *Result) publicPorts(s *workload) publicPortSet {
 		if !isMerged {
 			networks[port][network] = true
 		}
-		// Older agents merge the clients of one private range, such as 100.64.0.0/10, into the /8 around that range.
+		// A history stored before 0.8.0 may have merged the clients of a private range, such as 100.64.0.0/10, into the
+		// /8 around that range.
 		mayAllBePrivate := t.from.network.Bits() > 0 && hasPrivateIPs(t.from.network)
 		// A history merges networks when its list is full, but private clients take places in that list too.
 		provesMany := isMerged && !mayAllBePrivate && !hasPrivateClients[port]

@@ -250,7 +250,8 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 		built.Name, built.Peers = "the Kubernetes API server", []policy.Peer{{APIServer: true}}
 		return built
 	case dnsPeers:
-		// A policy by namespace does not open an application's own DNS server to the cluster, so neither may its successor.
+		// A policy by namespace does not open an application's own DNS server to the cluster, so neither may its
+		// successor.
 		isPrivate := s.namespace != policy.DNSNamespace && (r.snapshot.byNamespace || r.snapshot.isTightened(s, d))
 		if d == policy.Ingress && !isPrivate {
 			return clusterDNSRule(first.ports)

@@ -135,7 +135,7 @@ func (r *Result) admitsNodes(d frontend.NodeDependence, t *trafficGroup, needed 
 	})
 }
 
-// hasAllNodes reports whether a rule for the networks admits every current and future node in the family of like.
+// hasAllNodes reports whether a rule for the networks admits every current and future node in the family of familyOf.
 func (cs *clusterSnapshot) hasAllNodes(networks []netip.Prefix, familyOf netip.Addr) bool {
 	// A node without an IP in this family matches with its mesh IP, which the rule leaves out with the pod range.
 	isMeshIP := func(a netip.Addr) bool { return supernet.AnyContains(cs.podRange, a) }
@@ -224,8 +224,8 @@ func serviceNames(peerGroup []*peerPorts, keep func(frontend.Port) bool) string 
 	return joinNames(slices.Compact(names))
 }
 
-// noteNodeDependences reports the subjects' ports on which the receiving node decides, once the policies are added. Such
-// a port is undecided if the current policies deny a recorded client that passes through other nodes.
+// noteNodeDependences reports the subjects' ports on which the receiving node decides, once the policies are added.
+// Such a port is undecided if the current policies deny a recorded client that passes through other nodes.
 func (r *Result) noteNodeDependences(subjects []*workload, added []policy.Policy) {
 	cs := r.snapshot
 	c := cs.Cluster

@@ -46,8 +46,8 @@ type clusterSnapshot struct {
 	labelsAtStart map[identity.PodKey]map[string]string
 	// current are the cluster's policies. Cluster.Policies lacks those in replaced; see hideNamespacePolicies.
 	current, replaced []policy.Policy
-	// limitingPolicies are the policies that must allow a connection for it to get a rule. They are the current policies,
-	// unless permitDenied has added some.
+	// limitingPolicies are the policies that must allow a connection for it to get a rule. They are the current
+	// policies, unless permitDenied has added some.
 	limitingPolicies []policy.Policy
 }
 

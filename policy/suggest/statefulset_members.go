@@ -89,7 +89,8 @@ func (cs *clusterSnapshot) members(w *workload) (all []identity.Pod) {
 	return all
 }
 
-// memberConnections returns made-up connections to a port, from each StatefulSet of a workload to a new replica of each.
+// memberConnections returns made-up connections to a port, from each StatefulSet of a workload to a new replica of
+// each.
 func (cs *clusterSnapshot) memberConnections(w *workload, port identity.NamedPort) *trafficGroup {
 	member := endpoint{workload: w}
 	t := &trafficGroup{trafficKey: trafficKey{member, member, port.Protocol.String(), port.Number}, samples: map[sampleKey]flowSample{}, isDeclared: true}

@@ -10,8 +10,9 @@
 // they are in more than eight networks (IPv4 /16 or IPv6 /32), or so many that the history merged them.
 //
 // Invariants:
-//   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in Left.
-//   - Traffic that the current policies deny is not allowed by a new rule, unless Request.IncludeDenied asks for that.
+//   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in
+//     Omissions.
+//   - Traffic that the current policies deny is not allowed by a new rule, unless Request.IncludeDenied is set.
 //   - A rule that may fail once pods move, run again or get new clients is listed in Result.Undecided.
 //   - A rule that goes beyond the records has a comment with its reason, and counts in Result.WidenedCount.
 //   - A policy selects only the pods of its workloads. A policy by namespace selects no pod that has its own policy.
@@ -55,7 +56,8 @@ type Request struct {
 	// PodCIDRs contain the IPs of all current and future pods, which ipBlocks leave out. The range of an IP family
 	// that PodCIDRs lacks comes from ConfiguredPodCIDRs, or is estimated.
 	PodCIDRs []netip.Prefix
-	// ConfiguredPodCIDRs are the pod range in the cluster's settings. Unlike PodCIDRs, they may contain other hosts too.
+	// ConfiguredPodCIDRs are the pod range in the cluster's settings. Unlike PodCIDRs, they may contain other hosts
+	// too.
 	ConfiguredPodCIDRs []netip.Prefix
 	// Frontends are the ports of the Services. They show how clients can arrive other than as recorded.
 	Frontends []frontend.Port
@@ -68,7 +70,8 @@ type Request struct {
 	// PartialNamespaces lists the namespaces whose pods Cluster does not include. Selectors for peers in them are
 	// narrower, because they must not match pods that never appeared in a record.
 	PartialNamespaces []string
-	// OmitCoverageNotes omits the notes about missing records, for a caller that knows more about them than Records shows.
+	// OmitCoverageNotes omits the notes about missing records, for a caller that knows more about them than Records
+	// shows.
 	OmitCoverageNotes bool
 }
 
@@ -105,15 +108,12 @@ type Result struct {
 	allTraffic, allowedTraffic []*trafficGroup
 }
 
-// Policy is a suggested policy. Description describes the workloads that it selects.
+// Policy is a suggested policy. Description names the workloads that it selects.
 type Policy struct {
 	policy.Policy
 	Description string
 	// ByNamespace marks a policy that policies by workload can replace later. See Request.NamespacePolicies.
 	ByNamespace bool
-	// Beside is always empty. It was the name of a ClusterNetworkPolicy for the workload's domain names, which are now
-	// in the NetworkPolicy itself.
-	Beside string
 }
 
 // Omission describes recorded connections that were left out of the suggested policies, and the reason.

@@ -11,8 +11,8 @@ import (
 // To tighten a namespace is to replace its policies by namespace with policies by workload.
 
 // hideNamespacePolicies finds the policies that the result replaces, and removes them from the snapshot, so that the
-// workloads get rules of their own. cs.permitting keeps them, so what they deny stays denied. A namespace keeps its
-// policies if none of its traffic gets a rule.
+// workloads get rules of their own. cs.limitingPolicies keeps them, so what they deny stays denied. A namespace keeps
+// its policies if none of its traffic gets a rule.
 func (r *Result) hideNamespacePolicies(req Request) {
 	cs, hasTraffic := r.snapshot, map[string]bool{}
 	for _, t := range r.allowedTraffic {
@@ -76,8 +76,9 @@ func (cs *clusterSnapshot) isTightened(w *workload, d policy.Direction) bool {
 	})
 }
 
-// addDefaultDenyPolicies overwrites each replaced policy with a default deny. Deleting a policy instead would take a second
-// command, and deleting it first would cause an outage. The denials must come last, because kubectl applies in order.
+// addDefaultDenyPolicies overwrites each replaced policy with a default deny. Deleting a policy instead would take a
+// second command, and deleting it first would cause an outage. The denials must come last, because kubectl applies in
+// order.
 func (r *Result) addDefaultDenyPolicies() {
 	var names []string
 	for _, old := range r.snapshot.replaced {

@@ -88,8 +88,8 @@ type trafficGroup struct {
 	viaService        bool
 	viaWebhookService bool
 	deniedByPeer      bool // a denial at ingress comes from the client's history
-	// sharesPortWithDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably belong
-	// to the domain, and their neighbors to other customers of its provider.
+	// sharesPortWithDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably
+	// belong to the domain, and their neighbors to other customers of its provider.
 	sharesPortWithDomain  bool
 	allowed, denied       [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
 	denialReason          string    // reason of the last denial

@@ -148,7 +148,7 @@ func (w *workload) merge(o *workload) {
 			w.controllerNames = append(w.controllerNames, name)
 		}
 	}
-	// List controllers before bare pods, because a bare pod may be only a stand-in that was generated from a
+	// List controllers before bare pods, because a bare pod may be only a placeholder that was generated from a
 	// controller's manifest.
 	slices.SortStableFunc(w.controllerNames, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
 }

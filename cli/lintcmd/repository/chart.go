@@ -75,8 +75,8 @@ func (r *repository) addCharts(ctx context.Context, dirs []string) {
 	}
 }
 
-// chartNamespace returns the namespace for a chart that nothing else places. Unless the user chose one, that is the only
-// namespace with policies and no workloads, because those policies are then for the charts.
+// chartNamespace returns the namespace for a chart that nothing else places. Unless the user chose one, that is the
+// only namespace with policies and no workloads, because those policies are then for the charts.
 func (r *repository) chartNamespace() string {
 	var withPolicies, withWorkloads []string
 	for _, p := range r.parts {
@@ -134,8 +134,8 @@ func releaseName(candidates ...string) string {
 	return "release"
 }
 
-// copy mirrors a chart with symbolic links. The mirror has the local dependencies, and does not declare the dependencies
-// that would have to be downloaded. parents has the charts that depend on this one.
+// copy mirrors a chart with symbolic links. The mirror has the local dependencies, and does not declare the
+// dependencies that would have to be downloaded. parents has the charts that depend on this one.
 func (c *chart) copy(dir, to string, parents []string) error {
 	if slices.Contains(parents, absolute(dir)) {
 		return errors.New("the chart depends on itself")

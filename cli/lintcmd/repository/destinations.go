@@ -19,9 +19,11 @@ import (
 type destination struct {
 	pattern string // relative to the root of the repository
 	render.Release
-	// overrides is set for the targetNamespace of a Flux Kustomization. Other destinations only supply a missing namespace.
+	// overrides is set for the targetNamespace of a Flux Kustomization. Other destinations only supply a missing
+	// namespace.
 	overrides bool
-	// lacksNamespace means that the namespace is unset or a template, so that the destination only shows what is deployed.
+	// lacksNamespace means that the namespace is unset or a template, so that the destination only shows what is
+	// deployed.
 	lacksNamespace bool
 }
 

@@ -76,8 +76,8 @@ func gapOfFiles(files []string, p fallbackNamespaces) (g gap) {
 	return g
 }
 
-// gapOfValidationErrors returns the gap for the documents of data in which parseObjects found a mistake. It also returns the
-// mistakes in policies that have no placeholder.
+// gapOfValidationErrors returns the gap for the documents of data in which parseObjects found an error. It also returns
+// the errors in policies that have no placeholder.
 func gapOfValidationErrors(data []byte, err error, p fallbackNamespaces) (g gap, invalidPolicies []error) {
 	joined, isJoined := err.(interface{ Unwrap() []error })
 	if !isJoined {

@@ -32,17 +32,17 @@ type group struct {
 	omitted []*part
 }
 
-// conflictKind says why two parts are rivals, which are never in one group.
+// conflictKind says why two parts cannot be in one group.
 type conflictKind int
 
 const (
 	compatible           conflictKind = iota
 	differentDefinitions              // they cannot be checked together, but a cluster may have both
-	sameWorkloads                     // like clashing, and they install some of the same things
+	sameWorkloads                     // like differentDefinitions, and they install some of the same things
 	sameManifests                     // they are built from the same manifests, such as two overlays, so a cluster has only one
 )
 
-// conflicts holds the relation of each part to the parts that it is not compatible with.
+// conflicts holds, for each part, the parts that it is not compatible with, and the reason.
 type conflicts map[*part]map[*part]conflictKind
 
 func (r conflicts) add(p, q *part, kind conflictKind) {
@@ -54,7 +54,7 @@ func (r conflicts) add(p, q *part, kind conflictKind) {
 	}
 }
 
-// hasConflict reports whether any rival of p matches.
+// hasConflict reports whether any part that conflicts with p matches.
 func (r conflicts) hasConflict(p *part, matches func(other *part) bool) bool {
 	for other := range r[p] {
 		if matches(other) {
@@ -97,7 +97,8 @@ func groupParts(parts []*part) (groups []group) {
 		ownPolicies := filter(members, func(p *part) bool { return r.hasPoliciesOnlyFor(p, seed) })
 		hasPolicyPart := slices.ContainsFunc(ownPolicies, func(p *part) bool { return p != seed })
 		isRuledOut := func(p *part) bool {
-			// A group may rely on the policies of another copy, or on those beside it, unless it has such policies itself.
+			// A group may rely on the policies of another copy, or on those beside it, unless it has such policies
+			// itself.
 			isReplacedCopy := len(ownPolicies) > 0 && r[seed][p] >= sameWorkloads
 			isReplacedNeighbor := hasPolicyPart && r.belongsToOtherCopy(p, seed)
 			return isReplacedCopy || isReplacedNeighbor || r.hasConflict(p, func(q *part) bool { return isMember[q] && r[p][q] == sameManifests })
@@ -137,8 +138,9 @@ func (p *part) count(matches func(object) bool) int {
 	return len(slices.DeleteFunc(slices.Clone(p.objects), func(o object) bool { return !matches(o) }))
 }
 
-// choose returns the candidates that are closer to the seed than their rivals. A part with objects in the seed's
-// namespaces is closest, and then the paths decide. A tie leaves out both, because a wrong choice causes false findings.
+// choose returns the candidates that are closer to the seed than the parts that they conflict with. A part with objects
+// in the seed's namespaces is closest, and then the paths decide. A tie leaves out both, because a wrong choice causes
+// false findings.
 func (r conflicts) choose(candidates []*part, seed *part) []*part {
 	closeness, namespaces := map[*part]int{}, append(seed.namespaces(), allNamespaces)
 	for _, p := range candidates {
@@ -151,8 +153,8 @@ func (r conflicts) choose(candidates []*part, seed *part) []*part {
 	})
 }
 
-// sharedNames measures what the paths of two parts have in common. Whole names count first, and then their words, so that
-// prod is closer to prod than to pre-prod. What a name says does not matter.
+// sharedNames measures what the paths of two parts have in common. Whole names count first, and then their words, so
+// that prod is closer to prod than to pre-prod. What a name says does not matter.
 func sharedNames(p, q *part) (score int) {
 	const nameWeight = 1000
 	for i, weight := range []int{nameWeight, 1} {
@@ -190,8 +192,8 @@ func findConflicts(parts []*part) conflicts {
 	return r
 }
 
-// assumedNamespaces returns the assumed namespaces in which a chart has workloads, and a policy for all pods. Other
-// workloads may be there only because of the assumption.
+// assumedNamespaces returns the namespaces, if they are only assumed, in which a chart has workloads, and a policy for
+// all pods. Other workloads may be there only because of the assumption.
 func (p *part) assumedNamespaces() (namespaces []string) {
 	if !p.hasAssumedNamespace || !slices.ContainsFunc(p.objects, object.isWorkload) {
 		return nil
@@ -338,8 +340,8 @@ func joinDirectories(files []*part) (parts []*part) {
 	return parts
 }
 
-// objects returns the first definition of each object. It omits a Namespace whose definitions differ, so that its labels
-// are unknown.
+// objects returns the first definition of each object. It omits a Namespace whose definitions differ, so that its
+// labels are unknown.
 func (g group) objects() (all []object) {
 	first, isConflicting := map[objectKey]object{}, map[objectKey]bool{}
 	for _, p := range g.members {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// testPart returns a part for "PATH: OBJECT...". An object is KIND/NAMESPACE/NAME, where KIND is app or policy. It may be
-// followed by @FILE, which is its source, and by =VERSION, which changes its content and its labels.
+// testPart returns a part for "PATH: OBJECT...". An object is KIND/NAMESPACE/NAME, where KIND is app or policy. It may
+// be followed by @FILE, which is its source, and by =VERSION, which changes its content and its labels.
 func testPart(t *testing.T, text string) *part {
 	t.Helper()
 	path, names, _ := strings.Cut(text, ":")

@@ -21,8 +21,8 @@ import (
 )
 
 // Kustomize treats almost any path as a possible URL, and has no flag that forbids downloads. It therefore never sees
-// the repository. Each kustomization is rewritten into a temporary directory, with only the fields of kustomizationFile,
-// and with a generated name in place of every path.
+// the repository. Each kustomization is rewritten into a temporary directory, with only the fields of
+// kustomizationFile, and with a generated name in place of every path.
 
 // kustomizationFile has the fields that are passed to kustomize. A json.RawMessage cannot name a file or a program.
 type kustomizationFile struct {
@@ -122,7 +122,8 @@ type kustomization struct {
 	omissions []gap
 	// lacksObjects is set if the copy, or one that it includes, lacks objects that a patch may refer to.
 	lacksObjects bool
-	// patchesPolicies is set if such a kustomization has a patch for a policy, so that the missing objects have policies.
+	// patchesPolicies is set if such a kustomization has a patch for a policy, so that the missing objects have
+	// policies.
 	patchesPolicies bool
 }
 

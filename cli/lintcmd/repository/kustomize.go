@@ -41,8 +41,8 @@ func renderAll[T any](items []T, run func(T) ([]byte, error)) []output {
 	return outputs
 }
 
-// addKustomizations renders the kustomizations that no other includes. In place of one that fails, it renders those that
-// it includes. It returns the set of the files, by absolute path, that any kustomization names.
+// addKustomizations renders the kustomizations that no other includes. In place of one that fails, it renders those
+// that it includes. It returns the set of the files, by absolute path, that any kustomization names.
 func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used map[string]bool) {
 	var all []*kustomization
 	isScanned := map[string]bool{}

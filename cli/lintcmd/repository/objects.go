@@ -179,7 +179,8 @@ func copyLines(node, source *yaml.Node, line int) {
 	}
 }
 
-// matchingItem returns the item of a list with the same name, because a patch reorders such items, or else the same index.
+// matchingItem returns the item of a list with the same name, because a patch reorders such items, or else the same
+// index.
 func matchingItem(list, item *yaml.Node, index int) *yaml.Node {
 	if list == nil {
 		return nil

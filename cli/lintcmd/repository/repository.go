@@ -62,7 +62,8 @@ type repository struct {
 	summary         lint.Repository
 	isUnlisted      map[string]bool  // the files with policies that the kustomization beside them does not list
 	invalidPolicies map[string]error // by source, so that the overlays of one base share an entry
-	// isUsedElsewhere has the files and directories, by absolute path, that an environment which was not rendered may use.
+	// isUsedElsewhere has the files and directories, by absolute path, that an environment which was not rendered may
+	// use.
 	isUsedElsewhere map[string]bool
 }
 
@@ -232,8 +233,8 @@ func (r *repository) alternative(g group) (a lint.Alternative, err error) {
 	return a, nil
 }
 
-// policyDirectories returns, for each NetworkPolicy, the directory whose files are installed only together with it. For a
-// policy from a base, that is the overlay, because another overlay may patch or delete the policy.
+// policyDirectories returns, for each NetworkPolicy, the directory whose files are installed only together with it. For
+// a policy from a base, that is the overlay, because another overlay may patch or delete the policy.
 func (r *repository) policyDirectories(parts []*part) map[policy.Name]string {
 	all := map[policy.Name]string{}
 	for _, p := range parts {
