@@ -119,7 +119,7 @@ func diffPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
 func (pb *planBuilder) removePeers(on LaneRef) {
 	have, want := pb.have.Lanes[on.Lane].Peers, peersByKey(pb.want.Lanes[on.Lane].Peers)
 	if stale := staleAllowedIPs(have, want); len(stale) > 0 {
-		slices.SortFunc(stale, comparePrefix)
+		slices.SortFunc(stale, netip.Prefix.Compare)
 		pb.add(RemoveAllowedIPs{LaneRef: on, CIDRs: stale})
 	}
 	for _, p := range have {

@@ -80,7 +80,7 @@ func (h *routeHistory) read() {
 		})
 	})
 	h.hasHiddenGateway = h.hasHiddenGateway || err != nil
-	slices.SortFunc(h.onLink, netipx.ComparePrefix)
+	slices.SortFunc(h.onLink, netip.Prefix.Compare)
 	h.onLink = slices.Compact(h.onLink)
 }
 

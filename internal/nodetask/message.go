@@ -83,5 +83,5 @@ func (f Facts) Page(after Route) (Facts, error) {
 
 // compareRoutes orders the zero Route first.
 func compareRoutes(a, b Route) int {
-	return cmp.Or(a.To.Addr().Compare(b.To.Addr()), cmp.Compare(a.To.Bits(), b.To.Bits()), cmp.Compare(a.Interface, b.Interface))
+	return cmp.Or(a.To.Compare(b.To), cmp.Compare(a.Interface, b.Interface))
 }

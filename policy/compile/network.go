@@ -1,7 +1,6 @@
 package compile
 
 import (
-	"cmp"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -74,9 +73,7 @@ func (w *networkWriter) update() {
 // Where CIDRs overlap, only the larger is used, because concatenated intervals must not overlap.
 func sameNodeKeys(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
 	ps := slices.Clone(nodes)
-	slices.SortFunc(ps, func(a, b netip.Prefix) int {
-		return cmp.Or(a.Masked().Addr().Compare(b.Masked().Addr()), a.Bits()-b.Bits())
-	})
+	slices.SortFunc(ps, netip.Prefix.Compare)
 	var last netip.Prefix
 	for _, p := range ps {
 		if last.IsValid() && last.Overlaps(p) {

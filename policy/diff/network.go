@@ -48,9 +48,7 @@ func (d *differ) collectNetworks() {
 	for p, byPolicy := range named {
 		all = append(all, &Endpoint{Type: Network, Name: p.String(), prefix: p, unreferenced: !byPolicy && p.Bits() > 0, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()})
 	}
-	slices.SortFunc(all, func(a, b *Endpoint) int {
-		return cmp.Or(a.prefix.Addr().Compare(b.prefix.Addr()), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()))
-	})
+	slices.SortFunc(all, func(a, b *Endpoint) int { return a.prefix.Compare(b.prefix) })
 	taken := d.collectClusterAddrs()
 	var enclosing []*Endpoint // stack of enclosing CIDRs, widest first
 	for _, e := range all {
@@ -140,9 +138,7 @@ func (d *differ) collectClusterAddrs() clusterAddrs {
 			}
 		}
 	}
-	slices.SortFunc(t.podCIDRs, func(a, b netip.Prefix) int {
-		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
-	})
+	slices.SortFunc(t.podCIDRs, netip.Prefix.Compare)
 	t.podCIDRs = slices.Compact(t.podCIDRs)
 	return t
 }

@@ -1,7 +1,6 @@
 package enforce
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -49,9 +48,7 @@ func (c *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip
 	for _, g := range c.released {
 		n.ReleasedCIDRs = append(n.ReleasedCIDRs, g.cidr)
 	}
-	slices.SortFunc(n.ReleasedCIDRs, func(a, b netip.Prefix) int {
-		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
-	})
+	slices.SortFunc(n.ReleasedCIDRs, netip.Prefix.Compare)
 	return n
 }
 

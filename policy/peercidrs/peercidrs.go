@@ -41,7 +41,7 @@ func Merge(all []netip.Prefix) []netip.Prefix {
 			}
 		}
 		if len(distinct) <= MaxCIDRs {
-			slices.SortFunc(distinct, compare)
+			slices.SortFunc(distinct, netip.Prefix.Compare)
 			return distinct
 		}
 		// There are fewer than MaxCIDRs scopes, so two neighbors share one.
@@ -87,9 +87,5 @@ func contains(outer, inner netip.Prefix) bool {
 // compareByScope groups CIDRs by scope. The private ranges come first, so that Merge widens them in a tie, because a
 // wide public CIDR makes a port count as public.
 func compareByScope(a, b netip.Prefix) int {
-	return cmp.Or(cmp.Compare(scopeOf(b).Bits(), scopeOf(a).Bits()), compare(a, b))
-}
-
-func compare(a, b netip.Prefix) int {
-	return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
+	return cmp.Or(cmp.Compare(scopeOf(b).Bits(), scopeOf(a).Bits()), a.Compare(b))
 }
