@@ -71,8 +71,8 @@ func Decide(c Cluster, f Flow) Verdict {
 		return selfTrafficVerdict()
 	}
 	v := Verdict{
-		Egress:  c.decideDirection(flowSide{Egress, src, f.Source, dst, f.Destination, c.nodeWithMeshIP(f.Destination)}, f),
-		Ingress: c.decideDirection(flowSide{Ingress, dst, f.Destination, src, f.Source, c.nodeWithMeshIP(f.Source)}, f),
+		Egress:  c.decideDirection(c.newFlowSide(Egress, src, dst, f), f),
+		Ingress: c.decideDirection(c.newFlowSide(Ingress, src, dst, f), f),
 	}
 	v.Allowed = v.Egress.Allowed && v.Ingress.Allowed
 	return v
@@ -98,6 +98,16 @@ type flowSide struct {
 	peer        *identity.Pod // nil if the peer is not a pod
 	peerAddr    netip.Addr
 	meshPeer    *Node // nil unless peerAddr is a mesh IP
+}
+
+// newFlowSide returns f as seen from its source (Egress) or its destination (Ingress). src and dst are its pods, or nil.
+func (c Cluster) newFlowSide(d Direction, src, dst *identity.Pod, f Flow) flowSide {
+	side := flowSide{direction: d, subject: src, subjectAddr: f.Source, peer: dst, peerAddr: f.Destination}
+	if d == Ingress {
+		side = flowSide{direction: d, subject: dst, subjectAddr: f.Destination, peer: src, peerAddr: f.Source}
+	}
+	side.meshPeer = c.nodeWithMeshIP(side.peerAddr)
+	return side
 }
 
 // isHairpin reports whether the subject is its own peer, which happens when a pod connects to a Service that

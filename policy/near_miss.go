@@ -42,7 +42,7 @@ func FindNearMiss(c Cluster, f Flow, d Decision) (nearest NearMiss, found bool) 
 				if r.Action == Deny {
 					continue
 				}
-				m := NearMiss{p.Key(), n, r.Name, c.ruleMismatches(p, r, side, f)}
+				m := NearMiss{Policy: p.Key(), Rule: n, RuleName: r.Name, Mismatches: c.ruleMismatches(p, r, side, f)}
 				relevance := c.ruleRelevance(r, side)
 				hasFamily, hasOtherFamily := c.cidrFamilies(r, side)
 				isMoreRelevant := relevance > nearestRelevance || relevance == nearestRelevance && hasFamily && nearestLacksFamily
@@ -97,11 +97,7 @@ func ApplicablePolicies(c Cluster, f Flow, d Direction, t Tier) []Policy {
 // sideOf returns f as seen from its source (Egress) or its destination (Ingress).
 func (c Cluster) sideOf(f Flow, d Direction) flowSide {
 	f.Source = c.ObservedSource(f.Source, f.Destination)
-	src, dst := c.podWithIP(f.Source), c.podWithIP(f.Destination)
-	if d == Egress {
-		return flowSide{Egress, src, f.Source, dst, f.Destination, c.nodeWithMeshIP(f.Destination)}
-	}
-	return flowSide{Ingress, dst, f.Destination, src, f.Source, c.nodeWithMeshIP(f.Source)}
+	return c.newFlowSide(d, c.podWithIP(f.Source), c.podWithIP(f.Destination), f)
 }
 
 // ruleMismatches describes why f does not match r. It returns nil if f matches.

@@ -21,7 +21,12 @@ type auditState struct {
 }
 
 func newAuditState() auditState {
-	return auditState{map[string]map[policy.Name]policy.Policy{}, map[string]map[policy.Name]struct{}{}, map[string]string{}, map[string]bool{}}
+	return auditState{
+		policies:           map[string]map[policy.Name]policy.Policy{},
+		withDomains:        map[string]map[policy.Name]struct{}{},
+		namespaceModes:     map[string]string{},
+		deferredNamespaces: map[string]bool{},
+	}
 }
 
 func (a auditState) put(p policy.Policy) {

@@ -62,14 +62,20 @@ func (f ipFamily) unspecified() netip.Addr {
 func ipFamilies() []ipFamily {
 	return []ipFamily{
 		{
-			ruleset.IPSource, ruleset.IPDestination, ruleset.OriginalDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4,
-			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetSameSitePods4, ruleset.SetLocalNodeIPs4, ruleset.SetCleartext4,
-			ruleset.SetPodTargets4, ruleset.SetDialedPorts4, ruleset.SetRequests4,
+			source: ruleset.IPSource, destination: ruleset.IPDestination, dialed: ruleset.OriginalDestination,
+			listNamePrefix: ruleset.ListNet4, clusterSet: ruleset.SetCluster4, nodesSet: ruleset.SetNodes4,
+			isInFamily:  netip.Addr.Is4,
+			tunneledSet: ruleset.SetTunneled4, sameSiteSet: ruleset.SetSameSite4, sameSitePodsSet: ruleset.SetSameSitePods4,
+			localNodeIPSet: ruleset.SetLocalNodeIPs4, cleartextSet: ruleset.SetCleartext4,
+			podTargetSet: ruleset.SetPodTargets4, dialedPortSet: ruleset.SetDialedPorts4, requestSet: ruleset.SetRequests4,
 		},
 		{
-			ruleset.IP6Source, ruleset.IP6Destination, ruleset.OriginalDestination6, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6,
-			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetSameSitePods6, ruleset.SetLocalNodeIPs6, ruleset.SetCleartext6,
-			ruleset.SetPodTargets6, ruleset.SetDialedPorts6, ruleset.SetRequests6,
+			source: ruleset.IP6Source, destination: ruleset.IP6Destination, dialed: ruleset.OriginalDestination6,
+			listNamePrefix: ruleset.ListNet6, clusterSet: ruleset.SetCluster6, nodesSet: ruleset.SetNodes6,
+			isInFamily:  netip.Addr.Is6,
+			tunneledSet: ruleset.SetTunneled6, sameSiteSet: ruleset.SetSameSite6, sameSitePodsSet: ruleset.SetSameSitePods6,
+			localNodeIPSet: ruleset.SetLocalNodeIPs6, cleartextSet: ruleset.SetCleartext6,
+			podTargetSet: ruleset.SetPodTargets6, dialedPortSet: ruleset.SetDialedPorts6, requestSet: ruleset.SetRequests6,
 		},
 	}
 }

@@ -78,8 +78,16 @@ func (r *exceptionRules) putGatewayChains() {
 	}
 	families := ipFamilies()
 	for _, g := range []gatewayRules{
-		{r, rules, families[0], ruleset.OriginalSource, ruleset.ReplySource, ruleset.Protocol{Number: protocolICMP}, ruleset.SetGatewayPods4, ruleset.SetLocalPodCIDRs4, ""},
-		{r, rules, families[1], ruleset.OriginalSource6, ruleset.ReplySource6, ruleset.Protocol{Number: protocolICMPv6}, ruleset.SetGatewayPods6, ruleset.SetLocalPodCIDRs6, ""},
+		{
+			exceptionRules: r, Rules: rules, family: families[0],
+			client: ruleset.OriginalSource, server: ruleset.ReplySource, icmp: ruleset.Protocol{Number: protocolICMP},
+			selectedPods: ruleset.SetGatewayPods4, localPods: ruleset.SetLocalPodCIDRs4,
+		},
+		{
+			exceptionRules: r, Rules: rules, family: families[1],
+			client: ruleset.OriginalSource6, server: ruleset.ReplySource6, icmp: ruleset.Protocol{Number: protocolICMPv6},
+			selectedPods: ruleset.SetGatewayPods6, localPods: ruleset.SetLocalPodCIDRs6,
+		},
 	} {
 		g.addFamily()
 	}

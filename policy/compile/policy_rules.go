@@ -77,11 +77,11 @@ type packetKind struct {
 // ICMP and ICMPv6 errors. Policies give all of them the verdict of the connection.
 func packetKinds() []packetKind {
 	return []packetKind{
-		{ruleset.Direction{Of: ruleset.Original}, ruleset.L4Proto, ruleset.DestinationPort, true, true},
+		{match: ruleset.Direction{Of: ruleset.Original}, protocol: ruleset.L4Proto, port: ruleset.DestinationPort, ipv4: true, ipv6: true},
 		// IPVS gives the replies of a server on the node the Service's port before the output chain sees them.
-		{ruleset.Direction{Of: ruleset.Reply}, ruleset.ConnProtocol, ruleset.ServerPort, true, true},
-		{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},
-		{ruleset.Protocol{Number: 58}, ruleset.ConnProtocol, ruleset.ServerPort, false, true},
+		{match: ruleset.Direction{Of: ruleset.Reply}, protocol: ruleset.ConnProtocol, port: ruleset.ServerPort, ipv4: true, ipv6: true},
+		{match: ruleset.Protocol{Number: 1}, protocol: ruleset.ConnProtocol, port: ruleset.ServerPort, ipv4: true},
+		{match: ruleset.Protocol{Number: 58}, protocol: ruleset.ConnProtocol, port: ruleset.ServerPort, ipv6: true},
 	}
 }
 

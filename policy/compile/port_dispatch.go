@@ -45,7 +45,9 @@ func segmentPorts(classes []portClass) ([]portSegment, bool) {
 	var boundaries []boundary
 	for i, c := range classes {
 		for _, p := range c.portRanges {
-			boundaries = append(boundaries, boundary{p.protocol, int(p.first), i, false}, boundary{p.protocol, int(p.last) + 1, i, true})
+			boundaries = append(boundaries,
+				boundary{protocol: p.protocol, port: int(p.first), classIndex: i},
+				boundary{protocol: p.protocol, port: int(p.last) + 1, classIndex: i, isEnd: true})
 		}
 	}
 	slices.SortFunc(boundaries, func(a, b boundary) int {

@@ -23,7 +23,10 @@ func domainLimitProblem(name policy.Name, index int, r policy.Rule, laterRules i
 	if laterRules > 0 {
 		message += fmt.Sprintf(", and so do %d later rules", laterRules)
 	}
-	return Problem{name, fmt.Sprintf("spec.egress[%d]", index), message, "remove names from this or an older policy, or replace several with kith.network/subdomains-of"}
+	return Problem{
+		Policy: name, Field: fmt.Sprintf("spec.egress[%d]", index), Message: message,
+		Fix: "remove names from this or an older policy, or replace several with kith.network/subdomains-of",
+	}
 }
 
 // rulesOverDomainLimit returns the indexes of the egress rules that the limit has closed.

@@ -26,8 +26,8 @@ func ApplySizeLimit(p policy.Policy, limit int) (policy.Policy, []Problem) {
 		message += fmt.Sprintf(", and so do %d later rules", more)
 	}
 	return bounded, []Problem{{
-		p.Key(), fmt.Sprintf("spec.%s[%d]", first.Direction, first.Rule), message,
-		"split it into several policies, or raise policy.maxElements in Kith's configuration",
+		Policy: p.Key(), Field: fmt.Sprintf("spec.%s[%d]", first.Direction, first.Rule), Message: message,
+		Fix: "split it into several policies, or raise policy.maxElements in Kith's configuration",
 	}}
 }
 

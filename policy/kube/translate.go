@@ -113,7 +113,7 @@ type translator struct {
 }
 
 func (t *translator) addProblem(field, fix, format string, args ...any) {
-	t.problems = append(t.problems, Problem{t.policyName, field, fmt.Sprintf(format, args...), fix})
+	t.problems = append(t.problems, Problem{Policy: t.policyName, Field: field, Message: fmt.Sprintf(format, args...), Fix: fix})
 }
 
 // subjectSelector converts spec.podSelector. An invalid selector selects all pods of the namespace.

@@ -43,7 +43,7 @@ func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, 
 		ingress = append(ingress, rule)
 	}
 	for _, r := range cnp.Spec.Egress {
-		egress = append(egress, clusterRule{r.Name, r.Action, r.To, r.Protocols})
+		egress = append(egress, clusterRule{name: r.Name, action: r.Action, peers: r.To, protocols: r.Protocols})
 	}
 	p.Ingress = t.translateClusterRules("spec.ingress", "from", ingress)
 	p.Egress = t.translateClusterRules("spec.egress", "to", egress)

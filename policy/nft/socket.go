@@ -123,8 +123,12 @@ func splitMessages(b []byte) []kernelMessage {
 		if n < unix.SizeofNlMsghdr || n > len(b) {
 			break
 		}
-		out = append(out, kernelMessage{binary.NativeEndian.Uint16(b[4:]), netlink.HeaderFlags(binary.NativeEndian.Uint16(b[6:])),
-			binary.NativeEndian.Uint32(b[8:]), b[unix.SizeofNlMsghdr:n]})
+		out = append(out, kernelMessage{
+			typ:   binary.NativeEndian.Uint16(b[4:]),
+			flags: netlink.HeaderFlags(binary.NativeEndian.Uint16(b[6:])),
+			seq:   binary.NativeEndian.Uint32(b[8:]),
+			data:  b[unix.SizeofNlMsghdr:n],
+		})
 		b = b[min(len(b), (n+3)&^3):]
 	}
 	return out

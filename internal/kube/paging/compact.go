@@ -16,7 +16,10 @@ type Compact[T any] struct {
 
 // NewCompact returns a Compact with the namespace, name and resource version of an API object.
 func NewCompact[T any](object metav1.Object, value T) *Compact[T] {
-	return &Compact[T]{object.GetNamespace(), object.GetName(), object.GetResourceVersion(), value}
+	return &Compact[T]{
+		Namespace: object.GetNamespace(), Name: object.GetName(), ResourceVersion: object.GetResourceVersion(),
+		Value: value,
+	}
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor, from which caches derive keys.

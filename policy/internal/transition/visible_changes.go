@@ -38,7 +38,12 @@ func (c visibleChanges) editsRules() bool {
 }
 
 func (c visibleChanges) union(other visibleChanges) visibleChanges {
-	all := visibleChanges{c.attachmentsChanged || other.attachmentsChanged, c.entryChainsChanged || other.entryChainsChanged, c.identitiesChanged || other.identitiesChanged, map[objectID]bool{}, nil}
+	all := visibleChanges{
+		attachmentsChanged: c.attachmentsChanged || other.attachmentsChanged,
+		entryChainsChanged: c.entryChainsChanged || other.entryChainsChanged,
+		identitiesChanged:  c.identitiesChanged || other.identitiesChanged,
+		editedObjects:      map[objectID]bool{},
+	}
 	maps.Copy(all.editedObjects, c.editedObjects)
 	maps.Copy(all.editedObjects, other.editedObjects)
 	return all
