@@ -15,10 +15,10 @@ import (
 // indirectTests maps each test file that another test compiles and starts to that test's package, and to the text with
 // which the package refers to it.
 var indirectTests = map[string]struct{ pkg, reference string }{
-	"overlay/gossip/malicious_member_e2e_test.go":      {"e2e", "TestMaliciousMemberSendsForgedRecordsToCluster"},
-	"e2e/upstream/cnp/cnp_test.go":         {"e2e/internal/conformance", "cnp.test"},
-	"e2e/upstream/netpol/netpol_test.go":   {"e2e/internal/netpol", "netpol.test"},
-	"e2e/upstream/network/network_test.go": {"e2e/internal/signetwork", "network.test"},
+	"overlay/gossip/malicious_member_e2e_test.go": {"e2e", "TestMaliciousMemberSendsForgedRecordsToCluster"},
+	"e2e/upstream/cnp/cnp_test.go":                {"e2e/internal/conformance", "cnp.test"},
+	"e2e/upstream/netpol/netpol_test.go":          {"e2e/internal/netpol", "netpol.test"},
+	"e2e/upstream/network/network_test.go":        {"e2e/internal/signetwork", "network.test"},
 }
 
 func TestEveryTestRunsInAStage(t *testing.T) {
@@ -32,12 +32,12 @@ func TestTestWithoutStageIsFound(t *testing.T) {
 		return &fstest.MapFile{Data: []byte("//go:build " + tag + "\n\nfunc TestX(t *testing.T) {" + body + "}\n")}
 	}
 	orphans := fstest.MapFS{
-		"e2e/internal/new/a_e2e_test.go":  file("e2e", ""),
-		"e2e/internal/k3s/a_e2e_test.go":  file("e2e", "fixture.SkipUnlessFull(t)"),
+		"e2e/internal/new/a_e2e_test.go":              file("e2e", ""),
+		"e2e/internal/k3s/a_e2e_test.go":              file("e2e", "fixture.SkipUnlessFull(t)"),
 		"overlay/gossip/malicious_member_e2e_test.go": file("e2e", ""),
-		"policy/misnamed_test.go":         file("kernel", ""),
-		"policy/tagged_test.go":           file("slow", ""),
-		"module/a_test.go":                file("", ""),
+		"policy/misnamed_test.go":                     file("kernel", ""),
+		"policy/tagged_test.go":                       file("slow", ""),
+		"module/a_test.go":                            file("", ""),
 	}
 	want := slices.Sorted(maps.Keys(orphans))
 	repository := fstest.MapFS{
