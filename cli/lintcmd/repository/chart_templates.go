@@ -2,7 +2,6 @@ package repository
 
 import (
 	"archive/tar"
-	"bytes"
 	"cmp"
 	"compress/gzip"
 	"context"
@@ -57,8 +56,12 @@ func readTemplates(dir, valuePrefix string) (all []template) {
 }
 
 func readPackedTemplates(file string) (all []template) {
-	data, _ := input.ReadFile(file, input.MaxManifests) // any other file fails below
-	unpacked, err := gzip.NewReader(bytes.NewReader(data))
+	packed, err := os.Open(file) // input.ReadFile would change bytes that look like line breaks
+	if err != nil {
+		return nil
+	}
+	defer packed.Close()
+	unpacked, err := gzip.NewReader(packed)
 	if err != nil {
 		return nil
 	}
