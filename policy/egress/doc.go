@@ -1,7 +1,8 @@
 // Package egress decides how EgressGateway objects apply to a node.
 //
 // Input: the objects, the nodes' addresses and the results of pings. Output: the gateway that a node uses for each
-// object (Select), its routes (Routes), the input of its nftables rules (Rules), and the objects' conditions (Statuses).
+// object (Select), its routes (Routes), the input of its nftables rules (Rules), and the objects' conditions
+// (Statuses).
 //
 // Invariants:
 //   - Rules do not depend on the selected gateway. They permit only listed source IPs, whichever route a packet takes,

@@ -21,7 +21,7 @@ func comparePriority(a, b Object) int {
 // Resolve sorts objects by precedence: by priority, and then oldest first. It sets their groups and conflicts.
 //
 // Among objects of one priority, those with a conflict take their remaining destinations last. They would otherwise
-// break an object that has no conflict, and that older agents accept.
+// break an object that has no conflict.
 func Resolve(objects []Object) []Object {
 	all := slices.SortedFunc(slices.Values(objects), func(a, b Object) int {
 		return cmp.Or(comparePriority(a, b), a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))

@@ -19,8 +19,8 @@ type Rules struct {
 	Routed []netip.Prefix
 	// Mark holds the bits of the packet mark that select the routes to gateways.
 	Mark uint32
-	// Misrouted has, for addresses in LocalIPs, the destinations to which this node's routing rules choose another route
-	// for that source IP than for a pod's. The kernel routes before SNAT, so that traffic must be dropped.
+	// Misrouted has, for addresses in LocalIPs, the destinations to which this node's routing rules choose another
+	// route for that source IP than for a pod's. The kernel routes before SNAT, so that traffic must be dropped.
 	Misrouted map[netip.Addr][]netip.Prefix
 	// Outages only select the connections to log. They drop nothing, because a gateway may have an address that it
 	// cannot advertise.

@@ -91,8 +91,8 @@ func filter[T any](all []T, wanted func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !wanted(v) })
 }
 
-// SourceInFamilyOf returns the source IP that a gateway with the given addresses uses for the object, in the IP family of
-// addr. It is invalid if the gateway has none.
+// SourceInFamilyOf returns the source IP that a gateway with the given addresses uses for the object, in the IP family
+// of addr. It is invalid if the gateway has none.
 func (o Object) SourceInFamilyOf(addr netip.Addr, available []netip.Addr) netip.Addr {
 	for _, source := range o.Addresses {
 		if source.Is4() == addr.Is4() && o.HasDestinationsInFamilyOf(source) && slices.Contains(available, source) {

@@ -41,8 +41,8 @@ type Verdict string
 const (
 	Allowed Verdict = "allowed"
 	Denied  Verdict = "denied"
-	// Reset marks a TCP reset that the node sent: to the client if End is Egress, otherwise to the server. The record has
-	// the addresses that this end sees. It occurs only in response to [Query.Resets].
+	// Reset marks a TCP reset that the node sent: to the client if Direction is Egress, otherwise to the server. The
+	// record has the addresses that this end sees. It occurs only in response to [Query.Resets].
 	Reset Verdict = "reset"
 )
 
@@ -53,13 +53,13 @@ const FirstProbePort = 65024
 // Record describes a new connection or a denied packet, as evaluated in one direction. One Record represents Count
 // occurrences that differ only in source port.
 //
-// A Record with a nonzero Lost is a loss record: it reports that Lost records are missing, and only Time, Node, Verdict,
-// LossCause and LostInNamespace are also set.
+// A Record with a nonzero Lost is a loss record: it reports that Lost records are missing, and only Time, Node,
+// Verdict, LossCause and LostInNamespace are also set.
 type Record struct {
 	Time time.Time `json:"time"` // time of the last occurrence
 	Node string    `json:"node"` // the node that recorded the flow
-	// FromNotice is true if the record is stored on the source pod's node, and comes from a denial notice that was sent by
-	// Node, the destination's node.
+	// FromNotice is true if the record is stored on the source pod's node, and comes from a denial notice that was sent
+	// by Node, the destination's node.
 	FromNotice bool      `json:"heard,omitempty"`
 	Direction  Direction `json:"end,omitempty"`
 	Verdict    Verdict   `json:"verdict,omitempty"` // the verdict that the kernel gave
@@ -103,7 +103,8 @@ type Record struct {
 
 	Lost      uint64 `json:"lost,omitempty"`
 	LossCause string `json:"cause,omitempty"`
-	// LostInNamespace is the namespace of the local pods whose records are missing. If it is empty, any may be affected.
+	// LostInNamespace is the namespace of the local pods whose records are missing. If it is empty, any may be
+	// affected.
 	LostInNamespace string `json:"lostIn,omitempty"`
 
 	// Summary is set if the record comes from a traffic history instead of an agent.
@@ -126,7 +127,7 @@ type Endpoint struct {
 	Port    uint16     `json:"port,omitempty"`
 	// APIServer is true if the peer kith.network/peer=api-server matches this endpoint. A destination is then a TCP
 	// endpoint (IP and port) of the Service default/kubernetes. A source has the IP of such an endpoint, or is the node
-	// with that IP, so it may be any process on that node. Older agents never set this field.
+	// with that IP, so it may be any process on that node.
 	APIServer bool `json:"apiServer,omitempty"`
 	// Domain is the DNS name that the source pod most recently resolved to Address. The pod may have connected to the
 	// IP for another reason.
@@ -147,8 +148,8 @@ type Endpoint struct {
 // Domains returns Domain and its aliases. A rule for any of them matches the endpoint, unless DomainExpired is set.
 func (e Endpoint) Domains() []string { return strings.Fields(e.Domain + " " + e.Aliases) }
 
-// Owner identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Owner if its IP is outside the
-// cluster or belongs to no known pod.
+// Owner identifies the pod or node that has an IP. For a node, Pod is empty. An Endpoint has no Owner if its IP is
+// outside the cluster or belongs to no known pod.
 type Owner struct {
 	Namespace string            `json:"namespace,omitempty"`
 	Pod       string            `json:"pod,omitempty"`
@@ -175,7 +176,7 @@ type Audit struct {
 }
 
 // FinalStats holds the final statistics of an allowed connection, from the time its conntrack entry was removed. When
-// repeated connections are merged, only the record of the first connection has an FinalStats.
+// repeated connections are merged, only the record of the first connection has FinalStats.
 type FinalStats struct {
 	Answered bool          `json:"answered"`
 	Duration time.Duration `json:"durationNanoseconds"`
@@ -197,7 +198,7 @@ func (c Connection) viaService() bool {
 	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
 }
 
-// AsEvaluated returns c with the destination by which policies judge it. See policy.EffectiveDestination.
+// AsEvaluated returns c with the destination by which policies evaluate it. See policy.EffectiveDestination.
 func (c Connection) AsEvaluated() Connection {
 	if policy.EffectiveDestination(identity.Protocol(c.Protocol), c.Service, c.Destination) == c.Service {
 		c.Destination, c.Service = c.Service, netip.AddrPort{}
@@ -222,7 +223,7 @@ func (c Connection) ProtocolName() string {
 	return strconv.Itoa(int(c.Protocol))
 }
 
-// KernelEvent is a verdict observed in the kernel for one direction of a connection: a dropped packet, or an accepted first
+// KernelEvent is the kernel's verdict for one direction of a connection: a dropped packet, or an accepted first
 // packet.
 type KernelEvent struct {
 	At        time.Time
@@ -245,7 +246,7 @@ type KernelEvent struct {
 	Prefix string
 }
 
-// Flow returns the input of policy.Decide for s.
+// Flow returns the input of policy.Decide for e.
 func (e KernelEvent) Flow() policy.Flow {
 	c := e.AsEvaluated()
 	return policy.Flow{
@@ -282,8 +283,8 @@ type recordKey struct {
 	source, destination netip.AddrPort
 }
 
-// Deduplicate iterates over the records in all and skips duplicates, which occur when saved files overlap. It also skips loss
-// records (Lost > 0).
+// Deduplicate iterates over the records in all and skips duplicates, which occur when saved files overlap. It also
+// skips loss records (Lost > 0).
 func Deduplicate(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		seen := map[recordKey]bool{}

@@ -166,7 +166,7 @@ func (e Endpoint) PodNamespace() string {
 	return e.Namespace
 }
 
-// QualifiedPodName returns "namespace/name", or "" if p is not a known pod.
+// QualifiedPodName returns "namespace/name", or "" if e is not a known pod.
 func (e Endpoint) QualifiedPodName() string {
 	if e.Owner == nil || e.Pod == "" {
 		return ""

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// MergeWindow is the period during which repeats of a record are merged. The first record is stored immediately. Its repeats
-// are stored as one record when the period ends.
+// MergeWindow is the period during which repeats of a record are merged. The first record is stored immediately. Its
+// repeats are stored as one record when the period ends.
 const MergeWindow = 5 * time.Second
 
 // The sizeOf constants estimate memory use in bytes, including each item's share of the Ring's indexes.
@@ -99,8 +99,8 @@ func (r *Record) connectionKey() connectionKey {
 	}
 }
 
-// SetFinalStats attaches the final statistics from the conntrack destroy event e to the connection's record for direction at. It
-// does nothing if the record is no longer stored.
+// SetFinalStats attaches the final statistics from the conntrack destroy event e to the connection's record for the
+// given direction. It does nothing if the record is no longer stored.
 func (r *Ring) SetFinalStats(direction Direction, e ConntrackEvent) {
 	name := connectionKey{direction, e.ProtocolName(), e.Source, e.Destination, e.Service}
 	x := r.openConnections[name]
@@ -123,8 +123,8 @@ func (r *pendingRepeats) add(x Record) {
 	r.merged.Count++
 }
 
-// FlushDue stores the merged repeats of every flow whose merge window has ended. It reports whether any windows are still
-// open, in which case the caller must call FlushDue again later.
+// FlushDue stores the merged repeats of every flow whose merge window has ended. It reports whether any windows are
+// still open, in which case the caller must call FlushDue again later.
 func (r *Ring) FlushDue(now time.Time) bool {
 	for g, repeats := range r.repeatGroups {
 		switch {
@@ -192,7 +192,7 @@ func (r *Ring) dropOldest() {
 // sharedValue is a value that several records may point to, and whose size counts toward the memory limit only once.
 type sharedValue interface{ size() int }
 
-// sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why), audit verdict and egress
+// sharedValues returns the record's pointers to the endpoints' owners, the decision, the audit verdict and the egress
 // gateway. Missing values are nil.
 func (r *Record) sharedValues() (all [5]sharedValue) {
 	for i, o := range []*Owner{r.Source.Owner, r.Destination.Owner} {
@@ -232,8 +232,8 @@ func (d *Decision) size() int {
 	return n
 }
 
-// RecordsFrom returns the records from the given position on, the position after them, and the number of requested records
-// that were already dropped.
+// RecordsFrom returns the records from the given position on, the position after them, and the number of requested
+// records that were already dropped.
 func (r *Ring) RecordsFrom(position uint64) (records []Record, next, missed uint64) {
 	if position < r.evictedCount {
 		missed, position = r.evictedCount-position, r.evictedCount
@@ -248,8 +248,8 @@ func (r *Ring) RecordsFrom(position uint64) (records []Record, next, missed uint
 // All iterates over the stored records, oldest first. The caller must not modify them.
 func (r *Ring) All() iter.Seq[*Record] { return slices.Values(r.records) }
 
-// PositionOfLast returns the position at which a reader must start in order to get the newest n matching records. If fewer than n
-// match, it returns the position of the oldest record.
+// PositionOfLast returns the position at which a reader must start in order to get the newest n matching records. If
+// fewer than n match, it returns the position of the oldest record.
 func (r *Ring) PositionOfLast(n int, matches func(*Record) bool) uint64 {
 	for i := len(r.records) - 1; i >= 0; i-- {
 		if n == 0 {

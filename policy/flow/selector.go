@@ -7,13 +7,13 @@ import (
 	"github.com/kithnet/kith/internal/names"
 )
 
-// selector reports whether an endpoint of a flow (a Endpoint) matches.
+// selector reports whether an endpoint of a flow matches.
 type selector func(Endpoint) bool
 
 // parseSelector parses an endpoint selector: a namespace, NS/NAME, LABELS, NS/LABELS, an IP or a CIDR. Names may
 // contain the wildcard *.
 //
-// Agents of all releases accept these forms in a Query, so the CLI translates other names into them. svc/db is
+// Agents accept only these forms in a Query, so the CLI translates other names into them. svc/db is
 // therefore the pod db in the namespace svc.
 func parseSelector(text string) (selector, error) {
 	n, err := names.Parse(text, names.Syntax{Unqualified: names.Namespace, IsNamespace: func(string) bool { return true }})

@@ -23,20 +23,20 @@ type Summary struct {
 	Services string
 }
 
-// EndpointSummary marks a Endpoint that represents a whole workload or several IPs.
+// EndpointSummary marks an Endpoint that represents a whole workload or several IPs.
 //
 // For a workload, Owner.Pod is not the name of a real pod, but kind/name with an optional suffix after a space.
 // Endpoint.Address is then a placeholder in the pod network.
 type EndpointSummary struct {
-	// Name describes a party that is not a workload, such as "API server" or a domain name.
+	// Name describes an endpoint that is not a workload, such as "API server" or a domain name.
 	Name string
-	// CIDRs contain all IPs that the party may have had.
+	// CIDRs contain all IPs that the endpoint may have had.
 	CIDRs []netip.Prefix
 	// OmittedLabels are the keys of labels whose values were not recorded. The key * represents any key.
 	OmittedLabels []string
 	// PortNames are the names that a destination pod gave to the port, if they are known.
 	PortNames []string
-	// Unidentified reports that the party is an unknown pod, or the many targets of a scan.
+	// Unidentified reports that the endpoint is an unknown pod, or the many targets of a scan.
 	Unidentified bool
 }
 
@@ -46,7 +46,7 @@ func (r Record) IsLongLived() bool {
 	return r.Open || r.AlreadyOpen || r.Summary != nil && r.Summary.LongLived
 }
 
-// OmitsLabel reports whether the party's pods may have had a label with this key whose value was not recorded.
+// OmitsLabel reports whether the endpoint's pods may have had a label with this key whose value was not recorded.
 func (e Endpoint) OmitsLabel(key string) bool {
 	if e.Summary == nil || e.Owner == nil {
 		return false

@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/internal/podlabels"
 )
 
-// InferWorkload infers a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than its
-// ReplicaSet, and "" if no built-in controller created the pod.
+// InferWorkload derives a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than
+// its ReplicaSet, and "" if no built-in controller created the pod.
 func InferWorkload(pod string, labels map[string]string) string {
 	trimLastSegment := func(s string) string { return s[:max(strings.LastIndexByte(s, '-'), 0)] }
 	hash, replicated := labels[podlabels.PodTemplateHash]

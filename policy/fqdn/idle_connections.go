@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// An element in a set of open connections expires ruleset.DynamicSetTimeout after the last packet, but conntrack keeps an idle
-// TCP connection for days. Every renewInterval, the tracker therefore renews the elements that have less than
+// An element in a set of open connections expires ruleset.DynamicSetTimeout after the last packet, but conntrack keeps
+// an idle TCP connection for days. Every renewInterval, the tracker therefore renews the elements that have less than
 // renewBelow left and still have a conntrack entry. The difference between the two is how long the agent may be down.
 // It also leaves room for retries, because a dump of a changing set can miss an element.
 //

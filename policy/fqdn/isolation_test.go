@@ -79,7 +79,7 @@ func TestResponseTeachesOnlyItsPod(t *testing.T) {
 	}
 }
 
-// nestedWildcards returns a listener with many wildcards that all match one name, and a response of the maximum size
+// nestedWildcards returns a DNS client with many wildcards that all match one name, and a response of the maximum size
 // for that name.
 func nestedWildcards() (compile.DNSClient, []dns.Record) {
 	client, name := compile.DNSClient{Namespace: "a", Addresses: []netip.Addr{podIP(0)}}, policy.Domain("example")

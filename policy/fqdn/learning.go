@@ -105,7 +105,7 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 	}
 }
 
-// matchingName returns a copy of l with only the domains that match name.
+// matchingName returns a copy of client with only the domains that match name.
 func matchingName(client compile.DNSClient, name policy.Domain) compile.DNSClient {
 	matching := func(domains []policy.Domain) (out []policy.Domain) {
 		for _, d := range domains {

@@ -36,7 +36,7 @@ type missedResponses struct {
 	lastSeen map[missedResponse]time.Time // one entry per untrusted server and per rate-limited pod
 }
 
-// record adds or refreshes the problem for u, and logs it if it is new.
+// record adds or refreshes the problem for a response, and logs it if it is new.
 func (r *missedResponses) record(missed missedResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -40,8 +40,8 @@ func (t *Tracker) CatchUp(ctx context.Context) {
 // maxOtherDomains limits flow.Endpoint.OtherDomains.
 const maxOtherDomains = 16
 
-// NamesOf is like NameOf, but returns all fields of a flow record's destination that name it. It prefers an answer that
-// was valid at the given time.
+// NamesOf returns the names that a local pod has resolved to an IP, as the fields of a flow record's destination. It
+// prefers an answer that was valid at the given time.
 func (t *Tracker) NamesOf(pod, address netip.Addr, at time.Time) flow.Endpoint {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -78,7 +78,7 @@ func (a recentAnswers) byExpiry() []resolvedName {
 }
 
 // replayAnswers applies the recent answers of each pod to the domains that its rules have gained compared with the
-// listeners in before. The pod may still have an answer in its cache, or a connection to its IP, when a policy is
+// clients in before. The pod may still have an answer in its cache, or a connection to its IP, when a policy is
 // created or leaves audit mode. t.mu must be held.
 func (t *Tracker) replayAnswers(before map[netip.Addr]compile.DNSClient) {
 	now, batch := time.Now(), newWriteBatch()

@@ -45,9 +45,9 @@ type savedAnswer struct {
 	AliasOf   policy.Domain `json:"aliasOf,omitempty"`
 }
 
-// PersistAnswers makes the pods' recent answers survive a restart. Run passes them to save after they change, and before
-// it returns. previous is what the last agent saved, or empty. If it cannot be used, PersistAnswers returns the reason and
-// the Tracker starts without answers. Call it before Listen and Run.
+// PersistAnswers makes the pods' recent answers survive a restart. Run passes them to save after they change, and
+// before it returns. previous is what the last agent saved, or empty. If it cannot be used, PersistAnswers returns the
+// reason and the Tracker starts without answers. Call it before SetClients and Run.
 func (t *Tracker) PersistAnswers(previous []byte, save func([]byte) error) error {
 	t.save = save
 	if len(previous) == 0 {
@@ -64,8 +64,8 @@ func (t *Tracker) PersistAnswers(previous []byte, save func([]byte) error) error
 	return nil
 }
 
-// takeSavedPod moves the previous agent's answers for a pod into its cache. It returns a listener with the domains that
-// the pod had then. t.mu must be held.
+// takeSavedPod moves the previous agent's answers for a pod into its cache. It returns a DNS client with the domains
+// that the pod had then. t.mu must be held.
 func (t *Tracker) takeSavedPod(client compile.DNSClient, now time.Time) (was compile.DNSClient, found bool) {
 	saved, found := t.savedPods[client.Interface]
 	if !found {

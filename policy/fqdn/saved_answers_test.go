@@ -117,7 +117,7 @@ func TestAnswersAreSavedAfterChangesAndAtShutdown(t *testing.T) {
 func TestDamagedOrNewerAnswersAreRefused(t *testing.T) {
 	for _, text := range []string{answersV1[:100], "\x00\x00", `{"version":2}`, "{}"} {
 		if err := New(slog.New(slog.DiscardHandler), sizeLimitedSets{}, nil).PersistAnswers([]byte(text), nil); err == nil {
-			t.Errorf("KeepAnswers(%q) succeeded", text)
+			t.Errorf("PersistAnswers(%q) succeeded", text)
 		}
 	}
 }

@@ -1,8 +1,8 @@
 // Package fqdn implements FQDN policies: it adds the IPs that each pod resolves to the nftables sets that the pod's
 // domain name rules match.
 //
-// The inputs are the pods that have domain name rules (Listen), the trusted DNS servers (SetServers), and the responses
-// that a DNSTap intercepts. The output is set elements with timeouts (SetWriter).
+// The inputs are the pods that have domain name rules (SetClients), the trusted DNS servers (SetServers), and the
+// responses that a DNSTap intercepts. The output is set elements with timeouts (SetWriter).
 //
 // Invariants:
 //   - If the tap delays a response for inspection, the response's IPs are in the kernel before the pod receives it.
@@ -56,8 +56,8 @@ type DNSTap interface {
 	Close() error
 }
 
-// OpenTap opens a DNSTap. The tap calls hear before it delivers a response, and unheard for a sample of the responses
-// that it did not inspect.
+// OpenTap opens a DNSTap. The tap calls onResponse before it delivers a response, and onMissed for a sample of the
+// responses that it did not inspect.
 type OpenTap func(onResponse dns.ResponseFunc, onMissed func(dns.MissedResponse)) (DNSTap, error)
 
 // Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while it monitors a pod.

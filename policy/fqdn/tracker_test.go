@@ -56,8 +56,8 @@ func (*fakeTap) CatchUp(context.Context)                    {}
 
 func (*fakeTap) Withhold(map[netip.Addr][]policy.Domain, time.Duration) error { return nil }
 
-// dualStackMonitoredPod returns the argument for Tracker.SetClients that monitors one pod with an IPv4 and an IPv6 address,
-// whose rules name the given domains.
+// dualStackMonitoredPod returns the argument for Tracker.SetClients that monitors one pod with an IPv4 and an IPv6
+// address, whose rules name the given domains.
 func dualStackMonitoredPod(domains ...policy.Domain) map[netip.Addr]compile.DNSClient {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	client := compile.DNSClient{Addresses: []netip.Addr{four, six}, Domains: domains}
@@ -99,7 +99,7 @@ func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	}
 }
 
-// brokenTap is a fakeTap whose Listen fails once its channel is full.
+// brokenTap is a fakeTap whose SetFilter fails once its channel is full.
 type brokenTap struct{ fakeTap }
 
 func (b *brokenTap) Close() error          { return nil }

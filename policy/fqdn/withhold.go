@@ -41,8 +41,8 @@ func (t *Tracker) withholdUntilNextAgent(dnsTap DNSTap) {
 	}
 }
 
-// unsafeNames returns the names that the rules of l allow, and whose next answer probably has IPs that the kernel does
-// not allow. That is the case unless the name's IPs are stable, and stay allowed for withholdTimeout.
+// unsafeNames returns the names that the rules of client allow, and whose next answer probably has IPs that the kernel
+// does not allow. That is the case unless the name's IPs are stable, and stay allowed for withholdTimeout.
 func (a recentAnswers) unsafeNames(client compile.DNSClient, now time.Time) []policy.Domain {
 	type nameInFamily struct {
 		name policy.Domain

@@ -68,7 +68,7 @@ func TestNoClientExpiresWithinTheRetention(t *testing.T) {
 				}
 			}
 			if r.IntN(100) == 0 {
-				h.Entries[0].ClientsByDay = nil // an older agent writes the object
+				h.Entries[0].ClientsByDay = nil // an object may be stored without the days
 			}
 		}
 	}

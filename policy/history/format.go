@@ -23,8 +23,7 @@ const (
 // formatVersion is the newest version of the stored format. An older agent drops the fields that it does not know, so
 // a new field or cause needs a new version unless readers can do without it.
 //
-// Version 2 has higher limits, and compresses the content. A history uses it only if it exceeds the limits of version
-// 1, so that older agents and clients keep working with all other histories.
+// Version 2 has higher limits, and compresses the content. Only a history that exceeds version 1's limits uses it.
 const formatVersion = 2
 
 // Errors that Decode wraps.

@@ -62,7 +62,7 @@ type Gap struct {
 	// Until may be in the future: an agent that keeps losing events extends its gap in advance, to save writes.
 	Until time.Time `json:"until"`
 	// BriefRestarts marks a gap of CauseAgentDown that joins several brief restarts, between which the agents recorded.
-	// Such a gap has no Node. Older versions ignore and drop the mark, and then take the gap for one long downtime.
+	// Such a gap has no Node.
 	BriefRestarts bool `json:"briefRestarts,omitempty"`
 	// Ongoing reports that the gap is not known to have ended. Only History.Coverage sets it.
 	Ongoing bool `json:"-"`
@@ -141,7 +141,7 @@ func joinOverlapping(all []Gap) (joined []Gap) {
 
 // joinOnePair returns one gap fewer. It joins brief restarts only with each other, so that restarts never create a gap
 // that makes a result inconclusive. Restarts go first, unless the other gaps are more numerous and as close, because
-// older versions take joined restarts for one outage.
+// a reader that ignores Gap.BriefRestarts takes joined restarts for one outage.
 func joinOnePair(all []Gap) []Gap {
 	brief := slices.DeleteFunc(slices.Clone(all), func(g Gap) bool { return !g.IsBrief() })
 	others := slices.DeleteFunc(all, Gap.IsBrief)

@@ -51,7 +51,7 @@ func TestRestartsWithoutAPauseAreOneOutage(t *testing.T) {
 	}
 }
 
-// Older versions take joined restarts for one outage, which would span ten days here.
+// A reader that ignores BriefRestarts takes joined restarts for one outage, which would span ten days here.
 func TestDistantRestartsStayApartAmongManyOtherGaps(t *testing.T) {
 	gapAt := func(cause Cause, after time.Duration) Gap {
 		return Gap{Node: "node-1", Cause: cause, From: testTime().Add(after), Until: testTime().Add(after + time.Minute)}

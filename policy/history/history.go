@@ -72,7 +72,8 @@ const (
 	KindUnknown   Kind = "Unknown"   // no name: a pod IP whose pod was not known, or the many targets of a scan
 )
 
-// Wildcard is the name of an endpoint that represents several nodes or external IPs. Entry.PeerCIDRs contains their IPs.
+// Wildcard is the name of an endpoint that represents several nodes or external IPs. Entry.PeerCIDRs contains their
+// IPs.
 const Wildcard = "*"
 
 // Endpoint is the client or server of a connection. Its maps and slices may be shared, and must not be modified.
@@ -84,7 +85,7 @@ type Endpoint struct {
 	Namespace string            `json:"namespace,omitempty"`
 	Labels    map[string]string `json:"labels,omitempty"`
 	// OmittedLabels are the sorted keys of the pods' other labels, whose values change between replicas, versions or
-	// runs. Whether a selector on such a key matches is unknown. Many as a key means that any key may have been
+	// runs. Whether a selector on such a key matches is unknown. Wildcard as a key means that any key may have been
 	// omitted.
 	OmittedLabels []string `json:"omittedLabels,omitempty"`
 	// Aliases, set only for KindDomain, are the sorted other names in the CNAME chain. They may be omitted.
@@ -129,8 +130,8 @@ const (
 	Denied  Verdict   = "denied"
 )
 
-// Entry represents all connections that agree in the fields from Subject to DeniedByPeer. A connection between two pods has an
-// egress entry in the client's namespace and an ingress entry in the server's, which may be the same namespace.
+// Entry represents all connections that agree in the fields from Subject to DeniedByPeer. A connection between two pods
+// has an egress entry in the client's namespace and an ingress entry in the server's, which may be the same namespace.
 type Entry struct {
 	Subject   Endpoint  `json:"-"`         // the workload of this namespace whose policies were evaluated
 	Peer      Endpoint  `json:"-"`         // the server for egress, after Service DNAT; the client for ingress
@@ -155,7 +156,7 @@ type Entry struct {
 	// listed beside a wider CIDR, so the CIDRs may overlap.
 	PeerCIDRs []netip.Prefix `json:"peerCIDRs,omitempty"`
 	// ClientsByDay dates the PeerCIDRs of external clients, so that a client expires although its port stays in use. If
-	// it is empty, all clients count as seen at LastSeen. Dropping it, as older agents do, only delays their expiry.
+	// it is empty, all clients count as seen at LastSeen. Dropping it only delays their expiry.
 	ClientsByDay []ClientDay `json:"clientsByDay,omitempty"`
 	// PortNames are the names that the server pod gave to Port, and Services the Services (namespace/name) through
 	// which it was reached. Both are sorted, and have at most MaxNames elements.
@@ -174,7 +175,8 @@ type Entry struct {
 	Unanswered bool `json:"unanswered,omitempty"`
 	// Repeated reports that there was more than one connection.
 	Repeated bool `json:"repeated,omitempty"`
-	// LongLived reports that a connection was open for LongLivedAfter, or was already established when an agent started.
+	// LongLived reports that a connection was open for LongLivedAfter, or was already established when an agent
+	// started.
 	LongLived bool `json:"longLived,omitempty"`
 
 	FirstSeen time.Time `json:"firstSeen"`

@@ -11,12 +11,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// bootRulesLifetime limits the saved firewall, because the IPs of the other nodes and of the operator may have changed while
-// the node was off.
+// bootRulesLifetime limits the saved firewall, because the IPs of the other nodes and of the operator may have changed
+// while the node was off.
 const bootRulesLifetime = 10 * time.Minute
 
-// BootSet exists only in the saved firewall. It holds every protocol number with a timeout, after which the table accepts
-// all packets. A rule can follow a timeout only by looking up a field of the packet.
+// BootSet exists only in the saved firewall. It holds every protocol number with a timeout, after which the table
+// accepts all packets. A rule can follow a timeout only by looking up a field of the packet.
 const BootSet = "boot_lifetime"
 
 // BootScript returns input for nft -f that restores [Table] at boot, or "" if no object is permanent. No rule depends

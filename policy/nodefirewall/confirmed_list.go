@@ -63,7 +63,7 @@ func (o Object) StatusFields() map[string]any {
 		return map[string]any{confirmedField: nil}
 	case m.Confirmed():
 		return map[string]any{confirmedField: o.Restriction().fields()}
-	case m.LastConfirmed != nil: // the object may have been recreated, and older agents read only the status
+	case m.LastConfirmed != nil: // the object may have been recreated without its status
 		return map[string]any{confirmedField: m.LastConfirmed.fields()}
 	}
 	return nil
@@ -82,7 +82,7 @@ func findConfirmed(o Object, u *unstructured.Unstructured) *Restriction {
 			return r
 		}
 	}
-	// An upgrade must not close ports that older agents have left open, because the operator may depend on that by now.
+	// Ports that the stored status reports as open stay open, because the operator may depend on that by now.
 	if o.Management.Digest == "" || isReportedUnconfirmed(u) {
 		return nil
 	}

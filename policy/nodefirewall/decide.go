@@ -34,7 +34,7 @@ type Decision struct {
 	ManagementDenied bool
 }
 
-// ManagementTier is the tier in the flow record of an ManagementDenied connection. Other records have the tier [Kind].
+// ManagementTier is the tier in the flow record of a ManagementDenied connection. Other records have the tier [Kind].
 const ManagementTier = "NodeManagement"
 
 // Filter is the combined effect of the objects that apply to one node.
@@ -88,8 +88,8 @@ func (f Filter) PublicManagementPorts() []uint16 {
 	})
 }
 
-// AwaitedNodes returns the lost nodes for which the control plane ports are open to everybody. A node is not awaited if
-// management.from lists one of its public addresses.
+// AwaitedNodes returns the unresponsive nodes behind NAT for which the control plane ports are open to every client. A
+// node is not awaited if management.from lists one of its public addresses.
 func (f Filter) AwaitedNodes() (names []string) {
 	for _, n := range f.UnresponsiveNATNodes {
 		if !slices.ContainsFunc(f.Objects, func(o Object) bool { return slices.ContainsFunc(n.Addresses, o.Management.Admits) }) {

@@ -18,8 +18,9 @@ type Management struct {
 	Digest string
 	// Confirmation is the value of ConfirmedAnnotation.
 	Confirmation string
-	// LastConfirmed is the restriction that was confirmed before the object was edited, if it is known. Its sources and ports
-	// apply in addition to those above, so that an edit neither removes a client's access nor opens the ports to all.
+	// LastConfirmed is the restriction that was confirmed before the object was edited, if it is known. Its sources and
+	// ports apply in addition to those above, so that an edit neither removes a client's access nor opens the ports to
+	// all.
 	LastConfirmed *Restriction
 }
 
@@ -39,7 +40,7 @@ func (m Management) Admits(client netip.Addr) bool {
 	return wasListed || anyContains(m.From, client)
 }
 
-// withLastConfirmed returns the sources and ports of m together with those of m.Kept.
+// withLastConfirmed returns the sources and ports of m together with those of m.LastConfirmed.
 func (m Management) withLastConfirmed() ([]netip.Prefix, []uint16) {
 	if m.LastConfirmed == nil {
 		return m.From, m.Ports

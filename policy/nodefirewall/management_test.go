@@ -29,7 +29,7 @@ func editedAfterConfirmation(t *testing.T, confirmedSpec, spec string) nodefirew
 
 func TestEditAdmitsOnlyTheConfirmedAndTheNewList(t *testing.T) {
 	const edge = "nodeSelector: {matchLabels: {role: edge}}, "
-	clients := map[string]string{"old": "198.51.100.1", "new": "198.51.100.2", "stranger": "198.51.100.3"}
+	clients := map[string]string{"old": "198.51.100.1", "new": "198.51.100.2", "unlisted": "198.51.100.3"}
 	for name, tt := range map[string]struct {
 		spec, role, admitted string
 		awaits               bool
@@ -38,9 +38,9 @@ func TestEditAdmitsOnlyTheConfirmedAndTheNewList(t *testing.T) {
 		"added":               {edge + "management: {from: [198.51.100.1/32, 198.51.100.2/32]}", "edge", "old new", false},
 		"replaced":            {edge + "management: {from: [198.51.100.2/32]}", "edge", "old new", true},
 		"invalid":             {edge + "management: {from: [198.51.100.2/24]}", "edge", "old", true},
-		"removed":             {edge, "edge", "old new stranger", false},
+		"removed":             {edge, "edge", "old new unlisted", false},
 		"more nodes, old one": {"nodeSelector: {}, management: {from: [198.51.100.1/32]}", "edge", "old", true},
-		"more nodes, new one": {"nodeSelector: {}, management: {from: [198.51.100.1/32]}", "db", "old new stranger", true},
+		"more nodes, new one": {"nodeSelector: {}, management: {from: [198.51.100.1/32]}", "db", "old new unlisted", true},
 	} {
 		o := editedAfterConfirmation(t, edge+"management: {from: [198.51.100.1/32]}", tt.spec)
 		if o.AwaitsConfirmation() != tt.awaits {

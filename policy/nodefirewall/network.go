@@ -26,8 +26,8 @@ type Network struct {
 	// NATAddresses are the addresses from which nodes may appear, but which other hosts may share. They reach only the
 	// control plane ports.
 	NATAddresses []netip.Prefix
-	// UnresponsiveNATNodes are the nodes behind NAT that do not respond. Such a node may return from any address, and must reach
-	// the API server to announce that address.
+	// UnresponsiveNATNodes are the nodes behind NAT that do not respond. Such a node may return from any address, and
+	// must reach the API server to announce that address.
 	UnresponsiveNATNodes []NATNode
 	APIServerPorts       []uint16
 	WireGuardPort        uint16 // of the first lane
@@ -90,8 +90,8 @@ type AddressClaim struct {
 	OnInterface bool
 }
 
-// AddressClaims returns the addresses that the node self admits once they are proved. It omits those that self has too, such
-// as the address of docker0.
+// AddressClaims returns the addresses that the node self admits once they are proved. It omits those that self has too,
+// such as the address of docker0.
 func AddressClaims(self overlay.Node, nodes []overlay.Node) map[netip.Addr]AddressClaim {
 	all := map[netip.Addr]AddressClaim{}
 	for _, node := range nodes {
@@ -143,7 +143,7 @@ func (n Network) ControlPlanePorts() []uint16 {
 	return sortedSet(append([]uint16{supervisorPort}, n.APIServerPorts...))
 }
 
-// OpenUDPPorts returns the ports that are open to everybody: those of DHCP and DHCPv6 clients, and of WireGuard.
+// OpenUDPPorts returns the ports that are open to every client: those of DHCP and DHCPv6 clients, and of WireGuard.
 func (n Network) OpenUDPPorts() []uint16 {
 	return []uint16{68, 546, n.WireGuardPort, n.WireGuardPort + 1}
 }

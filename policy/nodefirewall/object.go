@@ -116,7 +116,7 @@ func Version(selected []Object) string {
 	var parts []any
 	for _, o := range selected {
 		parts = append(parts, o.UID, o.Generation, o.Audit, o.InTrial, o.Window.From.Unix(), o.Window.Until.Unix(), o.Management.Confirmed(), len(o.Rules))
-		if confirmed := o.Management.LastConfirmed; confirmed != nil { // otherwise, the result must equal that of older agents
+		if confirmed := o.Management.LastConfirmed; confirmed != nil { // agents of different releases must compute the same result
 			parts = append(parts, confirmed.From, confirmed.Ports)
 		}
 	}

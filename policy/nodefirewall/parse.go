@@ -95,7 +95,8 @@ func (p *parser) fail(field, format string, args ...any) {
 // quote returns the start of a value from the user, for an error message.
 func quote(value any) string { return fmt.Sprintf("%.64q", fmt.Sprint(value)) }
 
-// mapping returns the fields of value, and rejects unknown ones: a misspelled "from" would otherwise allow everybody.
+// mapping returns the fields of value, and rejects unknown ones: a misspelled "from" would otherwise allow every
+// client.
 func (p *parser) mapping(field string, value any, known ...string) map[string]any {
 	fields, ok := value.(map[string]any)
 	if !ok || len(fields) == 0 {

@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// If conntrack loses an inbound connection and the node sends next, the new entry has the node as its client. These sets
-// identify such a reversed connection, so that it does not pass as one of the node's own.
+// If conntrack loses an inbound connection and the node sends next, the new entry has the node as its client. These
+// sets identify such a reversed connection, so that it does not pass as one of the node's own.
 //
 // A packet that the node sends without a conntrack entry starts a connection of its own. Two kinds count as replies
 // instead: TCP segments without SYN from a listening port, and packets of a connection in deniedReplySet. Their denials
@@ -18,7 +18,8 @@ import (
 // denied inbound one. Until the agent has noticed a new listener, at the next denial or update, only the SYN adds a
 // connection to that set, and only from a port below firstEphemeralPort.
 const (
-	// deniedReplySet has the connections whose replies were denied. Its timeout exceeds TCP's longest retransmission timeout.
+	// deniedReplySet has the connections whose replies were denied. Its timeout exceeds TCP's longest retransmission
+	// timeout.
 	deniedReplySet, deniedReplySeconds = "cut", 180
 	// midStreamSet has the TCP connections that conntrack first saw after their handshake, in a packet from the node.
 	midStreamSet, midStreamSeconds = "picked_up", 365 * 24 * 60 * 60

@@ -45,7 +45,8 @@ type End struct {
 // ProbeResponse is an end's response to a probe.
 type ProbeResponse struct {
 	Socket
-	// IsOpen means that the end has the connection. IsNew means that a listener has taken the probe for a new connection.
+	// IsOpen means that the end has the connection. IsNew means that a listener has taken the probe for a new
+	// connection.
 	IsOpen, IsNew bool
 	NextSeq       uint32 // the sequence number with which the end accepts a RST
 }
@@ -55,7 +56,7 @@ type ProbeOutcome int
 
 // The outcomes.
 const (
-	ProbeSent   ProbeOutcome = iota // an ProbeResponse may follow
+	ProbeSent   ProbeOutcome = iota // a ProbeResponse may follow
 	Aborted                         // the end was a socket of this node, which needs no probe
 	Unreachable                     // the end no longer exists, or no segment may be sent to it
 )
@@ -92,7 +93,7 @@ func WaitingEnds(c conntrack.Connection) []End {
 }
 
 // IsReusedBy reports whether another connection has the end's addresses. c is their conntrack entry, after that of the
-// ended connection was deleted. Probes and their answers create no entry with packets in both directions. The ended
+// ended connection was deleted. Probes and their responses create no entry with packets in both directions. The ended
 // connection's last packets may create one with swapped roles.
 func (e End) IsReusedBy(c conntrack.Connection) bool {
 	isWorking := c.Offloaded || c.SeenReply && stateSynReceived <= c.Class.State && c.Class.State <= stateTimeWait

@@ -83,7 +83,7 @@ func (response Response) mayHaveSkippedChecks() bool {
 	return slices.ContainsFunc(response.NodeTrace.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
 }
 
-// markIfUnverified marks the hop s as Unclear and adds a note, if the agent of the hop's node did not respond or sent no
+// markIfUnverified marks a hop as Unclear and adds a note, if the agent of the hop's node did not respond or sent no
 // checks of the node.
 func (r agentResponses) markIfUnverified(hop *Hop, response Response) {
 	switch {

@@ -52,9 +52,9 @@ func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 				}
 				responses = append(responses, Response{NodeTrace: &agentapi.NodeTrace{Accepted: passes, DroppedBy: by}})
 			}
-			for _, station := range trace.Complete(responses, time.Time{}).Hops {
-				if station.Kernel != nil && station.Kernel.Differs {
-					t.Fatalf("seed %d: %v: hop %+v reports a differing kernel verdict %+v\n%s", s, f, station, *station.Kernel, random.Describe(c))
+			for _, hop := range trace.Complete(responses, time.Time{}).Hops {
+				if hop.Kernel != nil && hop.Kernel.Differs {
+					t.Fatalf("seed %d: %v: hop %+v reports a differing kernel verdict %+v\n%s", s, f, hop, *hop.Kernel, random.Describe(c))
 				}
 			}
 		}

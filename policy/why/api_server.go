@@ -24,7 +24,7 @@ func (t Target) IsAPIServer() bool {
 		t.Kind == "" && t.Name == apiServiceName+"."+apiServiceNamespace
 }
 
-// IsFromAPIServer reports whether the question named the API server as the source.
+// IsFromAPIServer reports whether the query named the API server as the source.
 func (trace Trace) IsFromAPIServer() bool { return trace.query.From.IsAPIServer() }
 
 // withAPIService adds the Service default/kubernetes, for a user who may not read it. Its backends are the cluster's

@@ -33,9 +33,9 @@ func (c *connectionPath) withDNSAnswer(cluster policy.Cluster, domain policy.Dom
 }
 
 // withInferredDNSAnswer returns a copy of the path that accounts for DNS lookups by the source pod. Only the source
-// node's kernel knows which names the pod has resolved. If the kernel's verdict p allows traffic that only a domain
-// name rule could allow, the pod must have resolved that name, so the egress decision is recomputed with that DNS
-// answer.
+// node's kernel knows which names the pod has resolved. If the kernel's verdict in trace allows traffic that only a
+// domain name rule could allow, the pod must have resolved that name, so the egress decision is recomputed with that
+// DNS answer.
 func (c connectionPath) withInferredDNSAnswer(trace *agentapi.NodeTrace) *connectionPath {
 	if trace == nil || !trace.Accepted || c.Egress.Allowed || c.from.pod == nil {
 		return &c

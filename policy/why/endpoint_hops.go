@@ -51,7 +51,7 @@ func (c *connectionPath) sourceHop(agents agentResponses) Hop {
 	return hop
 }
 
-// verifyPod adds findings about the pod of endpoint p to the hop s. It checks that the pod is the one to which the
+// verifyPod adds findings about the pod of endpoint e to hop. It checks that the pod is the one to which the
 // node's CNI assigned the IP (attachedPod), that the IP is in the node's pod CIDRs, and that the node's report has no
 // errors about the pod.
 func (c *connectionPath) verifyPod(hop *Hop, e endpoint, attachedPod string, r *agentapi.Report) {

@@ -47,8 +47,8 @@ func (snap Snapshot) eligibleNodes(c *connectionPath) []string {
 	return append(names, unlikely...)
 }
 
-// planEntryNodes returns j with a trace through each eligible node, if its path starts at an IP that is on no node. all
-// holds the paths from which that path was chosen.
+// planEntryNodes adds a trace through each eligible node, if the path of trace starts at an IP that is on no node.
+// all holds the paths from which that path was chosen.
 func (snap Snapshot) planEntryNodes(trace Trace, all []connectionPath) Trace {
 	if !trace.path.hasUnknownEntryNode() || trace.path.dialsAddressBehindNAT() || snap.Gaps.IncompleteIPs {
 		return trace

@@ -53,7 +53,8 @@ func TestLoadBalancerIPIsTracedThroughEachEligibleNode(t *testing.T) {
 	}
 }
 
-// TestClientOutsideTheSourceRangesIsTracedOnce matters in a large cluster, where untraced nodes leave a verdict unknown.
+// TestClientOutsideTheSourceRangesIsTracedOnce matters in a large cluster, where untraced nodes leave a verdict
+// unknown.
 func TestClientOutsideTheSourceRangesIsTracedOnce(t *testing.T) {
 	snap := dualStackCluster()
 	snap.SecondaryIPOwners, snap.Services[0].SourceRanges = nil, kithtest.Prefixes("198.51.100.0/24")

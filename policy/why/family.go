@@ -86,7 +86,7 @@ func (snap Snapshot) primaryFamilyOfNodePort(q Query, from []endpoint) Family {
 	return ""
 }
 
-// planEachFamily completes j for each family that both ends have. It returns the trace in the destination's primary
+// planEachFamily completes trace for each family that both ends have. It returns the trace in the destination's primary
 // family, unless the policies deny only the other family.
 func (snap Snapshot) planEachFamily(trace Trace, from []endpoint) (Trace, error) {
 	var all []Trace
@@ -139,7 +139,7 @@ func (snap Snapshot) unlistedSourceReason(t Target, from []endpoint, families []
 	return ""
 }
 
-// OtherFamily returns the trace in the second IP family, if both ends have two. A Journey covers only one family, so
+// OtherFamily returns the trace in the second IP family, if both ends have two. A Trace covers only one family, so
 // the caller must pass the second result to [Result.WithOtherFamily].
 func (trace Trace) OtherFamily() (Trace, bool) {
 	if trace.otherFamily == nil {
@@ -148,7 +148,7 @@ func (trace Trace) OtherFamily() (Trace, bool) {
 	return *trace.otherFamily, true
 }
 
-// withOwnFamily returns r with its verdict recorded as that of the family that j covers.
+// withOwnFamily returns r with its verdict recorded as that of the family that trace covers.
 func (trace Trace) withOwnFamily(r Result) Result {
 	if trace.source.IsValid() {
 		r.Families = []FamilyResult{{

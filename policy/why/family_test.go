@@ -53,7 +53,7 @@ func admitOnly(cidr string) func(*Snapshot) {
 	}
 }
 
-// completeAtIPv4Listener completes j for a server that is bound to 0.0.0.0.
+// completeAtIPv4Listener completes trace for a server that is bound to 0.0.0.0.
 func completeAtIPv4Listener(trace Trace) Result {
 	responses := healthyResponses(trace)
 	if len(responses) > 0 && trace.source.Is6() {

@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/internal/agentapi"
 )
 
-// GatewayRequest returns the request for the egress gateway that the source's node has named in its response, if that is
-// another node. The gateway's response belongs in the field Gateway of answers[0].
+// GatewayRequest returns the request for the egress gateway that the source's node has named in its response, if that
+// is another node. The gateway's response belongs in the field Gateway of responses[0].
 func (trace Trace) GatewayRequest(responses []Response) (Request, bool) {
 	if trace.path == nil || len(responses) == 0 {
 		return Request{}, false

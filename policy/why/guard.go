@@ -16,7 +16,7 @@ func (response Response) guardCause() compile.DropCause {
 	return compile.DropCause(response.NodeTrace.GuardCause)
 }
 
-// explainGuard updates the hop s of a node that drops the connection whatever the policies say.
+// explainGuard updates the hop of a node that drops the connection whatever the policies say.
 func (c *connectionPath) explainGuard(hop *Hop, response Response) {
 	cause := response.guardCause()
 	e := guards.Explain(cause)

@@ -31,7 +31,7 @@ func (snap Snapshot) isUnresolved(t Target) bool {
 	return isDomain && len(t.Resolved) == 0
 }
 
-// planLookup completes j for a connection with an unresolved domain name at one end. The first running pod, or the
+// planLookup completes trace for a connection with an unresolved domain name at one end. The first running pod, or the
 // node, at the other end is the client.
 func (snap Snapshot) planLookup(trace Trace) (Trace, error) {
 	l := Lookup{OfSource: snap.isUnresolved(trace.query.From)}

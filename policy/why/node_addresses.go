@@ -71,7 +71,7 @@ func (c connectionPath) withLinkLocalDestination(source *agentapi.NodeTrace) *co
 	return &c
 }
 
-// WithLocalDestination returns the trace to the source's own node, and true, if the answer of that node shows that it
+// WithLocalDestination returns the trace to the source's own node, and true, if the response of that node shows that it
 // receives the connection itself. NodeLocal DNSCache does so with a Service's IP, by exempting that IP from conntrack.
 // The caller must then query the agents again.
 //
@@ -100,7 +100,7 @@ func (trace Trace) WithLocalDestination(source Response) (Trace, bool) {
 	return Snapshot{Cluster: c.cluster, InvalidPolicies: c.invalidPolicies}.choosePath(trace, []connectionPath{local}), true
 }
 
-// WithObservedSource returns the trace with the source IP that the source's node has reported in its answer, and true
+// WithObservedSource returns the trace with the source IP that the source's node has reported in its response, and true
 // if the next node does not know that IP as the source node's. The caller must then query the agents again.
 func (trace Trace) WithObservedSource(source Response) (Trace, bool) {
 	if trace.path == nil || trace.path.from.node == "" || source.NodeTrace == nil || !source.NodeTrace.SentFrom.IsValid() {

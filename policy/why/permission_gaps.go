@@ -8,16 +8,16 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// PermissionGaps describes what is missing from the cluster snapshot (World) because the user lacks permission to read it.
+// PermissionGaps describes what is missing from a Snapshot because the user lacks permission to read it.
 type PermissionGaps struct {
 	// Unchecked lists what could not be read, each entry with the missing permission.
 	Unchecked []string
-	// IncompleteIPs is true if pods, Services or nodes are missing from the snapshot. An IP that matches no known object
-	// may then still be inside the cluster.
+	// IncompleteIPs is true if pods, Services or nodes are missing from the snapshot. An IP that matches no known
+	// object may then still be inside the cluster.
 	IncompleteIPs bool
 }
 
-// mayBeUnreadable reports whether the IP of p might belong to a pod, Service or node that the user may not read. Public
+// mayBeUnreadable reports whether the IP of e might belong to a pod, Service or node that the user may not read. Public
 // IPs are assumed to be outside the cluster.
 func (g PermissionGaps) mayBeUnreadable(e endpoint) bool {
 	shared := netip.MustParsePrefix("100.64.0.0/10")

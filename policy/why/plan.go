@@ -34,7 +34,7 @@ type connectionPath struct {
 	isToTerminatingBackend bool
 }
 
-// Trace is a planned trace: the path of a connection as far as it is known without querying the agents.
+// Trace is the path of a connection as far as it is known without querying the agents.
 type Trace struct {
 	query             Query
 	path              *connectionPath // nil if the connection fails before a packet is sent
@@ -83,7 +83,7 @@ func (snap Snapshot) Plan(q Query) (Trace, error) {
 	return snap.planEachFamily(trace, from)
 }
 
-// planFrom completes j with the paths from the given endpoints.
+// planFrom completes trace with the paths from the given endpoints.
 func (snap Snapshot) planFrom(trace Trace, from []endpoint) (Trace, error) {
 	q := trace.query
 	all, end, err := snap.findPaths(q, from)
@@ -162,7 +162,7 @@ func blockedHop(at HopKind, reason string) Hop {
 	return Hop{Kind: at, Verdict: Blocked, Summary: reason}
 }
 
-// blockedAt returns a copy of j whose only hop is of kind at and stops the connection for the given reason.
+// blockedAt returns a copy of trace whose only hop is of kind at and stops the connection for the given reason.
 func (trace Trace) blockedAt(at HopKind, reason string) Trace {
 	trace.failedHops = []Hop{blockedHop(at, reason)}
 	return trace
@@ -211,8 +211,8 @@ func (p Port) resolveFor(t endpoint) (Port, error) {
 	return Port{Number: number, Protocol: protocol}, nil
 }
 
-// choosePath evaluates the policies on each path in all, and returns j with the first denied path selected. If no path
-// is denied, it selects the first path.
+// choosePath evaluates the policies on each path in all, and returns trace with the first denied path selected. If no
+// path is denied, it selects the first path.
 func (snap Snapshot) choosePath(trace Trace, all []connectionPath) Trace {
 	countText, deniedCount := fmt.Sprint(len(all)), 0
 	if len(all) > maxPaths {
@@ -279,13 +279,13 @@ func (c *connectionPath) evaluatePolicies(cluster policy.Cluster, to Target) {
 	}
 }
 
-// Request is a request to the agent of a node to trace a flow.
+// Request asks the agent of a node to trace a flow.
 type Request struct {
 	Node string
 	Flow agentapi.Flow
 }
 
-// Response is an agent's response to an Request.
+// Response is an agent's response to a Request.
 type Response struct {
 	// Error is the reason why the agent did not respond.
 	Error     string

@@ -18,7 +18,7 @@ type Probe struct {
 	agentapi.Probe
 	// Flow is the connection that was attempted, if any.
 	Flow agentapi.Flow `json:"flow,omitzero"`
-	// Predicted, PredictedHop and PredictedCause are the result's Verdict, At and Cause without the probe.
+	// Predicted, PredictedHop and PredictedCause are the result's Verdict, AtHop and Cause without the probe.
 	Predicted      Verdict `json:"predicted"`
 	PredictedHop   HopKind `json:"predictedAt,omitempty"`
 	PredictedCause string  `json:"predictedCause,omitempty"`
@@ -60,8 +60,8 @@ func (snap Snapshot) serviceProbe(q Query, from []endpoint) *Request {
 	return nil
 }
 
-// CompleteWithProbe returns r with the outcome of the real connection attempt (see ProbeRequest) added. A conclusive outcome
-// replaces the predicted verdict. The result covers only the IP family of j.
+// CompleteWithProbe returns r with the outcome of the real connection attempt (see ProbeRequest) added. A conclusive
+// outcome replaces the predicted verdict. The result covers only the IP family of trace.
 func (trace Trace) CompleteWithProbe(r Result, outcome agentapi.Probe) Result {
 	r = r.withoutOtherFamily()
 	r.Hops = slices.Clone(r.Hops)

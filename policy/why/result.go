@@ -19,7 +19,7 @@ const (
 	Unclear Verdict = "unclear"
 )
 
-// HopKind is the type of a hop (Station).
+// HopKind is the type of a hop.
 type HopKind string
 
 // The kinds of hops, in the order in which a connection traverses them.
@@ -43,13 +43,13 @@ type Result struct {
 	Protocol string  `json:"protocol,omitempty"`
 	Port     uint16  `json:"port,omitempty"`
 	Verdict  Verdict `json:"verdict"`
-	// AtHop and Cause are the hop that stops the connection or is unclear, and a one-sentence reason. They are empty if it
-	// passes.
+	// AtHop and Cause are the hop that stops the connection or is unclear, and a one-sentence reason. They are empty if
+	// it passes.
 	AtHop HopKind `json:"at,omitempty"`
 	Cause string  `json:"cause,omitempty"`
 	// Partial is true if the connection stops, but gets through to another pod or IP of the same destination.
 	Partial bool `json:"partial,omitempty"`
-	// Families has the verdict in each IP family that was traced. Stations describes the first.
+	// Families has the verdict in each IP family that was traced. Hops describes the first.
 	Families []FamilyResult `json:"families,omitempty"`
 	// EntryNodes has the verdict through each node that may receive an outside client, if the dialed IP is on no node.
 	EntryNodes []EntryResult `json:"entryNodes,omitempty"`
@@ -71,7 +71,7 @@ func (r Result) IsTranslatedAsPlanned() bool {
 	return slices.ContainsFunc(r.Hops, func(hop Hop) bool { return hop.Kind == HopService && hop.hasVerifiedDNAT() })
 }
 
-// Hop is one hop of a trace.
+// Hop is one step of a trace.
 type Hop struct {
 	Kind    HopKind `json:"station"`
 	Node    string  `json:"node,omitempty"`
@@ -109,8 +109,8 @@ type Decision struct {
 	Nearest *NearestRule `json:"nearest,omitempty"`
 }
 
-// NearestRule is a rule that nearly allowed the connection. Mismatches describes each condition of the rule that did not
-// match.
+// NearestRule is a rule that nearly allowed the connection. Mismatches describes each condition of the rule that did
+// not match.
 type NearestRule struct {
 	Policy     string   `json:"policy"`
 	Rule       int      `json:"rule"`

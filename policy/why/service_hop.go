@@ -60,7 +60,7 @@ func (c *connectionPath) serviceHop(agents agentResponses) Hop {
 	return hop
 }
 
-// verifyDNATNode adds to the hop s the agent's checks from the node that performs the Service's DNAT.
+// verifyDNATNode adds to hop the agent's checks from the node that performs the Service's DNAT.
 func (c *connectionPath) verifyDNATNode(hop *Hop, agents agentResponses) {
 	response := agents.byNode(c.dnatNode)
 	hop.Node = c.dnatNode
@@ -110,7 +110,7 @@ func (c *connectionPath) excludingSourceRanges() []netip.Prefix {
 	return all
 }
 
-// explainUnverifiedDNAT updates the hop s if a setting of the Service explains why the node does not translate the
+// explainUnverifiedDNAT updates hop if a setting of the Service explains why the node does not translate the
 // connection as planned. It reports whether it has found such a setting.
 func (c *connectionPath) explainUnverifiedDNAT(hop *Hop) bool {
 	const maxListed = 4

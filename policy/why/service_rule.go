@@ -63,7 +63,7 @@ func (c *connectionPath) serviceIPMismatch(tier policy.Tier, f policy.Flow) stri
 		c.dialedAddr.Addr(), c.service.Service, f.Destination, f.Port, remedy)
 }
 
-// noteServicePort adds a note to the hop s if a rule would allow the denied flow f on the port that the client dials.
+// noteServicePort adds a note to hop if a rule would allow the denied flow f on the port that the client dials.
 func (c *connectionPath) noteServicePort(hop *Hop, direction policy.Direction, f policy.Flow) {
 	dialed := f
 	dialed.Port = c.dialedAddr.Port()

@@ -7,11 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shorewallRejectChain is Shorewall's default verdict. In IPv6 it first drops the anycast addresses of the node's subnets.
+// shorewallRejectChain is Shorewall's default verdict. In IPv6 it first drops the anycast addresses of the node's
+// subnets.
 const shorewallRejectChain = "reject"
 
 // FilterChain returns the rules of a built-in chain in the filter table of iptables-nft. Only rules[:end] precede the
-// chain's default verdict, which is its policy or a rule that drops all packets, with the catch-all rules before either.
+// chain's default verdict, which is its policy or a rule that drops all packets, with the catch-all rules before
+// either.
 func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefault bool) {
 	for _, chains := range f.kernel.chainsByHook {
 		for _, c := range chains {
@@ -30,8 +32,8 @@ func (f *Firewalls) FilterChain(name string) (rules []Rule, end int, dropsByDefa
 }
 
 // firstCatchAll returns the index at which the final catch-all rules start. Firewalls split their default verdict by
-// protocol, to send a fitting rejection. Rules before an accept, a jump or a drop of another protocol count only if they
-// stop both TCP and UDP.
+// protocol, to send a fitting rejection. Rules before an accept, a jump or a drop of another protocol count only if
+// they stop both TCP and UDP.
 func (f *Firewalls) firstCatchAll(rules []Rule) int {
 	first, isFinal := len(rules), true
 	var run dropSummary

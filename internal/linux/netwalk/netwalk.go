@@ -29,7 +29,8 @@ type Connection struct {
 	Dialed, Target netip.AddrPort
 	// Masquerade is set if the source is translated to the address of the outgoing interface.
 	Masquerade bool
-	// SourceAfterSNAT, if valid, is the source that Kith's rules choose. Mark holds the bits that they set before routing.
+	// SourceAfterSNAT, if valid, is the source that Kith's rules choose. Mark holds the bits that they set before
+	// routing.
 	SourceAfterSNAT netip.Addr
 	Mark            uint32
 	// MarkTowardMesh holds the bits that they set on the packets for a side that is reached through the mesh.

@@ -32,8 +32,8 @@ type reversePathCheck struct {
 	iptables bool // the rpfilter match, as opposed to the fib expression
 }
 
-// setsReversePathMark reports whether o is one of Kith's base chains that set the packet mark for reverse path checks. These
-// chains drop nothing.
+// setsReversePathMark reports whether o is one of Kith's base chains that set the packet mark for reverse path checks.
+// These chains drop nothing.
 func (o nftObject) setsReversePathMark() bool {
 	return o.family == unix.NFPROTO_INET && o.table == "kith" && slices.Contains([]string{
 		"node_origin", "node_arrival", "node_steer", "gateway_origin", "lane_origin", "lane_routing", "lane_forward", "lane_forwarded",
@@ -100,8 +100,8 @@ type ReversePathSample struct {
 type ReversePathChecks struct {
 	// Strict is set if the sample's packets must pass a strict check.
 	Strict bool
-	// Conflicts describes the strict checks that do not see Kith's packet mark, sorted. Only that mark selects the route
-	// on which a packet arrived, so such a check drops a part of the traffic.
+	// Conflicts describes the strict checks that do not see Kith's packet mark, sorted. Only that mark selects the
+	// route on which a packet arrived, so such a check drops a part of the traffic.
 	Conflicts []string
 }
 

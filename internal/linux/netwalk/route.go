@@ -67,8 +67,8 @@ func (k *kernelReader) routeTo(a netip.Addr) (route, error) {
 	return k.lookupRoute(routeQuery{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
 }
 
-// OutgoingInterface returns the interface through which the current network namespace sends a locally generated packet from
-// sourcePort to the given destination.
+// OutgoingInterface returns the interface through which the current network namespace sends a locally generated packet
+// from sourcePort to the given destination.
 func OutgoingInterface(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
 	return OutgoingInterfaceForMark(protocol, sourcePort, to, 0)
 }

@@ -107,7 +107,8 @@ func (k *kernelReader) readBaseChains() error {
 	return nil
 }
 
-// listBaseChains lists one table family. That is slow, because the kernel also sends kube-proxy's chain for each endpoint.
+// listBaseChains lists one table family. That is slow, because the kernel also sends kube-proxy's chain for each
+// endpoint.
 func (k *kernelReader) listBaseChains(family uint8) (chains []baseChain, err error) {
 	messages, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETCHAIN, netlink.Dump, family, func(*netlink.AttributeEncoder) {})
 	for _, m := range messages {

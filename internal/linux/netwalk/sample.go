@@ -48,7 +48,8 @@ func (d *Drop) IsCertain() bool { return d != nil && !d.Uncertain }
 const maxSampleRuns = 64
 
 // Firewalls evaluates samples against the chains of nftables and iptables-legacy, for one IP family. It reads
-// each chain once. Unlike Walk, it applies no NAT, and ignores routes, reverse path checks and kube-proxy's Service rules.
+// each chain once. Unlike Walk, it applies no NAT, and ignores routes, reverse path checks and kube-proxy's Service
+// rules.
 //
 // A chain that cannot be read seems to accept everything, so results are valid only if Err returns nil afterward.
 type Firewalls struct {
@@ -89,7 +90,8 @@ func (f *Firewalls) Err() error { return f.err }
 // Close closes the netlink sockets.
 func (f *Firewalls) Close() { f.kernel.close() }
 
-// Refresh discards the rules that have been read from a built-in chain of iptables-nft, after the caller has changed it.
+// Refresh discards the rules that have been read from a built-in chain of iptables-nft, after the caller has changed
+// it.
 func (f *Firewalls) Refresh(filterChain string) {
 	delete(f.kernel.rulesByChain, nftObject{f.kernel.family, "filter", filterChain})
 }
@@ -105,8 +107,8 @@ func (f *Firewalls) Check(s Sample) *Drop {
 	return drop
 }
 
-// FindWireGuardDrop describes what drops the WireGuard packets between this node and a peer's underlay IP, or returns "".
-// firstPort is the port of the first lane. One open direction suffices, because both nodes send, and conntrack then
+// FindWireGuardDrop describes what drops the WireGuard packets between this node and a peer's underlay IP, or returns
+// "". firstPort is the port of the first lane. One open direction suffices, because both nodes send, and conntrack then
 // sees the other direction as replies.
 func (f *Firewalls) FindWireGuardDrop(peer netip.Addr, firstPort uint16) string {
 	for _, port := range []uint16{firstPort, firstPort + 1} {

@@ -21,8 +21,8 @@ type Traffic struct {
 	In, Out string
 }
 
-// PodRanges merges the pod CIDRs of one IP family into a few ranges, because a search per node would be slow. CIDRs with
-// different first bytes stay apart, so that the networks between them are not included.
+// PodRanges merges the pod CIDRs of one IP family into a few ranges, because a search per node would be slow. CIDRs
+// with different first bytes stay apart, so that the networks between them are not included.
 func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Prefix) {
 	var byFirstByte [256][]netip.Prefix
 	for _, cidr := range cidrs {
@@ -39,7 +39,8 @@ func PodRanges(cidrs []netip.Prefix, familyAddr netip.Addr) (ranges []netip.Pref
 	return ranges
 }
 
-// FindRedirects returns the REDIRECT rules that are known to apply to some of t, whose destination is an IP of the node.
+// FindRedirects returns the REDIRECT rules that are known to apply to some of t, whose destination is an IP of the
+// node.
 func (f *Firewalls) FindRedirects(t Traffic) []Rule {
 	s := search{Firewalls: f, wanted: Rule.isRedirect, minCoverage: matchesSome, includesNAT: true, nodeIP: t.To.Addr()}
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
@@ -60,8 +61,9 @@ func (f *Firewalls) FindPortForwards(t Traffic) []Rule {
 	return s.inHooks(t, unix.NF_INET_PRE_ROUTING)
 }
 
-// FindDrops returns the rules that are known to single out some of t and drop it. An unconditional rule may be a default
-// verdict, so it counts only if one of forwardRules leads to it. Those must precede the default verdict of their chain.
+// FindDrops returns the rules that are known to single out some of t and drop it. An unconditional rule may be a
+// default verdict, so it counts only if one of forwardRules leads to it. Those must precede the default verdict of
+// their chain.
 func (f *Firewalls) FindDrops(t Traffic, forwardRules []Rule) []Rule {
 	s := search{Firewalls: f, wanted: f.dropsAllMatches, minCoverage: matchesSome}
 	found := s.inHooks(t, unix.NF_INET_PRE_ROUTING, unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING)
@@ -89,8 +91,8 @@ const (
 	matchesAll
 )
 
-// search finds the rules that a Traffic can reach. It evaluates each rule for two packets, which have the lowest and the
-// highest value in every field. A condition then compares its constant with the interval between those values.
+// search finds the rules that a Traffic can reach. It evaluates each rule for two packets, which have the lowest and
+// the highest value in every field. A condition then compares its constant with the interval between those values.
 type search struct {
 	*Firewalls
 	wanted           func(Rule) bool

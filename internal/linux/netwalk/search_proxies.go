@@ -19,11 +19,11 @@ type NodeIPs struct {
 // FindProxies returns the TPROXY rules, and the NAT rules that lead to the node, that may apply to some of t. It omits
 // NAT of the node's IPs, which forwards a port, and of single link-local IPs, with which a node serves cloud metadata.
 //
-// A NAT rule is undecided if it may be a port forward too: it applies to t only through an IP that may float, or through
-// a condition that cannot be evaluated, such as an ipset or a mark.
+// A NAT rule is undecided if it may be a port forward too: it applies to t only through an IP that may float, or
+// through a condition that cannot be evaluated, such as an ipset or a mark.
 //
 // A rule for a link-local IP only gives a second address to a server that pods can reach at the node's IP, and policies
-// judge it by that IP. A rule that matches the node's IPs by a CIDR, or in a concatenation with the source IP or the
+// evaluate it by that IP. A rule that matches the node's IPs by a CIDR, or in a concatenation with the source IP or the
 // interface, counts as a port forward only if it also requires a local destination. An IP may float if it is in the
 // node's subnets, or is another node's secondary address.
 func (f *Firewalls) FindProxies(t Traffic, ips NodeIPs) (proxies, undecided []Rule) {

@@ -19,8 +19,8 @@ const (
 	maxFieldRanges = 32
 )
 
-// Filter selects the answers of a set of connections, and little else of a busy link's traffic. Its size is bounded, so
-// Add takes constant time. The zero Filter selects nothing.
+// Filter selects the responses of a set of connections, and little else of a busy link's traffic. Its size is bounded,
+// so Add takes constant time. The zero Filter selects nothing.
 //
 // A Filter compares pairs of ports or, for too many connections, pairs of addresses. If those are too many as well, it
 // requires each address and each port to lie in a few ranges. Connections that end together have a pod or a port in
@@ -36,7 +36,7 @@ type Filter struct {
 // Len returns the number of calls of Add.
 func (f *Filter) Len() int { return f.size }
 
-// Add makes the Filter select the answers of a connection.
+// Add makes the Filter select the responses of a connection.
 func (f *Filter) Add(c Connection) {
 	fromIP, toIP := lastWord(c.Local.Addr()), lastWord(c.Remote.Addr())
 	fromPort, toPort := uint32(c.Local.Port()), uint32(c.Remote.Port())

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// probeSequence is the sequence number of all probes. Any number draws an answer.
+	// probeSequence is the sequence number of all probes. Any number draws a response.
 	probeSequence = 0
-	// receiveBufferBytes holds the answers to a few thousand probes.
+	// receiveBufferBytes holds the responses to a few thousand probes.
 	receiveBufferBytes = 2 << 20
 )
 
-// Path is how a segment leaves this host. With the zero Path, it passes the host's routes and netfilter. Otherwise it is
-// put directly on a link, and bypasses both.
+// Path is how a segment leaves this host. With the zero Path, it passes the host's routes and netfilter. Otherwise it
+// is put directly on a link, and bypasses both.
 type Path struct {
 	Link int     // the interface index
 	MAC  [6]byte // of the receiver, if the link has MAC addresses
@@ -29,7 +29,7 @@ type Path struct {
 // host that is reset sees it.
 //
 // A host accepts a RST only with the exact sequence number (RFC 5961). The Prober learns that number from the host's
-// answer to a probe. Unlike destroying the sockets, this also works for a pod that has its own kernel.
+// response to a probe. Unlike destroying the sockets, this also works for a pod that has its own kernel.
 type Prober struct {
 	fd       int // a packet socket for all interfaces
 	file     *os.File
@@ -58,7 +58,7 @@ func Open() (*Prober, error) {
 // Close closes the Prober, and makes Read return an error.
 func (p *Prober) Close() error { return p.file.Close() }
 
-// Listen selects the connections whose answers Read must return. Read may also return segments of others.
+// Listen selects the connections whose responses Read must return. Read may also return segments of others.
 func (p *Prober) Listen(f *Filter) error {
 	program := f.program()
 	if slices.Equal(program, p.attached) {
@@ -71,12 +71,12 @@ func (p *Prober) Listen(f *Filter) error {
 	return nil
 }
 
-// ProbeServer makes the server of a connection send an Response.
+// ProbeServer makes the server of a connection send a Response.
 func (p *Prober) ProbeServer(path Path, c Connection) error {
 	return p.send(path, segment{from: c.Remote, to: c.Local, seq: probeSequence, flags: flagSYN})
 }
 
-// ProbeClient makes the client of a connection send an Response. It sends a SYN-ACK, because conntrack takes a SYN in
+// ProbeClient makes the client of a connection send a Response. It sends a SYN-ACK, because conntrack takes a SYN in
 // that direction for invalid.
 func (p *Prober) ProbeClient(path Path, c Connection) error {
 	return p.send(path, segment{from: c.Remote, to: c.Local, seq: probeSequence, flags: flagSYN | flagACK})
@@ -90,8 +90,8 @@ func (p *Prober) Reset(path Path, c Connection, next uint32) error {
 // Response is a segment from a probed host.
 type Response struct {
 	Connection
-	// IsOpen means that the host has the connection. IsNew means that it has none, and that a listener has taken the probe
-	// for a new one. In both cases, the host accepts a RST with the sequence number NextSeq.
+	// IsOpen means that the host has the connection. IsNew means that it has none, and that a listener has taken the
+	// probe for a new one. In both cases, the host accepts a RST with the sequence number NextSeq.
 	IsOpen, IsNew bool
 	NextSeq       uint32
 }

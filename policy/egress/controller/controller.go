@@ -50,11 +50,12 @@ type Options struct {
 	Committed func(ctx context.Context, known uint64) (state egress.State, version uint64, ok bool)
 	// Connect opens and closes a TCP connection from a local IP.
 	Connect func(ctx context.Context, from netip.Addr, to netip.AddrPort) error
-	// QueryFailures asks a gateway's agent for its Failures through the tunnel. Any answer goes to ReceiveFailures.
+	// QueryFailures asks a gateway's agent for its Failures through the tunnel. Any response goes to ReceiveFailures.
 	QueryFailures func(gateway string)
 	// Misrouted returns the value of Rules.Misrouted for one address, given the node's pod CIDRs.
 	Misrouted func(source netip.Addr, podCIDRs []netip.Prefix) ([]netip.Prefix, error)
-	// DeleteConnections deletes the conntrack entries that match, and resets the local pods' TCP connections among them.
+	// DeleteConnections deletes the conntrack entries that match, and resets the local pods' TCP connections among
+	// them.
 	DeleteConnections func(match func(egress.Connection) bool) error
 	NoMasquerade      []netip.Prefix
 	// InheritedPods are the selected pod IPs in the previous agent's table. It is nil if that table had no
@@ -168,8 +169,8 @@ func (c *Controller) Rules(nodes []overlay.Node) egress.Rules {
 	return r
 }
 
-// internalRanges returns the addresses that are never destinations. It omits node IPs that only the Node's status lists,
-// because a kubelet could otherwise exempt any destination.
+// internalRanges returns the addresses that are never destinations. It omits node IPs that only the Node's status
+// lists, because a kubelet could otherwise exempt any destination.
 func (c *Controller) internalRanges(nodes []overlay.Node) []netip.Prefix {
 	all := append(c.ClusterRanges(), overlay.RelayRange())
 	for _, n := range nodes {

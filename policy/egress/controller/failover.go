@@ -17,11 +17,11 @@ const (
 	// eight seconds for which a gateway fails after an outage that was too short for the other gateways to notice. A
 	// gateway fails when it has reached no target of one IP family three times in a row.
 	holdDownRounds = 10
-	// responseRounds is how long a gateway's answer overrides its annotation.
+	// responseRounds is how long a gateway's response overrides its annotation.
 	responseRounds = 5
 )
 
-// failuresResponse is a gateway's answer to Options.QueryFailures.
+// failuresResponse is a gateway's response to Options.QueryFailures.
 type failuresResponse struct {
 	failures egress.Failures
 	round    int // in which it arrived
@@ -63,7 +63,7 @@ func (c *Controller) selectWithHoldDown(objects []egress.Object, candidates map[
 	return selected
 }
 
-// advanceRound ends the hold-downs and answers whose time is up. The caller holds c.mu.
+// advanceRound ends the hold-downs and responses whose time is up. The caller holds c.mu.
 func (c *Controller) advanceRound() {
 	c.round++
 	for _, since := range c.heldSince {
@@ -80,7 +80,7 @@ func (c *Controller) advanceRound() {
 }
 
 // queryGateways asks the gateways of each object for their current failures, if one of them has reported failed probes.
-// An answer holds up to 45 failing objects. With more, a slow API server can cause a switch.
+// A response holds up to 45 failing objects. With more, a slow API server can cause a switch.
 func (c *Controller) queryGateways(objects []egress.Object) {
 	reported := map[string]egress.Failures{}
 	for _, n := range listedNodes(objects, c.Nodes()) {
@@ -107,7 +107,7 @@ func (c *Controller) queryGateways(objects []egress.Object) {
 	}
 }
 
-// ReceiveFailures records a gateway's answer to Options.QueryFailures. The caller must have authenticated the sender.
+// ReceiveFailures records a gateway's response to Options.QueryFailures. The caller must have authenticated the sender.
 func (c *Controller) ReceiveFailures(gateway string, failures egress.Failures) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -85,8 +85,8 @@ func (c *Controller) Addresses() ([]netip.Addr, bool) {
 	return c.committed.LocalIPs, true
 }
 
-// UseOf describes how traffic from a pod to a destination leaves, given the object that applies to it. For another node's
-// pod, this node is the gateway.
+// UseOf describes how traffic from a pod to a destination leaves, given the object that applies to it. For another
+// node's pod, this node is the gateway.
 func (c *Controller) UseOf(o egress.Object, pod, destination netip.Addr) agentapi.EgressPath {
 	local := supernet.AnyContains(c.podCIDRs(c.Nodes()), pod)
 	c.mu.Lock()
@@ -142,7 +142,8 @@ func (c *Controller) Status() []agentapi.EgressGateway {
 	byName := map[string]agentapi.EgressGateway{}
 	for i, o := range state.Objects {
 		p, known := c.paths[o.Name]
-		// A gateway without an agent drops the traffic of new pods. Its path has no Failure, because older pods still use it.
+		// A gateway without an agent drops the traffic of new pods. Its path has no Failure, because older pods still
+		// use it.
 		agentDown := c.liveness[p.Gateway] != nil && c.liveness[p.Gateway].Health == egress.AgentDown
 		byName[o.Name] = agentapi.EgressGateway{
 			Name: o.Name, Accepted: o.Accepted(), Available: known && p.Failure == "" && !agentDown, Node: p.Gateway, Sources: p.Sources,

@@ -23,7 +23,8 @@ const (
 
 const (
 	// batchDelay is the pause between two reads, in which events accumulate in the socket. Waking up for each
-	// event would cost several times as much as processing it. An event that follows an idle period is read immediately.
+	// event would cost several times as much as processing it. An event that follows an idle period is read
+	// immediately.
 	batchDelay = 50 * time.Millisecond
 	// maxEventsPerRead limits the size of one batch. eventRcvBufBytes is the size of the socket's receive buffer;
 	// events that overflow the buffer are lost.
@@ -45,18 +46,19 @@ const (
 	burstRecovery = time.Minute
 )
 
-// WatchConnections calls take with batches of conntrack events for new and ended connections, until ctx is canceled or
-// reading fails. take must not retain the slice.
+// WatchConnections calls handle with batches of conntrack events for new and ended connections, until ctx is canceled
+// or reading fails. handle must not retain the slice.
 //
-// take's missed argument counts how often events may have been lost since the previous call, not how many were lost.
-// Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when WatchConnections only
-// samples events to save CPU: it then unsubscribes briefly before each batch, and does not report ended connections.
+// handle's missed argument counts how often events may have been lost since the previous call, not how many were lost.
+// Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when
+// WatchConnections only samples events to save CPU: it then unsubscribes briefly before each batch, and does not report
+// ended connections.
 func WatchConnections(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error {
 	return readEvents(ctx, samplingPause, handle)
 }
 
-// WatchAllConnections is like WatchConnections, but reports every new connection at any rate. It only stops reporting ended
-// connections where WatchConnections would sample.
+// WatchAllConnections is like WatchConnections, but reports every new connection at any rate. It only stops reporting
+// ended connections where WatchConnections would sample.
 func WatchAllConnections(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error {
 	return readEvents(ctx, 0, handle)
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestOnlyLastingFloodOfConnectionsIsSampled checks that a burst of connections is reported in full, and a lasting flood
-// only as a sample with gaps. Before and after the flood, start and end events must arrive as usual.
+// TestOnlyLastingFloodOfConnectionsIsSampled checks that a burst of connections is reported in full, and a lasting
+// flood only as a sample with gaps. Before and after the flood, start and end events must arrive as usual.
 func TestOnlyLastingFloodOfConnectionsIsSampled(t *testing.T) {
 	ns := newConntrackNamespace(t)
 	var started, ended, gaps atomic.Int64

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestReadsAreSpacedAndStopWhenIdle checks that a busy socket is read batchDelay after the previous batch was processed,
-// and that the reader then waits for the next event instead of polling.
+// TestReadsAreSpacedAndStopWhenIdle checks that a busy socket is read batchDelay after the previous batch was
+// processed, and that the reader then waits for the next event instead of polling.
 func TestReadsAreSpacedAndStopWhenIdle(t *testing.T) {
 	w, peer := newPairedWaiter(t)
 	s := &eventSocket{fd: w.socket, waiter: w, subscribedGroups: allGroups, buffer: make([]byte, maxMessageBytes)}

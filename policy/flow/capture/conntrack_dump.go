@@ -15,7 +15,7 @@ import (
 // (linux/netfilter/nf_conntrack_tcp.h).
 const tcpEstablished, tcpCloseWait = 3, 5
 
-// DumpConntrack calls take for each entry of the conntrack table, without holding the table in memory.
+// DumpConntrack calls handle for each entry of the conntrack table, without holding the table in memory.
 func DumpConntrack(handle func(flow.ConntrackEntry)) error {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_UNSPEC, Version: nl.NFNETLINK_V0})

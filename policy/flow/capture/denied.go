@@ -1,8 +1,8 @@
 // Package capture receives denied packets from NFLOG, and connection starts and ends from conntrack, in the network
 // namespace of the calling thread.
 //
-// The nftables rules log denied packets to an NFLOG group, with the direction as the prefix. The output is flow.KernelEvent
-// and flow.ConntrackEvent values, and counts of lost messages.
+// The nftables rules log denied packets to an NFLOG group, with the direction as the prefix. The output is
+// flow.KernelEvent and flow.ConntrackEvent values, and counts of lost messages.
 //
 // Invariants:
 //   - Only a fixed number of header bytes is copied and parsed, so the cost does not depend on what tenants send.
@@ -35,14 +35,14 @@ const (
 	nflogRcvBufBytes = 1 << 20
 )
 
-// ReadDenied calls take with batches of denied packets from an NFLOG group, and with the number of messages lost since the
-// last call. It runs until ctx is canceled or reading fails.
+// ReadDenied calls handle with batches of denied packets from an NFLOG group, and with the number of messages lost
+// since the last call. It runs until ctx is canceled or reading fails.
 func ReadDenied(ctx context.Context, group uint16, handle func(all []flow.KernelEvent, lost uint64)) error {
 	return readLog(ctx, group, parseDenied, handle)
 }
 
-// ReadLogged is like ReadDenied for packets with any prefix, which it returns in [flow.KernelEvent.Prefix]. Packets with replyPrefix
-// are in the reply direction of their connection.
+// ReadLogged is like ReadDenied for packets with any prefix, which it returns in [flow.KernelEvent.Prefix]. Packets
+// with replyPrefix are in the reply direction of their connection.
 func ReadLogged(ctx context.Context, group uint16, replyPrefix string, handle func(all []flow.KernelEvent, lost uint64)) error {
 	return readLog(ctx, group, func(p nfnetlink.Packet) (flow.KernelEvent, bool) {
 		direction := ruleset.Original

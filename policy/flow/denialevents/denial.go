@@ -34,8 +34,9 @@ type denial struct {
 
 // denialsOf returns a denial for each end of r that is a local pod.
 func denialsOf(r flow.Record, local []cni.Attachment) (all []denial) {
-	// r.Why is nil if the policies changed, or the pod was deleted, before the record was made.
-	// Of the stray records, only a Service without endpoints needs action, and no other message tells the client's users.
+	// r.Decision is nil if the policies changed, or the pod was deleted, before the record was made.
+	// Of the stray records, only a Service without endpoints needs action, and no other message tells the client's
+	// users.
 	if r.Lost > 0 || r.Verdict != flow.Denied || r.Decision == nil || r.Stray != "" && r.Stray != flow.StrayNoEndpoint || isTest(r) {
 		return nil
 	}
@@ -75,7 +76,7 @@ func isTest(r flow.Record) bool {
 	return isTestPod(r.Source.Owner) || isTestPod(r.Destination.Owner)
 }
 
-// findPod returns the local pod that p refers to. The result has the UID that the kubelet uses, because `kubectl
+// findPod returns the local pod that e refers to. The result has the UID that the kubelet uses, because `kubectl
 // describe` finds Events by that UID. For a static pod, it differs from the API object's UID.
 func findPod(local []cni.Attachment, e flow.Endpoint) (cni.Pod, bool) {
 	i := slices.IndexFunc(local, func(a cni.Attachment) bool {

@@ -18,8 +18,8 @@ const (
 	// as in an address scan, and applies to each client namespace separately.
 	maxPerPeer = 5
 	maxPerPod  = 15
-	// eventNamesInOwnNamespace and eventNamesInOtherNamespace are the number of Event names that a client namespace may use in its own namespace,
-	// and in each other one.
+	// eventNamesInOwnNamespace and eventNamesInOtherNamespace are the number of Event names that a client namespace may
+	// use in its own namespace, and in each other one.
 	eventNamesInOwnNamespace   = 60
 	eventNamesInOtherNamespace = 20
 	// namesPerDenial is the number of Event names that one denial tries. About that many pods of a workload therefore

@@ -54,7 +54,7 @@ type Options struct {
 	Log    *slog.Logger
 	Client kubernetes.Interface
 	Node   string
-	// Follow passes the node's selected records to take, until ctx is canceled.
+	// Follow calls handle with the node's selected records, until ctx is canceled.
 	Follow      func(ctx context.Context, s flow.Subscription, handle func([]flow.Record)) error
 	Attachments func() []cni.Attachment
 	NodeCount   func() int

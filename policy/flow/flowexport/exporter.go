@@ -49,7 +49,7 @@ type Options struct {
 	Socket string
 	// Subscription selects the records to export.
 	flow.Subscription
-	// Follow passes the node's selected records to take, until ctx is canceled.
+	// Follow calls handle with the node's selected records, until ctx is canceled.
 	Follow func(ctx context.Context, s flow.Subscription, take func([]flow.Record)) error
 }
 

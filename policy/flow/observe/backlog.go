@@ -45,13 +45,14 @@ func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
 	}
 }
 
-// dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
+// dedupKey returns e without the fields that differ between retries of one connection: the time and the source port.
 func dedupKey(e flow.KernelEvent) flow.KernelEvent {
 	e.At, e.Source = time.Time{}, netip.AddrPortFrom(e.Source.Addr(), 0)
 	return e
 }
 
-// batchKey is like dedupKey, but keeps a possible lookup apart, so that a late notice removes no query of the pod itself.
+// batchKey is like dedupKey, but keeps a possible lookup apart, so that a late notice removes no query of the pod
+// itself.
 func batchKey(e flow.KernelEvent) flow.KernelEvent {
 	key := dedupKey(e)
 	if mayHaveNotice(e) && e.Destination.Port() == dnsPort {

@@ -33,7 +33,8 @@ func (o *Observer) AddFirewall(records []flow.Record) {
 	o.eventsQueued.Notify()
 }
 
-// flushDueFirewallRepeats stores the merged repeats that are due, and reports whether any repeats are still being merged.
+// flushDueFirewallRepeats stores the merged repeats that are due, and reports whether any repeats are still being
+// merged.
 func (o *Observer) flushDueFirewallRepeats(now time.Time) (more bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -15,7 +15,8 @@ import (
 type LocalPod struct {
 	Namespace string
 	Ready     bool
-	// ProbeRates has the TCP ports to which the kubelet connects, with its connections per second while the pod is Ready.
+	// ProbeRates has the TCP ports to which the kubelet connects, with its connections per second while the pod is
+	// Ready.
 	ProbeRates map[uint16]float64
 }
 
@@ -66,7 +67,7 @@ func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
 	return l.byIP[ip]
 }
 
-// namespaceOf returns the namespace of the local pod of s, or "" if it is unknown.
+// namespaceOf returns the namespace of the local pod of e, or "" if it is unknown.
 func (l *localPods) namespaceOf(e flow.KernelEvent) string {
 	if e.Direction == flow.Egress {
 		return l.at(e.Source.Addr(), e.At).Namespace

@@ -66,20 +66,22 @@ type Options struct {
 	Memory int // bytes for records; 0 disables recording
 	// CheckLogging returns an error if the kernel cannot log denied packets.
 	CheckLogging func() error
-	// ReadDenied calls take with denied packets and the number of lost messages, until ctx is canceled or reading fails.
+	// ReadDenied calls handle with denied packets and the number of lost messages, until ctx is canceled or reading
+	// fails.
 	ReadDenied func(ctx context.Context, handle func(all []flow.KernelEvent, lost uint64)) error
-	// WatchConnections calls take with conntrack events and the number of gaps in the event stream. If WatchConnections is nil,
-	// allowed traffic is not recorded.
+	// WatchConnections calls handle with conntrack events and the number of gaps in the event stream. If
+	// WatchConnections is nil, allowed traffic is not recorded.
 	WatchConnections func(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error
-	// DumpConntrack, if set, calls take for each conntrack entry. The connections that are open once AwaitEnforcing returns
-	// are then recorded too. AwaitEnforcing blocks until the compiler knows all pods and policies.
+	// DumpConntrack, if set, calls handle for each conntrack entry. The connections that are open once AwaitEnforcing
+	// returns are then recorded too. AwaitEnforcing blocks until the compiler knows all pods and policies.
 	DumpConntrack  func(handle func(flow.ConntrackEntry)) error
 	AwaitEnforcing func(context.Context) error
 	// Sink, if set, receives each new connection, denial and loss.
 	Sink Sink
 	// WithCompiler runs a function on the goroutine that owns the compiler.
 	WithCompiler func(ctx context.Context, query func(*compile.Compiler)) error
-	// OnVerdictMismatch, if set, is called for each flow whose kernel verdict differs from the policies. It must not block.
+	// OnVerdictMismatch, if set, is called for each flow whose kernel verdict differs from the policies. It must not
+	// block.
 	OnVerdictMismatch func(flow.KernelEvent, flow.Record)
 	// NamesOf, if set, returns the Domain, Aliases and OtherDomains of a connection at a given time.
 	NamesOf func(pod, address netip.Addr, at time.Time) flow.Endpoint
@@ -88,7 +90,7 @@ type Options struct {
 	// LocalPods, if set, returns this node's pods by IP. Without it, all namespaces share one limit, and connections
 	// from the node to its pods are not recorded.
 	LocalPods func() map[netip.Addr]LocalPod
-	// AnswerExpired, if set, reports whether the answer behind a result of NameOf had expired at a given time.
+	// AnswerExpired, if set, reports whether the answer behind a result of NamesOf had expired at a given time.
 	AnswerExpired func(pod netip.Addr, name string, address netip.Addr, at time.Time) bool
 	// IsAgentLookup, if set, reports whether any node's agent has sent a DNS query for `kith why` from an IP and port.
 	IsAgentLookup func(client netip.AddrPort) bool
@@ -96,7 +98,7 @@ type Options struct {
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	// GatewayOf, if set, returns the path of a connection that the given EgressGateway selects.
 	GatewayOf func(o egress.Object, pod, destination netip.Addr) flow.Gateway
-	// SendNotice, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
+	// SendNotice, if set, sends a notice that this node denied a connection, to the node that hosts the source pod. The
 	// receiving node passes the notice to [Observer.ReceiveNotice]. SendNotice must not block.
 	SendNotice func(pod netip.Addr, notice []byte)
 }
@@ -164,8 +166,8 @@ func (o *Observer) SetNetwork(n compile.Network) {
 	}
 }
 
-// IsRecording returns true if recording is enabled and the kernel supports it, so that the nftables rules should log denied
-// packets.
+// IsRecording returns true if recording is enabled and the kernel supports it, so that the nftables rules should log
+// denied packets.
 func (o *Observer) IsRecording() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
 
 // Diagnostics returns the problems that prevent flows from being recorded.
@@ -193,15 +195,16 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 	return out
 }
 
-// AuditCounts returns the number of allowed flows that the policies in audit mode would have denied, and of denied flows
-// that they would have allowed.
+// AuditCounts returns the number of allowed flows that the policies in audit mode would have denied, and of denied
+// flows that they would have allowed.
 func (o *Observer) AuditCounts() (denied, allowed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.countByAuditVerdict[flow.Denied], o.countByAuditVerdict[flow.Allowed]
 }
 
-// SamplingGaps returns the number of gaps in the conntrack event stream, during which new connections were not recorded.
+// SamplingGaps returns the number of gaps in the conntrack event stream, during which new connections were not
+// recorded.
 func (o *Observer) SamplingGaps() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -379,7 +379,7 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 			t.Fatal(err)
 		}
 		if lossRecords < 2 || lossRecords > samples/20+2 || missed != samples || o.SamplingGaps() != samples {
-			t.Errorf("got %d loss records for %d gaps and Sampled = %d, want a few records for %d gaps", lossRecords, missed, o.SamplingGaps(), samples)
+			t.Errorf("got %d loss records for %d gaps and SamplingGaps = %d, want a few records for %d gaps", lossRecords, missed, o.SamplingGaps(), samples)
 		}
 	})
 }

@@ -49,7 +49,7 @@ func (o *Observer) recordOpenConnections(ctx context.Context) {
 	o.eventsQueued.Notify() // the record loop ends the merge windows and wakes the readers
 }
 
-// ScanOpen passes the open connections of local pods to take, in batches. Of connections that differ only in the
+// ScanOpen calls handle with the open connections of local pods, in batches. Of connections that differ only in the
 // client's port, it passes the one with the lowest port. It skips connections that the policies now deny. After an
 // error, some connections are missing.
 func (o *Observer) ScanOpen(ctx context.Context, handle func([]Observation)) error {

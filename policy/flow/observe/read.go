@@ -43,13 +43,13 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	}
 }
 
-// Follow passes every selected record since the Observer was created to take, in batches, until ctx is canceled. It
-// then calls take once more, with the repeats that were still being merged. Follow returns an error at once if this
-// node records no flows.
+// Follow calls handle with every selected record since the Observer was created, in batches, until ctx is canceled.
+// It then calls handle once more, with the repeats that were still being merged. Follow returns an error at once if
+// this node records no flows.
 //
-// take runs on the caller's goroutine and may block, which delays neither the Observer nor other readers. Records that
-// are evicted meanwhile are reported by a loss record, like all other losses. A record is passed once, usually before
-// its connection ends and therefore without an Ending. Its pointer fields are shared and must not be modified.
+// handle runs on the caller's goroutine and may block, which delays neither the Observer nor other readers. Records
+// that are evicted meanwhile are reported by a loss record, like all other losses. A record is passed once, usually
+// before its connection ends and therefore without FinalStats. Its pointer fields are shared and must not be modified.
 func (o *Observer) Follow(ctx context.Context, s flow.Subscription, handle func([]flow.Record)) error {
 	if err := o.checkRecording(); err != nil {
 		return err

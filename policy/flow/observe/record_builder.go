@@ -53,7 +53,7 @@ func (p internPool[T]) intern(v T) *T {
 	return known
 }
 
-// build returns the flow record for the kernel event d, whose verdict was kernelVerdict. part holds the cluster objects
+// build returns the flow record for a kernel event whose verdict was kernelVerdict. cluster holds the objects
 // that are relevant to the two endpoints.
 func (b recordBuilder) build(kernelVerdict flow.Verdict, event flow.KernelEvent, cluster policy.Cluster) flow.Record {
 	event.Connection = event.AsEvaluated()
@@ -120,17 +120,17 @@ func nodeIP(nodes []policy.Node, name string, other netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// isNodePort reports whether an original destination is an IP of a node, with a port in the default range of node ports.
-// A load balancer may have a node's IP too, but every node translates that.
+// isNodePort reports whether an original destination is an IP of a node, with a port in the default range of node
+// ports. A load balancer may have a node's IP too, but every node translates that.
 func isNodePort(destination netip.AddrPort, node string, nodes []policy.Node) bool {
 	const first, last = 30000, 32767
 	return destination.Port() >= first && destination.Port() <= last &&
 		slices.ContainsFunc(nodes, func(n policy.Node) bool { return n.Name == node && slices.Contains(n.AllIPs(), destination.Addr()) })
 }
 
-// withResolvedDomain adds the DNS answer for the domain of the egress record r to part, so that a domain name rule can
-// explain the verdict or the audit verdict. It leaves the answer out if that contradicts the kernel, which may not have
-// learned the IP.
+// withResolvedDomain adds the DNS answer for the domain of the egress record r to cluster, so that a domain name rule
+// can explain the verdict or the audit verdict. It leaves the answer out if that contradicts the kernel, which may not
+// have learned the IP.
 func withResolvedDomain(cluster policy.Cluster, f policy.Flow, r flow.Record) policy.Cluster {
 	if r.Destination.Domain == "" || r.Destination.DomainExpired || r.Source.Owner == nil {
 		return cluster
@@ -203,8 +203,8 @@ func (o *Observer) setServiceName(r *flow.Record) {
 	case r.Service.IsValid():
 		r.ServiceName = o.ServiceName(r.Protocol, r.Service)
 	case r.Verdict != flow.Allowed && r.Destination.Owner == nil:
-		// kube-proxy does not translate a Service without endpoints, and a reset has the address that the client dialed.
-		// Without a port, only a ClusterIP matches, and an external host's port is not taken for a NodePort.
+		// kube-proxy does not translate a Service without endpoints, and a reset has the address that the client
+		// dialed. Without a port, only a ClusterIP matches, and an external host's port is not taken for a NodePort.
 		r.ServiceName = o.ServiceName(r.Protocol, netip.AddrPortFrom(r.Destination.Address, 0))
 	}
 }

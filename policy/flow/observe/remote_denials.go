@@ -66,7 +66,7 @@ func (o *Observer) notifySourceNodes(events []flow.KernelEvent, records []flow.R
 	}
 }
 
-// ReceiveNotice handles note, a notice from another node that it denied a connection from a local pod. It ignores malformed
+// ReceiveNotice handles a notice from another node that it denied a connection from a local pod. It ignores malformed
 // notices, notices beyond the per-batch limits, and notices whose destination is outside senderPodCIDRs.
 func (o *Observer) ReceiveNotice(node string, senderPodCIDRs []netip.Prefix, notice []byte) {
 	if !o.canAcceptNotice(node) {
@@ -100,7 +100,7 @@ func (o *Observer) canAcceptNotice(node string) bool {
 	return o.remoteDenied != nil && len(o.pendingNotices) < maxNoticesReceived && fromNode < maxNoticesPerSource
 }
 
-// isPrintable reports whether the text fields of w are safe to print to a terminal.
+// isPrintable reports whether the text fields of d are safe to print to a terminal.
 func isPrintable(d flow.Decision) bool {
 	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
 	return !slices.ContainsFunc(append([]string{d.Tier, d.Policy, d.Reason}, d.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, unprintable) })

@@ -22,9 +22,9 @@ func newResetBacklog() *backlog {
 	return b
 }
 
-// AddReset queues the record of a reset that this node has sent: to the client if end is flow.Egress, otherwise to the
-// server. Only a query with [flow.Query.Resets] returns the record, and it evicts only other resets. AddReset does not
-// block.
+// AddReset queues the record of a reset that this node has sent: to the client if direction is flow.Egress, otherwise
+// to the server. Only a query with [flow.Query.Resets] returns the record, and it evicts only other resets. AddReset
+// does not block.
 func (o *Observer) AddReset(direction flow.Direction, c flow.Connection, cause string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -76,8 +76,8 @@ func peerOf(r *flow.Record, direction flow.Direction) *flow.Endpoint {
 	return &r.Source
 }
 
-// resolveDeletedPeers names the deleted pods in records of resets, from the stored records of connections between the same
-// client IP and server. A pod stays unnamed if those records name several. Observer.mu must be held.
+// resolveDeletedPeers names the deleted pods in records of resets, from the stored records of connections between the
+// same client IP and server. A pod stays unnamed if those records name several. Observer.mu must be held.
 func (o *Observer) resolveDeletedPeers(resets []flow.Record) {
 	type route struct {
 		client netip.Addr

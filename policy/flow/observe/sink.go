@@ -13,8 +13,8 @@ type Observation struct {
 	Connection flow.Connection
 	// Cluster has the pods and namespaces of both endpoints, and all nodes.
 	Cluster policy.Cluster
-	// Answered and OtherClientCIDRs are set only by [Observer.ScanOpen]. OtherClientCIDRs contain the external clients of
-	// the same server that have no Observation, if there were too many. Observations share that slice.
+	// Answered and OtherClientCIDRs are set only by [Observer.ScanOpen]. OtherClientCIDRs contain the external clients
+	// of the same server that have no Observation, if there were too many. Observations share that slice.
 	Answered         bool
 	OtherClientCIDRs []netip.Prefix
 	// MayBeProbe, also set only by ScanOpen, marks a connection from the node to a port that the kubelet probes. It is

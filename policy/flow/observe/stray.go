@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/internal/podip"
 )
 
-// strayOf classifies the record r of the kernel event s. r must already name its Service.
+// strayOf classifies the record r of the kernel event e. r must already name its Service.
 func strayOf(e flow.KernelEvent, r flow.Record, nodes []policy.Node) flow.Stray {
 	switch {
 	case e.NoGateway:
@@ -37,8 +37,8 @@ func isLateReply(e flow.KernelEvent) bool {
 }
 
 // omitLateCloses removes the denied packets that only close the connection of a finished pod, such as a server's FIN to
-// a Job that has exited. Policies deny them because the pod's identity is gone. parts[i] belongs to events[i]. Without
-// CONFIG_NETFILTER_NETLINK_GLUE_CT, it removes only the FIN or RST itself.
+// a Job that has exited. Policies deny them because the pod's identity is gone. clusters[i] belongs to events[i].
+// Without CONFIG_NETFILTER_NETLINK_GLUE_CT, it removes only the FIN or RST itself.
 func (b recordBuilder) omitLateCloses(events []flow.KernelEvent, clusters []policy.Cluster) ([]flow.KernelEvent, []policy.Cluster) {
 	kept := 0
 	for i, e := range events {

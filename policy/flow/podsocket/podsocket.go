@@ -38,8 +38,8 @@ type Resolver struct {
 	lookupsByPod map[netip.Addr]int
 }
 
-// SetServices sets the Service of each packet that came without a conntrack entry, if its pod still has a connected socket
-// with another destination.
+// SetServices sets the Service of each packet that came without a conntrack entry, if its pod still has a connected
+// socket with another destination.
 func (r *Resolver) SetServices(denied []flow.KernelEvent) {
 	pods := sync.OnceValue(r.Attachments)
 	for i, e := range denied {

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// CaptureFilter is a capture filter: it specifies which DNS responses are inspected.
+// CaptureFilter specifies which DNS responses are inspected.
 type CaptureFilter struct {
 	// Pods lists the IPs of the pods whose responses are inspected.
 	Pods []netip.Addr
@@ -23,8 +23,8 @@ type CaptureFilter struct {
 // ResponseFunc is a callback that receives the records of a DNS response to a pod.
 type ResponseFunc func(ctx context.Context, pod netip.Addr, records []Record)
 
-// MissedResponse describes a DNS response that was delivered to a pod without being inspected. RateLimited gives the reason: if true,
-// the response exceeded a rate limit; if false, it came from an untrusted server.
+// MissedResponse describes a DNS response that was delivered to a pod without being inspected. It either exceeded a
+// rate limit, or came from an untrusted server.
 type MissedResponse struct {
 	Server, Pod netip.Addr
 	RateLimited bool

@@ -1,7 +1,7 @@
 // Package dns extracts resolved addresses from DNS responses, for FQDN policies.
 //
-// Unwrap takes an IP packet on its way to a pod, and returns the pod's IP and the DNS messages in it. Read returns the
-// names, addresses and TTLs in one message.
+// ExtractMessages takes an IP packet on its way to a pod, and returns the pod's IP and the DNS messages in it.
+// ParseResponse returns the names, addresses and TTLs in one message.
 //
 // Invariants:
 //   - Only records for the queried name, and for its CNAME chain within the same message, are accepted. The
@@ -40,8 +40,8 @@ type answerRecord struct {
 	ttl     uint32
 }
 
-// ParseResponse returns the addresses that a DNS response resolves its question to. It returns nil for a query, an error
-// response or a response without addresses.
+// ParseResponse returns the addresses that a DNS response resolves its question to. It returns nil for a query, an
+// error response or a response without addresses.
 func ParseResponse(message []byte) ([]Record, error) {
 	var p dnsmessage.Parser
 	h, err := p.Start(message)

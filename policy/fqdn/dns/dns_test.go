@@ -133,7 +133,8 @@ func TestOnlyCompleteDNSMessagesAreExtractedFromPacket(t *testing.T) {
 	}
 }
 
-// TestUDPChecksumMatchesReferenceValues compares the checksums that SetUDPChecksum computes with independently computed values.
+// TestUDPChecksumMatchesReferenceValues compares the checksums that SetUDPChecksum computes with independently computed
+// values.
 func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 	for name, tt := range map[string]struct{ packet, want string }{
 		"IPv4": {hex.EncodeToString(buildIPPacket("10.0.0.1", "10.0.0.2", protocolUDP, []byte("abc"))), "8afd"},
@@ -149,7 +150,8 @@ func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that no input causes a panic, and that ParseResponse returns only canonical names and allowable addresses.
+// FuzzRead checks that no input causes a panic, and that ParseResponse returns only canonical names and allowable
+// addresses.
 //
 //kith:network
 func FuzzRead(f *testing.F) {

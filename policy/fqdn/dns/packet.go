@@ -81,8 +81,8 @@ func PacketIPs(packet []byte) (source, destination netip.Addr, ok bool) {
 	return netip.Addr{}, netip.Addr{}, false
 }
 
-// SetUDPChecksum computes the checksum of a UDP packet in place, and leaves other packets unchanged. Locally generated packets may
-// lack a valid checksum, because the kernel defers it to checksum offload.
+// SetUDPChecksum computes the checksum of a UDP packet in place, and leaves other packets unchanged. Locally generated
+// packets may lack a valid checksum, because the kernel defers it to checksum offload.
 func SetUDPChecksum(packet []byte) {
 	s, err := parseIPPacket(packet)
 	if err != nil || s.protocol != protocolUDP || len(s.transport) < udpHeaderLen {

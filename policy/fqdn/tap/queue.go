@@ -132,15 +132,15 @@ func (q *fairQueue) nextNamespace() (next *namespaceQueue) {
 	return next
 }
 
-// charge adds the time that the inspection of w took to its namespace.
+// charge adds the time that the inspection of a response took to its namespace.
 func (q *fairQueue) charge(queued *queuedResponse, elapsed time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.queueOf(queued.namespace).usedTime += elapsed
 }
 
-// release marks w as released. It returns true if w had not been released before, in which case the caller must forward
-// the response to the pod.
+// release marks a response as released. It returns true if it had not been released before, in which case the caller
+// must forward the response to the pod.
 func (q *fairQueue) release(queued *queuedResponse) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -127,7 +127,7 @@ func (t *captureTable) create() error {
 	return t.nft.Flush()
 }
 
-// setFilter updates the pod and server sets and the namespaces' rate limits to match a.
+// setFilter updates the pod and server sets and the namespaces' rate limits to match filter.
 func (t *captureTable) setFilter(filter dns.CaptureFilter) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -145,7 +145,7 @@ func (t *captureTable) setFilter(filter dns.CaptureFilter) error {
 	return t.setNamespaces(filter.Namespaces)
 }
 
-// desiredContents returns the set contents that implement the filter a.
+// desiredContents returns the set contents that implement a filter.
 func desiredContents(filter dns.CaptureFilter) setContents {
 	out := setContents{setAnyServer: {}}
 	for kind, all := range map[string][]netip.Addr{setPods: filter.Pods, setServers: filter.Servers, setUndelayed: filter.Undelayed} {

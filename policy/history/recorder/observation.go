@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// Limits on the connections in probation. A port scan passes the flow recorder at up to 1,000 ports per second,
+	// Limits on the pending connections. A port scan passes the flow recorder at up to 1,000 ports per second,
 	// but refused connections leave at once. A namespace with fewer than guaranteedPending may exceed maxPending.
 	maxPending, maxPendingPerNamespace, guaranteedPending = 2048, 1024, 128
 	// replyTimeout is the age from which a connection without a reply counts as unanswered.
@@ -35,8 +35,8 @@ func keyOf(direction flow.Direction, c flow.Connection) connectionKey {
 	return connectionKey{c.Protocol, c.Source.Addr(), c.Destination, direction == flow.Egress}
 }
 
-// pendingConnections holds new kinds of allowed connections until it is known whether they got a reply. Only then can a port
-// scan be told from real use.
+// pendingConnections holds new kinds of allowed connections until it is known whether they got a reply. Only then can a
+// port scan be told from real use.
 type pendingConnections struct {
 	entries          map[connectionKey]history.Entry
 	countByNamespace map[string]int
@@ -112,7 +112,7 @@ func (r *Recorder) Ended(direction flow.Direction, event flow.ConntrackEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	key := keyOf(direction, event.Connection)
-	// A repeated entry stays in probation when one connection ends unanswered, because another may still get a reply.
+	// A repeated entry stays pending when one connection ends unanswered, because another may still get a reply.
 	if e, isWaiting := r.pending.entries[key]; isWaiting && (event.FinalStats.Answered || !e.Repeated) {
 		e.Answered, e.Unanswered = event.FinalStats.Answered, !event.FinalStats.Answered
 		r.recordPending(key, e)
@@ -172,7 +172,7 @@ func (r *Recorder) recordPending(key connectionKey, e history.Entry) {
 	r.record(e, fromEvent)
 }
 
-// resolveReplies looks up in the conntrack table whether the connections in probation have got a reply. It records
+// resolveReplies looks up in the conntrack table whether the pending connections have got a reply. It records
 // those that have, and those that are at least minAge old.
 func (r *Recorder) resolveReplies(minAge time.Duration) {
 	r.mu.Lock()

@@ -1,6 +1,6 @@
 // Package recorder maintains the TrafficHistory objects, whose format package history defines.
 //
-//	flow records ─► probation ─► generalizer ─► local entries ─► SyncDue ─► TrafficHistory
+//	flow records ─►  pending  ─► generalizer ─► local entries ─► SyncDue ─► TrafficHistory
 //	(observation.go, until conntrack shows a reply)   │          (sync.go)       ▲
 //	                                                  ▼                          │
 //	                                         report (report.go) ─► coordinator (coordinator.go)

@@ -77,7 +77,8 @@ func newCluster(nodes int, s recorder.Store) *cluster {
 	return c
 }
 
-// warmUp fills the histories at different times within one refresh interval, so that refreshes are due at a steady rate.
+// warmUp fills the histories at different times within one refresh interval, so that refreshes are due at a steady
+// rate.
 func (c *cluster) warmUp(ctx context.Context) {
 	start := c.now
 	for namespace, pods := range c.pods {

@@ -127,7 +127,8 @@ func (s *store) Put(ctx context.Context, namespace string, o recorder.Object) (s
 	return "", err
 }
 
-// verify returns the mean size of the objects, or an error unless all have every connection and were checked since start.
+// verify returns the mean size of the objects, or an error unless all have every connection and were checked since
+// start.
 func (s *store) verify(start, now time.Time) (kB float64, err error) {
 	if s.err != nil {
 		return 0, s.err

@@ -30,8 +30,8 @@ const (
 
 // AddressProofs finds out which of the addresses that other nodes claim are really theirs. It sends a random token to
 // each address, outside the tunnel. An address is proved once a node that claims it returns the token through the
-// tunnel, where WireGuard authenticates the sender. A proof is renewed regularly, and expires otherwise, because another
-// host may get the address of a node that is down.
+// tunnel, where WireGuard authenticates the sender. A proof is renewed regularly, and expires otherwise, because
+// another host may get the address of a node that is down.
 //
 // The zero value sends nothing.
 type AddressProofs struct {

@@ -107,8 +107,8 @@ func (c *Controller) keepChecking(ctx context.Context, results chan<- error) {
 	}
 }
 
-// unansweredCheckInterval returns how long a pending check delays the next one. Each check costs a slow API server a TLS
-// handshake, so checks are frequent only near the end of the lease.
+// unansweredCheckInterval returns how long a pending check delays the next one. Each check costs a slow API server a
+// TLS handshake, so checks are frequent only near the end of the lease.
 func (c *Controller) unansweredCheckInterval() time.Duration {
 	_, r := c.state()
 	if remaining := time.Until(r.until); remaining > 0 {

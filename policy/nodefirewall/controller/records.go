@@ -17,13 +17,13 @@ import (
 // Recorder converts the packets that the firewall logs to flow records.
 type Recorder struct {
 	Controller *Controller
-	// ReadLog calls take with logged packets and the number of lost messages, until ctx is canceled or reading fails.
+	// ReadLog calls handle with logged packets and the number of lost messages, until ctx is canceled or reading fails.
 	ReadLog     func(ctx context.Context, handle func(all []flow.KernelEvent, lost uint64)) error
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	Store       func([]flow.Record)
 
-	// node and verdicts are reused across records. flow.Ring merges repeats only if their Why and Audit pointers are
-	// equal.
+	// node and verdicts are reused across records. flow.Ring merges repeats only if their Decision and Audit pointers
+	// are equal.
 	node     *flow.Owner
 	verdicts map[string]*flow.Audit
 	version  string // of the objects that verdicts come from

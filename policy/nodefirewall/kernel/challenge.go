@@ -65,7 +65,7 @@ func SendChallenge(node string, to netip.Addr, token []byte) error {
 	return errors.Join(err, conn.Close())
 }
 
-// ReceiveChallenges calls answer with the sender and token of each challenge, until ctx is canceled or reading fails.
+// ReceiveChallenges calls respond with the sender and token of each challenge, until ctx is canceled or reading fails.
 func ReceiveChallenges(ctx context.Context, respond func(node string, token []byte)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

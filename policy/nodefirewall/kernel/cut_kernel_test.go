@@ -47,8 +47,8 @@ func (l *lab) flushConntrack() {
 	kithtest.InNamespace(l, l.node, func() { l.must(netlink.ConntrackTableFlush(netlink.ConntrackTable)) })
 }
 
-// forEachFamily runs a test in a new lab for each IP family, with a firewall that allows everything. The retransmissions
-// of one cut connection would count as drops of the next.
+// forEachFamily runs a test in a new lab for each IP family, with a firewall that allows everything. The
+// retransmissions of one cut connection would count as drops of the next.
 func forEachFamily(t *testing.T, test func(l *lab, outside netip.Addr, family int)) {
 	for family, outside := range outsideHosts() {
 		t.Run(outside.String(), func(t *testing.T) {

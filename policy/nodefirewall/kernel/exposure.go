@@ -20,7 +20,7 @@ import (
 // connections.
 const maxConnections = 1 << 15
 
-// maxACKRequests limits the idle clients that one call of Exposure asks for a sign of life.
+// maxACKRequests limits the idle clients that one call of Exposure asks for an ACK.
 const maxACKRequests = 4096
 
 // Exposure describes the calling thread's network namespace, to which f applies. It also makes the admitted clients of

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// ReadLog calls take with the packets that the table logs, and the number of lost messages, until ctx is canceled. A
+// ReadLog calls handle with the packets that the table logs, and the number of lost messages, until ctx is canceled. A
 // packet has FromHeaders set if its destination before DNAT is unknown. Its Prefix says whether a socket listens now,
 // even if the table did not know yet.
 func (t *Table) ReadLog(ctx context.Context, handle func(all []flow.KernelEvent, lost uint64)) error {

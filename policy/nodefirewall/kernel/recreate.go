@@ -18,8 +18,9 @@ func (t *Table) newStandIn() *Table {
 	return &Table{options: append(slices.Clone(t.options), nft.WithTableName(standInTable))}
 }
 
-// recreate replaces the table and keeps its time limits, while a stand-in enforces the same rules. One transaction would not
-// do: a large table does not fit in a batch, and a packet in flight can find both the old and the new base chain empty.
+// recreate replaces the table and keeps its time limits, while a stand-in enforces the same rules. One transaction
+// would not do: a large table does not fit in a batch, and a packet in flight can find both the old and the new base
+// chain empty.
 func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) {
 	expiry, err := t.extendLease(ctx, time.Time{})
 	if err != nil {

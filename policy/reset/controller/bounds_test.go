@@ -41,7 +41,7 @@ func TestScanEvaluatesOnlyTheConnectionsOfAffectedPods(t *testing.T) {
 		"relabeled peer": func(n *watchedNode) { n.putPod(webPod("other", remoteIP)) },
 		"orphaned IP":    (*watchedNode).deleteWeb,
 	}, func(t *testing.T, n *watchedNode) {
-		// The policy denies these hosts, so a scan that judged their connections would reset them.
+		// The policy denies these hosts, so a scan that evaluated their connections would reset them.
 		n.table.set(append(fromOutsideHosts(10), established(remoteIP, localIP))...)
 		n.expectAfter(t, 2*testDelay, 2)
 	})
@@ -113,7 +113,7 @@ func TestFlowIsEvaluatedOncePerScan(t *testing.T) {
 		n.deny()
 		time.Sleep(5 * time.Second)
 		if got := n.judged.Load(); got != 1 {
-			t.Errorf("got %d judgments, want 1", got)
+			t.Errorf("got %d evaluations, want 1", got)
 		}
 	})
 }

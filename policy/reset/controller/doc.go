@@ -1,5 +1,5 @@
-// Package controller resets the TCP connections that Kith ends. The Watcher finds those that policies deny for good, and
-// the Sender resets their ends, and those of deleted pods' peers.
+// Package controller resets the TCP connections that Kith ends. The Watcher finds those that policies deny for good,
+// and the Sender resets their ends, and those of deleted pods' peers.
 //
 // Invariants:
 //   - The Watcher ends a denied connection only after the API server has confirmed the objects that deny it.

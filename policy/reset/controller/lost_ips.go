@@ -33,9 +33,11 @@ import (
 const (
 	// lostScanDelay lets a rebooted node and its returning pods share a scan.
 	lostScanDelay = 15 * time.Second
-	// lateScanDelay is the time from a reboot until a last scan, for the pods that the node deletes and does not restart.
+	// lateScanDelay is the time from a reboot until a last scan, for the pods that the node deletes and does not
+	// restart.
 	lateScanDelay = 5 * time.Minute
-	// lostDelay is how long a connection's lost IP must stay without a pod. It covers a renewal of a new pod's announcement.
+	// lostDelay is how long a connection's lost IP must stay without a pod. It covers a renewal of a new pod's
+	// announcement.
 	lostDelay = 15 * time.Second
 )
 
@@ -128,8 +130,8 @@ type occupancy int
 const (
 	vacant   occupancy = iota
 	occupied           // by a pod or a node
-	// unsettled means that a later change decides: the IP's pod has not reached the rules yet, or has outlived its Node,
-	// which may register again.
+	// unsettled means that a later change decides: the IP's pod has not reached the rules yet, or has outlived its
+	// Node, which may register again.
 	unsettled
 )
 

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// noticeOnlyAttempts is the number of attempts that leave an end to its node. Later ones also probe it, because that
-	// node's agent may be down, or too old for notices.
+	// noticeOnlyAttempts is the number of attempts that leave an end to its node. Later ones also probe it, because
+	// that node's agent may be down.
 	noticeOnlyAttempts = 2
 	maxQueuedMessages  = 512
 )
@@ -28,7 +28,8 @@ type message struct {
 	notices []reset.Notice
 }
 
-// Receive handles the messages ResetNotice and ResetReceipt. It never blocks. The peer repeats a notice that is dropped.
+// Receive handles the messages ResetNotice and ResetReceipt. It never blocks. The peer repeats a notice that is
+// dropped.
 func (s *Sender) Receive(from Peer, kind peermessage.Kind, body []byte) {
 	select {
 	case s.messages <- message{from, kind, reset.DecodeNotices(body)}:

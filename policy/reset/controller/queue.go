@@ -12,7 +12,7 @@ const (
 	// firstTimeout exceeds the time for which Linux answers only one probe (net.ipv4.tcp_invalid_ratelimit).
 	firstTimeout = 600 * time.Millisecond
 	// The timeout stops growing at maxTimeout, because a host may answer only 1,000 probes in each second
-	// (net.ipv4.tcp_challenge_ack_limit). The answer to an earlier attempt still counts.
+	// (net.ipv4.tcp_challenge_ack_limit). The response to an earlier attempt still counts.
 	maxTimeout  = 4 * firstTimeout
 	maxAttempts = 12
 )

@@ -168,7 +168,8 @@ func (e *evaluation) readViews(ctx context.Context, views map[policy.Flow]*reset
 		return nil
 	}
 	return e.WithTable(func(t sim.Table) error {
-		// Look repeats the call after any write. Each call continues the work, so that it ends under steady change.
+		// WithTable repeats the call after any write. Each call continues the work, so that it ends under steady
+		// change.
 		for ; len(byDomain) > 0; byDomain = byDomain[1:] {
 			f := byDomain[0]
 			if err := e.addAnswers(views[f], t, dnsClients[f.Source], f.Destination); err != nil {

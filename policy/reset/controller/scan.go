@@ -23,7 +23,7 @@ const (
 	maxScanPause    = 20 * time.Second
 )
 
-// scope has the IPs whose connections must be judged again.
+// scope has the IPs whose connections must be evaluated again.
 type scope struct {
 	isAll bool
 	ips   map[netip.Addr]bool

@@ -25,7 +25,8 @@ const (
 // drainTimeout allows a retry of each attempt, and leaves most of the agent's grace period to its other tasks.
 const drainTimeout = time.Second
 
-// resetCopies is how often a RST is sent, unless a veth carries it. Nothing acknowledges a RST, so a loss goes unnoticed.
+// resetCopies is how often a RST is sent, unless a veth carries it. Nothing acknowledges a RST, so a loss goes
+// unnoticed.
 const resetCopies = 3
 
 type (
@@ -35,7 +36,7 @@ type (
 		FindTCP(from, to netip.AddrPort) (conntrack.Connection, conntrack.EntryKey, error)
 		Delete([]conntrack.EntryKey) (int, error)
 	}
-	// Prober sends segments and receives their answers. Package kernel implements it.
+	// Prober sends segments and receives their responses. Package kernel implements it.
 	Prober interface {
 		Listen(all map[reset.Socket]bool, added []reset.Socket) error
 		Probe(reset.End, *cni.Attachment) (reset.ProbeOutcome, error)
@@ -73,7 +74,7 @@ type Sender struct {
 	// Only the goroutine of Run uses the fields below.
 	queue   queue
 	pods    map[netip.Addr]*cni.Attachment // as of the last round
-	session *session                       // nil while no probe waits for its answer
+	session *session                       // nil while no probe waits for its response
 	summary summary
 }
 
@@ -165,8 +166,9 @@ func (s *Sender) Run(ctx context.Context) error {
 	}
 }
 
-// AfterDrain returns a context that is canceled once ctx is done and no end waits for its reset, but at most drainTimeout
-// after ctx. Run needs that context to finish its queue, and so does whatever carries the Sender's messages.
+// AfterDrain returns a context that is canceled once ctx is done and no end waits for its reset, but at most
+// drainTimeout after ctx. Run needs that context to finish its queue, and so does whatever carries the Sender's
+// messages.
 func (s *Sender) AfterDrain(ctx context.Context) context.Context {
 	drained, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
@@ -298,7 +300,7 @@ func (s *Sender) sendReset(j *job, r reset.ProbeResponse) {
 	}
 }
 
-// drainResponses handles the queued answers and messages, so that a starved node retries nothing that has succeeded.
+// drainResponses handles the queued responses and messages, so that a starved node retries nothing that has succeeded.
 func (s *Sender) drainResponses() {
 	for range len(s.messages) {
 		s.onMessage(<-s.messages)

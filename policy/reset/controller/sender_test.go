@@ -275,7 +275,7 @@ func TestReusedAddressesAreNotReset(t *testing.T) {
 	}
 	withSender(t, 100*time.Millisecond, func(t *testing.T, n *sendingNode) {
 		n.Reset(reset.PodDeleted, []reset.End{reset.ServerEnd(old)})
-		time.Sleep(50 * time.Millisecond) // between the probe and its answer
+		time.Sleep(50 * time.Millisecond) // between the probe and its response
 		n.table.set(old)
 		n.expectAfter(t, time.Minute)
 	})

@@ -43,8 +43,8 @@ type WatcherOptions struct {
 	CatchUp func(context.Context, []identity.PodKey) error
 	// PodsConfirmed returns the last time at which the node is known to have had all pods.
 	PodsConfirmed func() time.Time
-	// IsProxied reports whether a socket of this node has taken the place of an end, as a transparent proxy's does. Such a
-	// connection works although the policies deny it.
+	// IsProxied reports whether a socket of this node has taken the place of an end, as a transparent proxy's does.
+	// Such a connection works although the policies deny it.
 	IsProxied func(reset.Socket) bool
 	Reset     func(reset.Cause, []reset.End)
 }
@@ -129,8 +129,8 @@ func (w *Watcher) Committed(r compile.Revocations) {
 	task.Wake(w.wakeup)
 }
 
-// Deleting must be called before a local pod leaves the rules. It ends the pod's denied connections, which conntrack may
-// have forgotten. It never blocks.
+// Deleting must be called before a local pod leaves the rules. It ends the pod's denied connections, which conntrack
+// may have forgotten. It never blocks.
 func (w *Watcher) Deleting(addresses []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -291,7 +291,8 @@ func (w *Watcher) startConfirmation(ctx context.Context) {
 	}
 	pods, podsConfirmed, isAnyDue := map[identity.PodKey]bool{}, w.PodsConfirmed(), false
 	for _, d := range w.denials {
-		// CatchUp cannot ask for an unknown pod. The watch must show that none had the IP when the scan found its entry.
+		// CatchUp cannot ask for an unknown pod. The watch must show that none had the IP when the scan found its
+		// entry.
 		if d.isDue(now) && d.isLost() && podsConfirmed.Before(d.lostSince) {
 			d.due = now.Add(time.Second)
 		}

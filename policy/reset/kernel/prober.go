@@ -44,7 +44,7 @@ func Open(podCIDRs, noMasquerade []netip.Prefix) (*Prober, error) {
 // Close closes the Prober, and makes Read return an error.
 func (p *Prober) Close() error { return p.segments.Close() }
 
-// Listen makes Read return the answers of all the given ends. added has those that are new since the last call.
+// Listen makes Read return the responses of all the given ends. added has those that are new since the last call.
 func (p *Prober) Listen(all map[reset.Socket]bool, added []reset.Socket) error {
 	clear(p.linkIndexes)
 	updateFilter(&p.filter, all, added)
@@ -63,7 +63,7 @@ func updateFilter(f *tcpprobe.Filter, all map[reset.Socket]bool, added []reset.S
 	}
 }
 
-// Read waits for the next answer. It may run concurrently with the other methods, on any thread.
+// Read waits for the next response. It may run concurrently with the other methods, on any thread.
 func (p *Prober) Read() (reset.ProbeResponse, error) {
 	r, err := p.segments.Read()
 	return reset.ProbeResponse{Socket: reset.Socket(r.Connection), IsOpen: r.IsOpen, IsNew: r.IsNew, NextSeq: r.NextSeq}, err
@@ -96,7 +96,7 @@ func ignoreLoss(err error) error {
 	return err
 }
 
-// Reset resets the end that has sent an answer. pod is as for Probe.
+// Reset resets the end that has sent a response. pod is as for Probe.
 func (p *Prober) Reset(r reset.ProbeResponse, pod *cni.Attachment) error {
 	path, err := p.pathTo(r.Socket, pod)
 	if err != nil {

@@ -51,7 +51,8 @@ func (n Node) inspectGateway(ctx context.Context, f agentapi.Flow, from endpoint
 	return true
 }
 
-// checkGatewayRules verifies that the kernel's table gives the connection's first packet the expected mark and source IP.
+// checkGatewayRules verifies that the kernel's table gives the connection's first packet the expected mark and source
+// IP.
 func (n Node) checkGatewayRules(c netwalk.Connection, from endpoint) agentapi.Check {
 	const syn = 2
 	packet := sim.Packet{

@@ -113,7 +113,7 @@ func (e endpoint) podName() string {
 	return e.pod.Pod.Namespace + "/" + e.pod.Pod.Name
 }
 
-// Inspect adds this node's checks of flow f to the trace p. If Kith drops such traffic by design, as it does multicast,
+// Inspect adds this node's checks of flow f to trace. If Kith drops such traffic by design, as it does multicast,
 // that is the root cause, and its check precedes the other failed checks.
 func (n Node) Inspect(ctx context.Context, f agentapi.Flow, trace *agentapi.NodeTrace) {
 	n.inspectPath(ctx, f, trace)

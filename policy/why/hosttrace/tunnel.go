@@ -51,10 +51,10 @@ func keepsNodeIP(guard compile.NodeGuard, f agentapi.Flow, from endpoint) bool {
 		from.address == addrOfSameFamily(from.node.Addresses, from.address)
 }
 
-// resolveDestinationRoute looks up whether a flow to another node enters the tunnel, records that in p.Encrypted, and
-// returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
-// (guard.Covers and guard.CoversPod), only the WireGuard devices are expected, so that netwalk reports any other route as
-// a failure.
+// resolveDestinationRoute looks up whether a flow to another node enters the tunnel, records that in trace.Encrypted,
+// and returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
+// (guard.Covers and guard.CoversPod), only the WireGuard devices are expected, so that netwalk reports any other route
+// as a failure.
 func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to endpoint, trace *agentapi.NodeTrace) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// inspectUnderlayHop adds to p what this node knows about a flow that it sends to another node outside the tunnel: its
-// source IP, and whether a secondary address responds.
+// inspectUnderlayHop adds to trace what this node knows about a flow that it sends to another node outside the tunnel:
+// its source IP, and whether a secondary address responds.
 func (n Node) inspectUnderlayHop(ctx context.Context, c netwalk.Connection, from, to endpoint, trace *agentapi.NodeTrace) {
 	if from.location != localNode && from.location != localPod {
 		return

@@ -18,8 +18,8 @@ func (n Node) isExternal(a netip.Addr) bool {
 	})
 }
 
-// checkDirectToPod simulates a packet that an external host sends straight to a pod IP. [Node.Simulate] does not cover this
-// case, because it assumes that external traffic arrives through a NodePort or hostPort.
+// checkDirectToPod simulates a packet that an external host sends straight to a pod IP. [Node.Simulate] does not cover
+// this case, because it assumes that external traffic arrives through a NodePort or hostPort.
 func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 	packet := sim.Packet{
 		In: "underlay", Source: f.Source, Destination: f.Destination, Protocol: f.Protocol,
@@ -36,7 +36,6 @@ func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 	case result.Dropped:
 		return agentapi.Check{
 			Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Cause: agentapi.CauseDroppedByGuard,
-			// Older CLIs recognize this cause by the words "Kith drops".
 			Detail: "Kith drops traffic from outside the cluster to pod IPs: use a Service or a hostPort, or add the source to nonMasqueradeCIDRs",
 		}, nil
 	}

@@ -1,5 +1,5 @@
-// Package ruletrace implements the agent's part of "kith why": it reports what this node would do with a new connection.
-// It serves GET agentapi.NodeTracePath.
+// Package ruletrace implements the agent's part of "kith why": it reports what this node would do with a new
+// connection. It serves GET agentapi.NodeTracePath.
 //
 // The inputs are a flow from any client of the agent's socket, the kernel's nftables table, the local pods, and the
 // listening sockets. The output is an agentapi.NodeTrace.
@@ -31,8 +31,8 @@ import (
 	"github.com/kithnet/kith/policy/why/guards"
 )
 
-// Pod is a local pod. The embedded Attachment is the CNI's record of the pod, and CompilerInput is the same pod as the policy
-// compiler's input.
+// Pod is a local pod. The embedded Attachment is the CNI's record of the pod, and CompilerInput is the same pod as the
+// policy compiler's input.
 type Pod struct {
 	cni.Attachment
 	CompilerInput compile.Attachment
@@ -42,11 +42,11 @@ type Pod struct {
 type Node struct {
 	Network func() compile.Network
 	Pods    func() []Pod
-	// WithTable calls its argument with the kernel's nftables table. If the table changes during the call, WithTable may call the
-	// argument again.
+	// WithTable calls its argument with the kernel's nftables table. If the table changes during the call, WithTable
+	// may call the argument again.
 	WithTable func(func(sim.Table) error) error
-	// Firewalls returns a description of each other firewall on the node that drops forwarded traffic. ConntrackFull returns a
-	// message if the conntrack table is full.
+	// Firewalls returns a description of each other firewall on the node that drops forwarded traffic. ConntrackFull
+	// returns a message if the conntrack table is full.
 	Firewalls, ConntrackFull func() []string
 	// Listening reports whether a socket in the given pod listens on a protocol, IP and port. The zero Attachment means
 	// the host's network namespace.
