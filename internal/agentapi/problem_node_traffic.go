@@ -12,8 +12,8 @@ const (
 	CodeCleartextFromPeer Code = "CleartextFromPeer"
 	// CodeDuplicateNodeAddress means that two Nodes have the same address.
 	CodeDuplicateNodeAddress Code = "DuplicateNodeAddress"
-	// CodeSitesUnsupported means that the agent of a node in another site (NAT domain) is too old to support multiple
-	// sites, or is still starting.
+	// CodeSitesUnsupported means that the agent of a node in another site (NAT domain) does not advertise support for
+	// sites yet. It is still starting or, without encryptPodsToNodes, has not seen the second site.
 	CodeSitesUnsupported Code = "SitesUnsupported"
 	// CodeHubEndpointInvalid means that a node's public endpoint cannot be used.
 	CodeHubEndpointInvalid Code = "HubEndpointInvalid"

@@ -175,9 +175,11 @@ var nodeTrafficProblems = []Entry{
 	},
 	{
 		Code: agentapi.CodeSitesUnsupported, Severity: agentapi.SeverityWarning,
-		Meaning: "The agent of a node in another site is too old, or still starting.",
-		Effect:  "It is reached only at its own address, without a relay.",
-		Remedy:  "Unless it is still joining, upgrade its agent.",
+		Meaning: "The agent of a node in another site does not advertise support for sites yet. It is still starting or, with " +
+			"`encryptPodsToNodes: false`, has not seen the second site.",
+		Effect: "It is reached only at its own address, without a relay.",
+		Remedy: "Unless it is still joining, upgrade its agent.",
+		Advice: "If it has this version, check that it reaches the API server.",
 	},
 	{
 		Code: agentapi.CodeMigrationUnencrypted, Severity: agentapi.SeverityWarning,
