@@ -7,9 +7,9 @@ import (
 	"unique"
 )
 
-// Announcement is a node's announcement that it has assigned IPs from its pod CIDRs to a pod. It arrives before the API server
-// reports the IPs. The embedded PodRef identifies the pod; if it is zero, the hint announces that the IPs were released.
-// Among one node's hints for an IP, the highest Sequence wins.
+// Announcement says that a node has assigned IPs from its pod CIDRs to a pod. It arrives before the API server
+// reports the IPs. The embedded PodRef identifies the pod; if it is zero, the IPs were released.
+// Among one node's announcements for an IP, the highest Sequence wins.
 type Announcement struct {
 	PodRef
 	Node      string
@@ -18,22 +18,23 @@ type Announcement struct {
 	Expires   time.Time
 }
 
-// maxAnnouncementsPerNode limits the number of IPs for which hints (pod IP announcements) from one node are stored. IPs that a
+// maxAnnouncementsPerNode limits the number of IPs for which announcements from one node are stored. IPs that a
 // known pod has are exempt, so that the limit never preserves an outdated identity.
 const maxAnnouncementsPerNode = 1024
 
-// ipAnnouncement is the latest hint (pod IP announcement) for one IP.
+// ipAnnouncement is the latest announcement for one IP.
 type ipAnnouncement struct {
-	pod      PodRef // zero if the IP was released, or if the hint is settled
+	pod      PodRef // zero if the IP was released, or if the announcement is settled
 	node     unique.Handle[string]
 	sequence uint64
 	expires  time.Time
-	lastPod  uint64 // hashUID of the last pod that had the IP, as of this hint
-	// settled means that the pods' statuses have caught up with the hint. It then only rejects older hints.
+	lastPod  uint64 // hashUID of the last pod that had the IP, as of this announcement
+	// settled means that the pods' statuses have caught up with the announcement. It then only rejects older
+	// announcements.
 	settled bool
 }
 
-// overrides reports whether the hint denies that the pod r, which may be nil, has the hint's IP.
+// overrides reports whether the announcement denies that the pod r, which may be nil, has the announcement's IP.
 func (stored ipAnnouncement) overrides(r *podRecord) bool {
 	if r == nil || stored.settled || stored.pod == r.ref() {
 		return false
@@ -43,12 +44,13 @@ func (stored ipAnnouncement) overrides(r *podRecord) bool {
 	return stored.node == r.node || stored.pod != PodRef{}
 }
 
-// PutAnnouncement applies a node's announcement. The IPs no longer belong to any other pod of that node, whatever the pod's status
-// lists. That lasts until the statuses have caught up, a later hint replaces the hint, or the hint expires. An
-// assignment also takes the IPs from other nodes' pods, so the caller must check them against the node's pod CIDRs.
+// PutAnnouncement applies a node's announcement. The IPs no longer belong to any other pod of that node, whatever the
+// pod's status lists. That lasts until the statuses have caught up, a later announcement replaces this one, or it
+// expires. An assignment also takes the IPs from other nodes' pods, so the caller must check them against the node's
+// pod CIDRs.
 //
-// The named pod gets the IPs only if the API server shows it on the announcing node with the same UID. A hint that
-// arrives before its pod is stored for later, up to a limit per node.
+// The named pod gets the IPs only if the API server shows it on the announcing node with the same UID. An announcement
+// that arrives before its pod is stored for later, up to a limit per node.
 func (t *Table) PutAnnouncement(h Announcement) {
 	if h.Node == "" || (h.Pod == PodKey{}) != (h.UID == "") {
 		return
@@ -88,7 +90,7 @@ func (t *Table) storeAnnouncement(a netip.Addr, stored ipAnnouncement) {
 	t.settleIfReported(a)
 }
 
-// owner returns the pod that has an IP according to statuses and hints, or nil.
+// owner returns the pod that has an IP according to statuses and announcements, or nil.
 func (t *Table) owner(a netip.Addr) *podRecord {
 	stored, newest := t.announcementByIP[a], t.ownerByAddress[a]
 	if !stored.overrides(newest) {
@@ -102,18 +104,18 @@ func (t *Table) owner(a netip.Addr) *podRecord {
 	return nil
 }
 
-// IsReleased reports whether the stored hint for an IP says that it was released, and no pod has it since.
+// IsReleased reports whether the stored announcement for an IP says that it was released, and no pod has it since.
 func (t *Table) IsReleased(a netip.Addr) bool {
 	stored, known := t.announcementByIP[a]
 	return known && !stored.settled && stored.pod == PodRef{} && t.Lookup(a) == nil
 }
 
-// IsAnnounced reports whether the stored hint for an IP assigns it to a pod, which the table may not have yet.
+// IsAnnounced reports whether the stored announcement for an IP assigns it to a pod, which the table may not have yet.
 func (t *Table) IsAnnounced(a netip.Addr) bool { return t.announcementByIP[a].pod != PodRef{} }
 
-// ExpireAnnouncements deletes the hints that have expired by now. podsAsOf is the last time at which the table's pods are known
-// to have been current. A hint that differs from the statuses expires by that time instead, so it outlasts an outage of
-// the API server.
+// ExpireAnnouncements deletes the announcements that have expired by now. podsAsOf is the last time at which the
+// table's pods are known to have been current. An announcement that differs from the statuses expires by that time
+// instead, so it outlasts an outage of the API server.
 func (t *Table) ExpireAnnouncements(now, podsAsOf time.Time) {
 	for a, stored := range t.announcementByIP {
 		asOf := now
@@ -136,7 +138,7 @@ func (t *Table) StatusIPs(p PodRef) []netip.Addr {
 	return r.statusIPs()
 }
 
-// deleteAnnouncement deletes the stored hint for an IP.
+// deleteAnnouncement deletes the stored announcement for an IP.
 func (t *Table) deleteAnnouncement(a netip.Addr) {
 	stored, known := t.announcementByIP[a]
 	if !known {
@@ -149,7 +151,8 @@ func (t *Table) deleteAnnouncement(a netip.Addr) {
 	t.disableAnnouncement(a, stored)
 }
 
-// disableAnnouncement removes the hint w for an IP from its pod's hints, and records a change of the IP's owner.
+// disableAnnouncement removes the stored announcement for an IP from its pod's announcements, and records a change of
+// the IP's owner.
 func (t *Table) disableAnnouncement(a netip.Addr, stored ipAnnouncement) {
 	if stored.overrides(t.ownerByAddress[a]) {
 		t.changes.Addresses[a] = struct{}{}
@@ -160,9 +163,9 @@ func (t *Table) disableAnnouncement(a netip.Addr, stored ipAnnouncement) {
 	}
 }
 
-// settleAnnouncements settles the hints that r's status has caught up with. before holds the IPs of the pod's previous
-// status. After a withdrawal, the statuses have caught up once a different pod's status starts to list the IP, because
-// that pod's assignment was lost.
+// settleAnnouncements settles the announcements that r's status has caught up with. before holds the IPs of the pod's
+// previous status. After a withdrawal, the statuses have caught up once a different pod's status starts to list the IP,
+// because that pod's assignment was lost.
 func (t *Table) settleAnnouncements(r *podRecord, before []netip.Addr) {
 	for _, a := range r.statusIPs() {
 		stored := t.announcementByIP[a]
@@ -174,7 +177,7 @@ func (t *Table) settleAnnouncements(r *podRecord, before []netip.Addr) {
 	}
 }
 
-// settleIfReported settles the hint for an IP if its pod's status lists the IP, and no other status does.
+// settleIfReported settles the announcement for an IP if its pod's status lists the IP, and no other status does.
 func (t *Table) settleIfReported(a netip.Addr) {
 	if slices.Contains(t.StatusIPs(t.announcementByIP[a].pod), a) && len(t.olderPodsByAddress[a]) == 0 {
 		t.settleAnnouncement(a)
@@ -203,7 +206,7 @@ func (t *Table) withAnnouncedIPs(statusIPs []netip.Addr, p PodRef, node unique.H
 	return out
 }
 
-// applyAnnouncements updates a pod's IPs from the stored hints.
+// applyAnnouncements updates a pod's IPs from the stored announcements.
 func (t *Table) applyAnnouncements(p PodRef) {
 	r := t.pods[p.Pod]
 	if r == nil || r.uid != p.UID {

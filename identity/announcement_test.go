@@ -34,8 +34,9 @@ func podOnNodeN1(name string, created int64, addresses ...int) Pod {
 	return p
 }
 
-// TestAnnouncedIPBelongsToPodUntilSuperseded checks that a hint (a node's announcement of a pod IP) applies only to a
-// pod on that node. The pod's status, a later hint, the pod's deletion or the hint's expiry must override it.
+// TestAnnouncedIPBelongsToPodUntilSuperseded checks that an announcement applies only to a
+// pod on that node. The pod's status, a later announcement, the pod's deletion or the announcement's expiry must
+// override it.
 func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 	type do = func(*Table)
 	announce := func(h Announcement) do { return func(t *Table) { t.PutAnnouncement(h) } }
@@ -93,9 +94,9 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 	}
 }
 
-// TestIPOwnershipIsIndependentOfAnnouncementOrder randomly interleaves hints (pod IP announcements) and API events, and
-// expects the same final table. Only the API events of each pod stay in order. Statuses and hints name different IPs,
-// because the order of arrival decides some conflicts between the two.
+// TestIPOwnershipIsIndependentOfAnnouncementOrder randomly interleaves announcements and API events, and
+// expects the same final table. Only the API events of each pod stay in order. Statuses and announcements name
+// different IPs, because the order of arrival decides some conflicts between the two.
 func TestIPOwnershipIsIndependentOfAnnouncementOrder(t *testing.T) {
 	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -159,7 +160,7 @@ func applyInterleaved(t *testing.T, sequences [][]func(*Table), r *rand.Rand) ma
 	return v
 }
 
-// TestAnnouncementFloodFromOneNodeDoesNotAffectOthers checks that the limit on stored hints (pod IP announcements)
+// TestAnnouncementFloodFromOneNodeDoesNotAffectOthers checks that the limit on stored announcements
 // applies to each node separately.
 func TestAnnouncementFloodFromOneNodeDoesNotAffectOthers(t *testing.T) {
 	table := NewTable()

@@ -9,10 +9,10 @@ import (
 type Assignment struct {
 	Address  netip.Addr
 	UIDHash  uint64 // 64-bit FNV-1a of the pod's UID, or of the empty string if the IP was released
-	Sequence uint64 // of the stored Hint, or 0
+	Sequence uint64 // of the stored Announcement, or 0
 }
 
-// Assignments is the read-only part of a Table with which nodes repair lost hints.
+// Assignments is the read-only part of a Table with which nodes repair lost announcements.
 type Assignments interface {
 	AssignmentsOn(nodes []string) map[string][]Assignment
 	DisputedNodes(limit int) []string
@@ -25,8 +25,8 @@ func hashUID(uid string) uint64 {
 	return h.Sum64()
 }
 
-// AssignmentsOn returns, by node, an Assignment for each IP of the given nodes' pods. It includes the IPs that a hint
-// has taken from a pod.
+// AssignmentsOn returns, by node, an Assignment for each IP of the given nodes' pods. It includes the IPs that an
+// announcement has taken from a pod.
 func (t *Table) AssignmentsOn(nodes []string) map[string][]Assignment {
 	out := make(map[string][]Assignment, len(nodes))
 	for _, node := range nodes {
@@ -50,7 +50,7 @@ func (t *Table) AssignmentsOn(nodes []string) map[string][]Assignment {
 	return out
 }
 
-// DisputedNodes returns up to limit arbitrary nodes that have a hint that contradicts a pod's status.
+// DisputedNodes returns up to limit arbitrary nodes that have an announcement that contradicts a pod's status.
 func (t *Table) DisputedNodes(limit int) (nodes []string) {
 	seen := map[string]bool{}
 	for a, stored := range t.announcementByIP {
@@ -65,8 +65,8 @@ func (t *Table) DisputedNodes(limit int) (nodes []string) {
 	return nodes
 }
 
-// CheckAssignment reports whether another node's Assignment of one of this node's IPs is known to be wrong. If so, owner is the
-// pod that has the IP, or zero if the IP is free. The table must have all pods and allocations.
+// CheckAssignment reports whether another node's Assignment of one of this node's IPs is known to be wrong. If so,
+// owner is the pod that has the IP, or zero if the IP is free. The table must have all pods and allocations.
 func (t *Table) CheckAssignment(a Assignment) (owner PodRef, wrong bool) {
 	owner, allocated := t.localAllocations[a.Address]
 	if !allocated {

@@ -27,7 +27,7 @@ func TestNodeDoesNotContradictPodThatMayBeRunning(t *testing.T) {
 }
 
 // TestOneQueryGivesEveryIPItsRealOwner reuses a node's IPs at random. Another node receives arbitrary old lists and
-// hints, in any order and any number of times.
+// announcements, in any order and any number of times.
 func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 	const steps, ips = 12, 3
 	for seed := range testscale.Seeds(t, 1000) {

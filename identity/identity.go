@@ -3,11 +3,11 @@
 // part of it.
 //
 // A Table takes pod and namespace events, and returns the identity of each IP and what has changed. The API server
-// reports a pod's IP a second or more after the pod can send, so until then the Table uses a Hint from the pod's node.
-// A Hint also takes the IP from its previous pod, whose deletion may not have arrived.
+// reports a pod's IP a second or more after the pod can send, so until then the Table uses an Announcement from the
+// pod's node. An Announcement also takes the IP from its previous pod, whose deletion may not have arrived.
 //
 // Invariants:
-//   - The result does not depend on the order of events, unless a Hint and a status name the same IP.
+//   - The result does not depend on the order of events, unless an Announcement and a status name the same IP.
 //   - An identity has the same number on all nodes that know the same set of identities (see numberAllocator).
 //   - An IP belongs to one pod at a time.
 //   - A pod whose namespace is unknown has no identity.
@@ -74,10 +74,11 @@ type Pod struct {
 	Labels          map[string]string
 	Ports           []NamedPort
 	Addresses       []netip.Addr
-	// Node is the name of the pod's node. IPs that this node announces (see Hint) are used in addition to
+	// Node is the name of the pod's node. IPs that this node announces (see Announcement) are used in addition to
 	// Addresses. Node is empty if the pod cannot have a pod IP.
 	Node string
-	// PendingLabels holds newer labels that are not confirmed yet, if any. A ruleset allows only what both label sets allow.
+	// PendingLabels holds newer labels that are not confirmed yet, if any. A ruleset allows only what both label sets
+	// allow.
 	PendingLabels *Labels
 }
 

@@ -9,7 +9,7 @@ import (
 
 // IPFilter filters the IPs in pod statuses, and accepts only those inside the pod CIDRs of the pod's own node. This is
 // needed because a kubelet can create a pod with any namespace and labels on its node, and write any IP into its
-// status. Accepted IPs stay accepted when the node is deleted, because its pods may outlive it. A IPFilter is not safe
+// status. Accepted IPs stay accepted when the node is deleted, because its pods may outlive it. An IPFilter is not safe
 // for concurrent use.
 type IPFilter struct {
 	podCIDRs map[string][]netip.Prefix // keyed by node name
@@ -17,7 +17,7 @@ type IPFilter struct {
 	rejectedPods map[PodKey]Pod
 }
 
-// NewIPFilter returns a IPFilter that rejects all IPs until SetPodCIDRs provides the nodes' pod CIDRs.
+// NewIPFilter returns an IPFilter that rejects all IPs until SetPodCIDRs provides the nodes' pod CIDRs.
 func NewIPFilter() *IPFilter { return &IPFilter{rejectedPods: map[PodKey]Pod{}} }
 
 // Filter returns p with only its accepted IPs.
@@ -47,8 +47,8 @@ func (s *IPFilter) FilterAll(all []Pod) []Pod {
 // Forget discards the state of a deleted pod.
 func (s *IPFilter) Forget(k PodKey) { delete(s.rejectedPods, k) }
 
-// SetPodCIDRs sets the pod CIDRs of all nodes, keyed by node name. If they have changed, it filters the pods with rejected
-// IPs again and returns them.
+// SetPodCIDRs sets the pod CIDRs of all nodes, keyed by node name. If they have changed, it filters the pods with
+// rejected IPs again and returns them.
 func (s *IPFilter) SetPodCIDRs(podCIDRs map[string][]netip.Prefix) []Pod {
 	if maps.EqualFunc(s.podCIDRs, podCIDRs, slices.Equal) {
 		return nil
@@ -61,8 +61,8 @@ func (s *IPFilter) SetPodCIDRs(podCIDRs map[string][]netip.Prefix) []Pod {
 	return out
 }
 
-// WithRejectedIPs returns the pods that have a rejected IP, with all their original IPs, sorted by namespace and name. It omits
-// pods whose node has no known pod CIDRs yet.
+// WithRejectedIPs returns the pods that have a rejected IP, with all their original IPs, sorted by namespace and name.
+// It omits pods whose node has no known pod CIDRs yet.
 func (s *IPFilter) WithRejectedIPs() []Pod {
 	var out []Pod
 	for _, p := range s.rejectedPods {
@@ -74,7 +74,8 @@ func (s *IPFilter) WithRejectedIPs() []Pod {
 	return out
 }
 
-// UnverifiedIPs returns the IPs that are rejected because their pod's node has no known pod CIDRs, as after its deletion.
+// UnverifiedIPs returns the IPs that are rejected because their pod's node has no known pod CIDRs, as after its
+// deletion.
 func (s *IPFilter) UnverifiedIPs() (ips []netip.Addr) {
 	for _, p := range s.rejectedPods {
 		if p.Node != "" && len(s.podCIDRs[p.Node]) == 0 {

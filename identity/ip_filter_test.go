@@ -27,7 +27,7 @@ func podOnNode(name, node string, addresses ...string) identity.Pod {
 	return p
 }
 
-// TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs checks which IPs from a pod's status pass the filter (Screen). The
+// TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs checks which IPs from a pod's status pass the filter. The
 // result must be the same whether the node or the pod arrives first.
 func TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs(t *testing.T) {
 	for name, tt := range map[string]struct{ inStatus, want identity.Pod }{
@@ -63,8 +63,8 @@ func TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs(t *testing.T) {
 	}
 }
 
-// TestPodsWithRejectedIPsAreReported checks that WithRejectedIPs returns a pod only once its node's pod CIDRs are known, and
-// only until the pod is corrected or deleted.
+// TestPodsWithRejectedIPsAreReported checks that WithRejectedIPs returns a pod only once its node's pod CIDRs are
+// known, and only until the pod is corrected or deleted.
 func TestPodsWithRejectedIPsAreReported(t *testing.T) {
 	s := identity.NewIPFilter()
 	s.FilterAll([]identity.Pod{podOnNode("early", "n9", "10.244.9.5"), podOnNode("honest", "n1", "10.244.1.5"), podOnNode("liar", "n1", "10.244.2.5"), podOnNode("nowhere", "", "10.244.1.6")})
@@ -88,8 +88,8 @@ func TestPodsWithRejectedIPsAreReported(t *testing.T) {
 	}
 }
 
-// TestFilteredIPOwnershipIsIndependentOfEventOrder feeds nodes and pods in random orders through the pod IP filter
-// (Screen) into a Table, and expects the same owner for each IP.
+// TestFilteredIPOwnershipIsIndependentOfEventOrder feeds nodes and pods in random orders through the pod IP filter into
+// a Table, and expects the same owner for each IP.
 func TestFilteredIPOwnershipIsIndependentOfEventOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(testscale.Seed(t, 9), 9))
 	pods := []identity.Pod{

@@ -15,7 +15,7 @@ func (t *Table) Lookup(a netip.Addr) *Identity {
 }
 
 // IsUsedByOtherPod reports whether a pod other than except has the IP a, according to the pod's status or its node's
-// announcement (Hint). Local allocations recorded with Table.SetLocalAllocation are ignored.
+// announcement. Local allocations recorded with Table.SetLocalAllocation are ignored.
 func (t *Table) IsUsedByOtherPod(a netip.Addr, except PodKey) bool {
 	other := func(r *podRecord) bool { return r.key() != except }
 	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.olderPodsByAddress[a], other)

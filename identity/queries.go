@@ -17,7 +17,8 @@ func (t *Table) KnownPod(k PodKey) (Pod, bool) {
 	}, true
 }
 
-// PodWithIP returns the pod that owns an IP, with only that IP in Addresses. It returns false if the IP has no identity.
+// PodWithIP returns the pod that owns an IP, with only that IP in Addresses. It returns false if the IP has no
+// identity.
 func (t *Table) PodWithIP(a netip.Addr) (Pod, bool) {
 	k := t.localAllocations[a].Pod
 	if _, isLocal := t.localAllocations[a]; !isLocal {
@@ -32,7 +33,8 @@ func (t *Table) PodWithIP(a netip.Addr) (Pod, bool) {
 	return p, known && t.Lookup(a) != nil
 }
 
-// NodeOfIP returns the node of the pod that has an IP according to statuses and hints, and whether there is such a pod.
+// NodeOfIP returns the node of the pod that has an IP according to statuses and announcements, and whether there is
+// such a pod.
 func (t *Table) NodeOfIP(a netip.Addr) (string, bool) {
 	owner := t.owner(a)
 	if owner == nil {

@@ -19,7 +19,7 @@ type Table struct {
 	localAllocations     map[netip.Addr]PodRef
 	localIPsByPod        map[PodKey][]netip.Addr
 	announcementByIP     map[netip.Addr]ipAnnouncement
-	announcedIPsByPod    map[PodRef][]netip.Addr       // IPs whose latest hint (announcement by a node) names the pod
+	announcedIPsByPod    map[PodRef][]netip.Addr       // IPs whose latest announcement names the pod
 	announcementsPerNode map[unique.Handle[string]]int // number of entries in announcementByIP per node
 	formerIPs            map[PodKey][]netip.Addr       // the last IPs of each pod whose status lists none, and may list some again
 	numbers              *numberAllocator
@@ -254,8 +254,9 @@ func (t *Table) relabelNamespace(s *namespaceState, labels, newest Labels) {
 	}
 }
 
-// SetLocalAllocation records that this node allocated an IP to a pod. The record takes precedence over pod statuses and over other
-// nodes' announcements. The IP has no identity while the table lacks that pod, or has it with a different UID.
+// SetLocalAllocation records that this node allocated an IP to a pod. The record takes precedence over pod statuses and
+// over other nodes' announcements. The IP has no identity while the table lacks that pod, or has it with a different
+// UID.
 func (t *Table) SetLocalAllocation(a netip.Addr, p PodRef) {
 	if t.localAllocations[a] == p {
 		return
@@ -266,7 +267,7 @@ func (t *Table) SetLocalAllocation(a netip.Addr, p PodRef) {
 	t.changes.Addresses[a] = struct{}{}
 }
 
-// DeleteLocalAllocation deletes the record that Pin made for an IP, if there is one.
+// DeleteLocalAllocation deletes the record that SetLocalAllocation made for an IP, if there is one.
 func (t *Table) DeleteLocalAllocation(a netip.Addr) {
 	p, ok := t.localAllocations[a]
 	if !ok {

@@ -43,8 +43,9 @@ func (p Policy) InAudit(namespace string) bool {
 	return p.Mode == Audit || p.Mode == ModeUnset && p.Tier == NetworkPolicy && IsAuditMode(namespace)
 }
 
-// WithoutTenantAudit returns a NetworkPolicy that is enforced regardless of its own annotations and its Namespace's, and
-// reports whether it had audit mode or an enforcement window of its own. It returns a ClusterNetworkPolicy unchanged.
+// WithoutTenantAudit returns a NetworkPolicy that is enforced regardless of its own annotations and its Namespace's,
+// and reports whether it had audit mode or an enforcement window of its own. It returns a ClusterNetworkPolicy
+// unchanged.
 func (p Policy) WithoutTenantAudit() (enforced Policy, overridden bool) {
 	if p.Tier == NetworkPolicy {
 		overridden = p.Mode == Audit || p.Window != EnforcementWindow{}
@@ -53,9 +54,9 @@ func (p Policy) WithoutTenantAudit() (enforced Policy, overridden bool) {
 	return p, overridden
 }
 
-// SeparateUnenforced separates the unenforced policies from the enforced ones. It returns a copy of c in which Audited holds the
-// policies that are in audit mode or outside their enforcement window at time now, and Policies holds the rest. It also
-// applies [LimitDomains], so that both lists have the rules that the agents use.
+// SeparateUnenforced separates the unenforced policies from the enforced ones. It returns a copy of c in which Audited
+// holds the policies that are in audit mode or outside their enforcement window at time now, and Policies holds the
+// rest. It also applies [LimitDomains], so that both lists have the rules that the agents use.
 func (c Cluster) SeparateUnenforced(now time.Time) Cluster {
 	all := LimitDomains(slices.Concat(c.Policies, c.Audited))
 	c.Policies, c.Audited = nil, nil
@@ -79,9 +80,9 @@ func (c Cluster) AllEnforced() Cluster {
 	return c
 }
 
-// DecideAsIfEnforced re-evaluates f as if the audited policies were enforced too. The parameter now is the decision that the
-// enforced policies alone make for one direction. DecideAsIfEnforced returns the hypothetical decision for the same direction, and
-// reports whether its verdict differs.
+// DecideAsIfEnforced re-evaluates f as if the audited policies were enforced too. The parameter now is the decision
+// that the enforced policies alone make for one direction. DecideAsIfEnforced returns the hypothetical decision for the
+// same direction, and reports whether its verdict differs.
 func (c Cluster) DecideAsIfEnforced(f Flow, now Decision) (would Decision, differs bool) {
 	if len(c.Audited) == 0 {
 		return now, false

@@ -29,8 +29,8 @@ type Cluster struct {
 	IgnoreTenantAudit bool
 }
 
-// Flow is a connection between its real endpoints: after Service DNAT and before masquerading. [EffectiveDestination] has
-// the one exception.
+// Flow is a connection between its real endpoints: after Service DNAT and before masquerading. [EffectiveDestination]
+// has the one exception.
 type Flow struct {
 	Source, Destination netip.Addr
 	Protocol            identity.Protocol
@@ -100,7 +100,8 @@ type flowSide struct {
 	meshPeer    *Node // nil unless peerAddr is a mesh IP
 }
 
-// newFlowSide returns f as seen from its source (Egress) or its destination (Ingress). src and dst are its pods, or nil.
+// newFlowSide returns f as seen from its source (Egress) or its destination (Ingress). src and dst are its pods, or
+// nil.
 func (c Cluster) newFlowSide(d Direction, src, dst *identity.Pod, f Flow) flowSide {
 	side := flowSide{direction: d, subject: src, subjectAddr: f.Source, peer: dst, peerAddr: f.Destination}
 	if d == Ingress {
@@ -400,9 +401,9 @@ func (c Cluster) nodeOwningPodIP(a netip.Addr) (Node, bool) {
 	return Node{}, false
 }
 
-// ObservedSource returns the source IP that dst observes in traffic from src. If src is a node IP and dst is in another node's
-// pod CIDR, the traffic goes through the WireGuard mesh, so dst observes the sending node's mesh IP. Any other src is
-// returned unchanged.
+// ObservedSource returns the source IP that dst observes in traffic from src. If src is a node IP and dst is in another
+// node's pod CIDR, the traffic goes through the WireGuard mesh, so dst observes the sending node's mesh IP. Any other
+// src is returned unchanged.
 func (c Cluster) ObservedSource(src, dst netip.Addr) netip.Addr {
 	to, ok := c.nodeOwningPodIP(dst)
 	if !ok {

@@ -43,9 +43,10 @@ func IsDNSPod(namespace, labelValue string) bool {
 // exemption from conntrack, which only the node's administrator can set up.
 func (f Flow) IsDNSCacheQuery() bool { return f.Untracked && isDNS(f.Protocol, f.Port) }
 
-// EffectiveDestination returns the destination by which policies judge a connection that DNAT has sent from dialed to
-// server. That is server, except for DNS that a node redirects to a loopback address, as kind does: the resolver's port
-// is random, so no policy could name it. A Service cannot have a loopback endpoint, so it cannot pose as such a resolver.
+// EffectiveDestination returns the destination by which policies evaluate a connection that DNAT has sent from dialed
+// to server. That is server, except for DNS that a node redirects to a loopback address, as kind does: the resolver's
+// port is random, so no policy could name it. A Service cannot have a loopback endpoint, so it cannot pose as such a
+// resolver.
 func EffectiveDestination(protocol identity.Protocol, dialed, server netip.AddrPort) netip.AddrPort {
 	if server.Addr().Is4() && server.Addr().IsLoopback() && isDNS(protocol, dialed.Port()) {
 		return dialed

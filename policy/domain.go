@@ -12,8 +12,8 @@ import (
 // entire labels.
 type Domain string
 
-// NormalizeDomain returns the canonical form of name: ASCII letters in lower case, and no trailing dot. DNS ignores case
-// only for ASCII.
+// NormalizeDomain returns the canonical form of name: ASCII letters in lower case, and no trailing dot. DNS ignores
+// case only for ASCII.
 func NormalizeDomain(name string) Domain {
 	return Domain(strings.Map(func(r rune) rune {
 		if 'A' <= r && r <= 'Z' {

@@ -16,12 +16,12 @@ const TrialKey = "kith.network/trial"
 // times as 64-bit nanosecond counts, which a much later time would overflow.
 const maxUnixSeconds = 1 << 33
 
-// EnforcementWindow is a policy's enforcement window, from From (inclusive) to Until (exclusive). A zero time leaves that side
-// unbounded.
+// EnforcementWindow is the period in which a policy is enforced, from From (inclusive) to Until (exclusive). A zero
+// time leaves that side unbounded.
 type EnforcementWindow struct{ From, Until time.Time }
 
-// ParseTime parses the RFC 3339 value of EnforceFromKey or EnforceUntilKey. It truncates to seconds and clamps to the range that the
-// kernel supports.
+// ParseTime parses the RFC 3339 value of EnforceFromKey or EnforceUntilKey. It truncates to seconds and clamps to the
+// range that the kernel supports.
 func ParseTime(text string) (at time.Time, ok bool) {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {

@@ -11,9 +11,9 @@ func (b IPBlock) Contains(a netip.Addr) bool {
 	return b.CIDR.Contains(a) && !slices.ContainsFunc(b.Except, func(e netip.Prefix) bool { return e.Contains(a) })
 }
 
-// NodeIPForMeshIP maps a node's mesh IP (its address inside the WireGuard mesh) to the node IP that CIDR rules with the given
-// action should match instead. It returns the node's first IP of the same family, or the mesh IP itself if there is
-// none.
+// NodeIPForMeshIP maps a node's mesh IP (its address inside the WireGuard mesh) to the node IP that CIDR rules with the
+// given action should match instead. It returns the node's first IP of the same family, or the mesh IP itself if there
+// is none.
 //
 // The mapping is needed because mesh IPs lie in the pod CIDRs, and a rule that is meant for nodes usually lists only
 // the node network.
@@ -29,8 +29,8 @@ func (n Node) NodeIPForMeshIP(mesh netip.Addr, action Action) netip.Addr {
 // AllIPs returns all IPs of the node, including its mesh IPs.
 func (n Node) AllIPs() []netip.Addr { return slices.Concat(n.Addresses, n.UnverifiedIPs, n.MeshIPs) }
 
-// IPsForAction returns the IPs, other than mesh IPs, that rules with action a attribute to the node. IPs that appear only in
-// the Node's status (n.Stated) could be forged, so they are included only for Deny rules.
+// IPsForAction returns the IPs, other than mesh IPs, that rules with action a attribute to the node. IPs that appear
+// only in the Node's status (n.UnverifiedIPs) could be forged, so they are included only for Deny rules.
 func (n Node) IPsForAction(a Action) []netip.Addr {
 	if a == Deny {
 		return slices.Concat(n.Addresses, n.UnverifiedIPs)

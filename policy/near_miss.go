@@ -13,8 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/phrase"
 )
 
-// NearMiss is a near miss: a rule that could have allowed a denied flow. Mismatches lists the mismatches in human-readable
-// form.
+// NearMiss is a rule that could have allowed a denied flow. Mismatches says why it did not, in human-readable form.
 type NearMiss struct {
 	Policy     Name
 	Rule       int
@@ -22,8 +21,8 @@ type NearMiss struct {
 	Mismatches []string
 }
 
-// FindNearMiss returns the rule that came closest to allowing f, given the denial d. It considers only the Accept and Pass
-// rules of the tier that denied the flow. It returns false if d allows the flow or the tier has no candidate rule.
+// FindNearMiss returns the rule that came closest to allowing f, given the denial d. It considers only the Accept and
+// Pass rules of the tier that denied the flow. It returns false if d allows the flow or the tier has no candidate rule.
 func FindNearMiss(c Cluster, f Flow, d Decision) (nearest NearMiss, found bool) {
 	side := c.sideOf(f, d.Direction)
 	if d.Allowed || side.subject == nil {

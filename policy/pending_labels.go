@@ -6,8 +6,9 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// DecideWithPending is like Decide, but also denies what the pending labels of pods and namespaces deny. A node enforces
-// this verdict while label changes wait for the API server, so that a change revokes access before it grants any.
+// DecideWithPending is like Decide, but also denies what the pending labels of pods and namespaces deny. A node
+// enforces this verdict while label changes wait for the API server, so that a change revokes access before it grants
+// any.
 func DecideWithPending(c Cluster, f Flow) Verdict {
 	if !c.hasPending() {
 		return Decide(c, f)
@@ -17,8 +18,8 @@ func DecideWithPending(c Cluster, f Flow) Verdict {
 	return Verdict{Allowed: egress.Allowed && ingress.Allowed, Egress: egress, Ingress: ingress}
 }
 
-// WithDecidingLabels returns the version of c that explains the result of DecideWithPending in one direction. That is the
-// version with the newest labels if they deny the flow, and c otherwise.
+// WithDecidingLabels returns the version of c that explains the result of DecideWithPending in one direction. That is
+// the version with the newest labels if they deny the flow, and c otherwise.
 func (c Cluster) WithDecidingLabels(f Flow, d Direction) Cluster {
 	if !c.hasPending() {
 		return c

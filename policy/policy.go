@@ -49,7 +49,7 @@ type Policy struct {
 	Ingress, Egress *Rules
 	Mode            Mode
 	Window          EnforcementWindow
-	OnTrial         bool      // kith policy apply has set Term
+	OnTrial         bool      // kith policy apply has set Window
 	Created         time.Time // creation time of a NetworkPolicy; zero if it is not in a cluster yet
 }
 

@@ -85,8 +85,8 @@ func requiresLabelValue(s labels.Selector) bool {
 	})
 }
 
-// failClosed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes a
-// rule that matches nothing, and a Deny or Pass rule becomes one that denies everything.
+// failClosed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes
+// a rule that matches nothing, and a Deny or Pass rule becomes one that denies everything.
 func (r Rule) failClosed() Rule {
 	if r.Action == Accept {
 		return Rule{Name: r.Name}
@@ -101,9 +101,9 @@ type RulePosition struct {
 	Elements  int
 }
 
-// WithinSizeLimit returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.failClosed]), and the
-// positions of those rules. Ingress rules are counted first. A rejected rule uses none of the limit, so later rules may
-// still fit.
+// WithinSizeLimit returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.failClosed]),
+// and the positions of those rules. Ingress rules are counted first. A rejected rule uses none of the limit, so later
+// rules may still fit.
 func (p Policy) WithinSizeLimit(limit int) (bounded Policy, closed []RulePosition) {
 	c := elementCounter{seenSelectors: map[string]bool{}}
 	for _, d := range []struct {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// TestRulesOverSizeLimitFailClosed checks that WithinSizeLimit replaces only the rules over the limit. An Accept rule becomes a
-// rule that matches nothing, and a Deny or Pass rule becomes a rule that denies everything.
+// TestRulesOverSizeLimitFailClosed checks that WithinSizeLimit replaces only the rules over the limit. An Accept rule
+// becomes a rule that matches nothing, and a Deny or Pass rule becomes a rule that denies everything.
 func TestRulesOverSizeLimitFailClosed(t *testing.T) {
 	ports := func(n int) []Port {
 		out := make([]Port, n)

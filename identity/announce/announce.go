@@ -1,17 +1,18 @@
-// Package announce exchanges hints between nodes, over UDP inside the WireGuard tunnel. A hint announces that a node
-// has assigned an IP to a pod, and reaches the other nodes sooner than the API server's update does. The package also
-// carries notes, which are opaque messages to one node or to all.
+// Package announce exchanges pod IP announcements between nodes, over UDP inside the WireGuard tunnel. An announcement
+// says that a node has assigned an IP to a pod, and reaches the other nodes sooner than the API server's update does.
+// The package also carries opaque messages to one node or to all.
 //
-// The input is this node's mesh IPs (its addresses inside the tunnel), and the mesh IPs and pod PodCIDRs of the other
+// The input is this node's mesh IPs (its addresses inside the tunnel), and the mesh IPs and pod CIDRs of the other
 // nodes. The output is identity.Announcement values, labeled with the sending node.
 //
 // Invariants:
-//   - A hint is accepted only from another node's mesh IP, through a WireGuard device (which authenticates the source),
-//     and only for IPs in that node's pod PodCIDRs.
+//   - An announcement is accepted only from another node's mesh IP, through a WireGuard device (which authenticates the
+//     source), and only for IPs in that node's pod CIDRs.
 //   - Announce and Withdraw never block on the network, and their queue is bounded.
 //
-// There are no acknowledgments. Each hint is sent several times, and a node that misses all copies learns the IP from
-// the API server or through Verify. Out of scope: applying hints, and checking that the pod runs on the sending node.
+// There are no acknowledgments. Each announcement is sent several times, and a node that misses all copies learns the
+// IP from the API server or through Verify. Out of scope: applying announcements, and checking that the pod runs on the
+// sending node.
 package announce
 
 import (
@@ -25,29 +26,29 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Lifetime is how long a received hint stays valid on a node that follows the API server.
+// Lifetime is how long a received announcement stays valid on a node that follows the API server.
 const Lifetime = time.Minute
 
-// maxQueued limits both the send queue and the number of hints that await retransmission.
+// maxQueued limits both the send queue and the number of announcements that await retransmission.
 const maxQueued = 1024
 
-// sendSchedule returns the times at which a hint is sent, relative to when it was queued.
+// sendSchedule returns the times at which an announcement is sent, relative to when it was queued.
 func sendSchedule() []time.Duration {
 	return []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Second}
 }
 
 // withdrawalSchedule is the sendSchedule of a withdrawal. It is shorter, because no pod waits for a withdrawal, and the
-// hint for the IP's next pod has the same effect.
+// announcement for the IP's next pod has the same effect.
 func withdrawalSchedule() []time.Duration { return []time.Duration{0, 200 * time.Millisecond} }
 
-// Node is a peer node, with its mesh IPs and pod PodCIDRs.
+// Node is a peer node, with its mesh IPs and pod CIDRs.
 type Node struct {
 	Name     string
 	MeshIPs  []netip.Addr
 	PodCIDRs []netip.Prefix
 }
 
-// Announcer sends and receives hints.
+// Announcer sends and receives announcements.
 type Announcer struct {
 	port           uint16
 	devices        []string
@@ -55,10 +56,10 @@ type Announcer struct {
 	queue          chan outgoingAnnouncement
 	queries        chan query
 	pacer          pacer // used only by Run
-	// OnMessage is called for each note (opaque message) from another node, and must not retain the slice. It must be set
+	// OnMessage is called for each opaque message from another node, and must not retain the slice. It must be set
 	// before SetNodes is called.
 	OnMessage func(sender Node, message []byte)
-	// Skip, if not nil, returns the names of the nodes to which hints should currently not be sent. It must be set
+	// Skip, if not nil, returns the names of the nodes to which announcements should currently not be sent. It must be set
 	// before Run or SetNodes is called.
 	Skip func() map[string]bool
 
@@ -71,7 +72,7 @@ type Announcer struct {
 	lastSequence  uint64
 }
 
-// outgoingAnnouncement is an encoded hint that has transmissions left.
+// outgoingAnnouncement is an encoded announcement that has transmissions left.
 type outgoingAnnouncement struct {
 	packet         []byte
 	queuedAt       time.Time
@@ -79,7 +80,7 @@ type outgoingAnnouncement struct {
 }
 
 // New returns an Announcer for a UDP port, which must be the same on all nodes. It accepts packets only from the named
-// devices. onAnnouncement is called for each valid hint, possibly from several goroutines.
+// devices. onAnnouncement is called for each valid announcement, possibly from several goroutines.
 func New(port uint16, devices []string, onAnnouncement func(identity.Announcement)) *Announcer {
 	return &Announcer{
 		port: port, devices: devices, onAnnouncement: onAnnouncement, queue: make(chan outgoingAnnouncement, maxQueued),

@@ -42,8 +42,8 @@ func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node
 	return a, announcements
 }
 
-// awaitAnnouncement returns the next hint whose sequence number is greater than afterSeq. Earlier hints, such as
-// retransmissions, are skipped.
+// awaitAnnouncement returns the next announcement whose sequence number is greater than afterSeq. Earlier
+// announcements, such as retransmissions, are skipped.
 func awaitAnnouncement(t *testing.T, announcements <-chan identity.Announcement, afterSeq uint64) identity.Announcement {
 	t.Helper()
 	for end := time.After(receiveTimeout); ; {
@@ -103,8 +103,8 @@ func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 	}
 }
 
-// TestAnnouncementsFromUnauthorizedSourcesAreIgnored checks that a hint (pod IP announcement) must come from a known
-// node's tunnel IP and port, arrive on a WireGuard device, and name only IPs in that node's pod PodCIDRs.
+// TestAnnouncementsFromUnauthorizedSourcesAreIgnored checks that an announcement must come from a known
+// node's tunnel IP and port, arrive on a WireGuard device, and name only IPs in that node's pod CIDRs.
 func TestAnnouncementsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 	lo := []string{"lo"}
 	_, announcements := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"))
@@ -168,8 +168,8 @@ func TestSocketBindsToAnUnassignedIP(t *testing.T) {
 	}
 }
 
-// TestOverdueRetransmissionsAreSkipped checks that sendDue keeps the future transmissions of a hint and drops all
-// overdue ones.
+// TestOverdueRetransmissionsAreSkipped checks that sendDue keeps the future transmissions of an announcement and drops
+// all overdue ones.
 func TestOverdueRetransmissionsAreSkipped(t *testing.T) {
 	a := New(testPort, nil, nil)
 	now := time.Now()

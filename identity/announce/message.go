@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// messageMagic is the prefix that distinguishes a note (an opaque message) from a hint.
+// messageMagic is the prefix that distinguishes an opaque message from an announcement.
 const messageMagic = "khn1"
 
-// maxMessageBytes is the size limit of a note's payload.
+// maxMessageBytes is the size limit of a message's payload.
 const maxMessageBytes = maxPacketLength - len(messageMagic)
 
 var errMessageTooLong = errors.New("the message is too long")
 
-// Broadcast sends a note to every node that is not skipped. It is sent once, and is not acknowledged.
+// Broadcast sends a message to every node that is not skipped. It is sent once, and is not acknowledged.
 func (a *Announcer) Broadcast(message []byte) error {
 	if len(message) > maxMessageBytes {
 		return errMessageTooLong
@@ -23,7 +23,7 @@ func (a *Announcer) Broadcast(message []byte) error {
 	return nil
 }
 
-// Send sends a note to the node whose pod PodCIDRs contain the given pod IP. It is sent once, and is not acknowledged.
+// Send sends a message to the node whose pod CIDRs contain the given pod IP. It is sent once, and is not acknowledged.
 func (a *Announcer) Send(pod netip.Addr, message []byte) error {
 	if len(message) > maxMessageBytes {
 		return errMessageTooLong

@@ -9,14 +9,14 @@ const (
 	maxBacklog = 512 * timePerPacket
 )
 
-// pacer omits retransmissions during a burst of hints. Each transmission is one packet per node, so a burst in a large
-// cluster would overflow the queue that the hints share with the pods' traffic. A hint's first and last transmissions
-// are never omitted or delayed.
+// pacer omits retransmissions during a burst of announcements. Each transmission is one packet per node, so a burst in
+// a large cluster would overflow the queue that the announcements share with the pods' traffic. An announcement's first
+// and last transmissions are never omitted or delayed.
 type pacer struct {
 	drainedAt time.Time // estimate of when the packets sent so far have left the queue
 }
 
-// takeDue removes the due transmissions from the hints, and returns the packets to send to each peer.
+// takeDue removes the due transmissions from the announcements, and returns the packets to send to each peer.
 func (p *pacer) takeDue(announcements []outgoingAnnouncement, peers int, now time.Time) (packets [][]byte) {
 	backlog := max(0, p.drainedAt.Sub(now))
 	for i := range announcements {

@@ -11,7 +11,7 @@ func TestPacerOmitsRetransmissionsOnlyInLargeBursts(t *testing.T) {
 	start := time.Unix(0, 0)
 	for _, tt := range []struct {
 		pods, peers int
-		want        []int // hints sent at each time of the schedule
+		want        []int // announcements sent at each time of the schedule
 	}{
 		{20, 250, []int{20, 0, 0, 0, 20}},
 		{20, 5, []int{20, 20, 20, 20, 20}},

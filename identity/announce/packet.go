@@ -25,7 +25,7 @@ const (
 
 var errNotAnnouncement = errors.New("not a pod IP announcement")
 
-// encodeAnnouncement returns the packet for a hint (pod IP announcement). After the header come the pod's namespace, name and
+// encodeAnnouncement returns the packet for an announcement. After the header come the pod's namespace, name and
 // UID and then the IPs, each with a one-byte length prefix.
 func encodeAnnouncement(h identity.Announcement) ([]byte, error) {
 	if len(h.Addresses) == 0 || len(h.Addresses) > maxAddresses {

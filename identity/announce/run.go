@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Run sends queued hints (pod IP announcements) until ctx is canceled, and then closes the sockets.
+// Run sends queued announcements until ctx is canceled, and then closes the sockets.
 func (a *Announcer) Run(ctx context.Context) error {
 	var waiting []outgoingAnnouncement
 	for {
@@ -35,12 +35,12 @@ func (a *Announcer) Run(ctx context.Context) error {
 
 func (h outgoingAnnouncement) nextSendTime() time.Time { return h.queuedAt.Add(h.remainingSends[0]) }
 
-// earliestSendTime returns the earliest time at which any hint in waiting is due to be sent.
+// earliestSendTime returns the earliest time at which any announcement in waiting is due to be sent.
 func earliestSendTime(waiting []outgoingAnnouncement) time.Time {
 	return slices.MinFunc(waiting, func(s, o outgoingAnnouncement) int { return s.nextSendTime().Compare(o.nextSendTime()) }).nextSendTime()
 }
 
-// sendDue sends the hints that are due, and returns the hints that still have retransmissions left.
+// sendDue sends the announcements that are due, and returns the announcements that still have retransmissions left.
 func (a *Announcer) sendDue(waiting []outgoingAnnouncement) []outgoingAnnouncement {
 	a.mu.Lock()
 	peers := len(a.nodes)
@@ -98,8 +98,8 @@ func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 	return nil, netip.Addr{}, false
 }
 
-// handlePacket passes a packet from a known node to the callback for notes (opaque messages) or for hints (pod IP
-// announcements), or queues it for Verify. It drops a hint that names IPs outside the sender's pod PodCIDRs.
+// handlePacket passes a packet from a known node to the callback for opaque messages or for announcements (pod IP
+// announcements), or queues it for Verify. It drops an announcement that names IPs outside the sender's pod CIDRs.
 func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.mu.Lock()
 	sender, known := a.nodeByMeshIP[from.Addr()]
@@ -123,7 +123,7 @@ func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.onAnnouncement(h)
 }
 
-// podCIDRsContainAll reports whether all addresses are in the node's pod PodCIDRs.
+// podCIDRsContainAll reports whether all addresses are in the node's pod CIDRs.
 func (n Node) podCIDRsContainAll(addresses []netip.Addr) bool {
 	outside := func(addr netip.Addr) bool {
 		return !slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })

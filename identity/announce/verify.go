@@ -29,9 +29,9 @@ type query struct {
 // readFunc calls its argument while the table does not change.
 type readFunc = func(func(identity.Assignments))
 
-// Verify repairs lost hints until ctx is canceled. It sends each node in turn the pods that the table has for that
-// node's IPs, and answers such queries with a hint for each wrong one. read must call its argument while the table does
-// not change. isBehind reports whether the table is known to miss changes from the API server.
+// Verify repairs lost announcements until ctx is canceled. It sends each node in turn the pods that the table has for
+// that node's IPs, and answers such queries with an announcement for each wrong one. read must call its argument while
+// the table does not change. isBehind reports whether the table is known to miss changes from the API server.
 func (a *Announcer) Verify(ctx context.Context, read func(func(identity.Assignments)), isBehind func() bool) {
 	due := time.After(verifyInterval)
 	next := rand.IntN(1 << 16) // so that all nodes do not query the same ones at once
@@ -64,8 +64,8 @@ func (a *Announcer) nextRound() <-chan time.Time {
 	return time.After(verifyInterval)
 }
 
-// queryNodes queries count nodes from the position first. It adds up to count nodes whose hints contradict a pod's
-// status, because that pod is denied in error if a later hint was lost.
+// queryNodes queries count nodes from the position first. It adds up to count nodes whose announcements contradict a
+// pod's status, because that pod is denied in error if a later announcement was lost.
 func (a *Announcer) queryNodes(read readFunc, first, count int) {
 	a.mu.Lock()
 	nodes := a.nodes
@@ -84,13 +84,13 @@ func (a *Announcer) queryNodes(read readFunc, first, count int) {
 	}
 }
 
-// respond sends the sender of a query a hint for each wrong assignment. It answers from the node's attachments, once
-// the watches have synced. It calls an IP free only if no status lists it either, because pods of a previous CNI plugin
-// have no attachment. The answer's sequence number exceeds the query's.
+// respond sends the sender of a query an announcement for each wrong assignment. It answers from the node's
+// attachments, once the watches have synced. It calls an IP free only if no status lists it either, because pods of a
+// previous CNI plugin have no attachment. The answer's sequence number exceeds the query's.
 func (a *Announcer) respond(read readFunc, q query) {
 	var packets [][]byte
 	read(func(t identity.Assignments) {
-		// The table cannot change here, so the hint of any later change gets a higher sequence number.
+		// The table cannot change here, so the announcement of any later change gets a higher sequence number.
 		a.mu.Lock()
 		sequence := a.nextSequence()
 		a.mu.Unlock()

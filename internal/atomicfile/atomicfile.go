@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// tempMarker is part of the name of every temporary file. It must not change: after an upgrade or a rollback, RemoveTempFiles has
-// to recognize the files that the other release left behind.
+// tempMarker is part of the name of every temporary file. It must not change: after an upgrade or a rollback,
+// RemoveTempFiles has to recognize the files that the other release left behind.
 const tempMarker = ".tmp-"
 
 // Write replaces the file at path with one that has the given content and permissions, regardless of the umask. The
@@ -28,7 +28,8 @@ func Write(path string, data []byte, perm fs.FileMode) error {
 	return WriteWithModTime(path, data, perm, time.Time{})
 }
 
-// WriteWithModTime is like Write, but the new file has the given modification time from the start, unless that time is zero.
+// WriteWithModTime is like Write, but the new file has the given modification time from the start, unless that time is
+// zero.
 func WriteWithModTime(path string, data []byte, perm fs.FileMode, modified time.Time) error {
 	dir := filepath.Dir(path)
 	tmp, err := os.CreateTemp(dir, "."+filepath.Base(path)+tempMarker)
@@ -49,8 +50,8 @@ func WriteWithModTime(path string, data []byte, perm fs.FileMode, modified time.
 	return syncDir(dir)
 }
 
-// RemoveTempFiles deletes the temporary files that a crash during Write left in dir. The caller must own the directory, and no
-// Write to it may be in progress.
+// RemoveTempFiles deletes the temporary files that a crash during Write left in dir. The caller must own the directory,
+// and no Write to it may be in progress.
 func RemoveTempFiles(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {

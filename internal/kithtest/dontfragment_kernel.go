@@ -13,9 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CanSetDontFragment reports whether an nftables rule can write the DF flag of an IPv4 header on this kernel. Since Linux 7.2
-// such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). To detect that, CanSetDontFragment installs a
-// rule that sets DF and then drops the packet: sending fails with EPERM only if evaluation got past the write.
+// CanSetDontFragment reports whether an nftables rule can write the DF flag of an IPv4 header on this kernel. Since
+// Linux 7.2 such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). To detect that,
+// CanSetDontFragment installs a rule that sets DF and then drops the packet: sending fails with EPERM only if
+// evaluation got past the write.
 func CanSetDontFragment(t testing.TB) (can bool) {
 	t.Helper()
 	InNamespace(t, NewNamespace(t), func() {

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// Of returns the longest prefix that contains all prefixes of the IP family of like. It returns the zero Prefix if there
-// are none, or if only the default route contains them.
+// Of returns the longest prefix that contains all prefixes of the IP family of like. It returns the zero Prefix if
+// there are none, or if only the default route contains them.
 func Of(prefixes []netip.Prefix, like netip.Addr) (all netip.Prefix) {
 	for _, p := range prefixes {
 		if p.Addr().BitLen() != like.BitLen() {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestTimersWithSamePeriodFireTogether checks that goroutines that call AfterAligned with the same period wake together, once
-// per period, regardless of when they started.
+// TestTimersWithSamePeriodFireTogether checks that goroutines that call AfterAligned with the same period wake
+// together, once per period, regardless of when they started.
 func TestTimersWithSamePeriodFireTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		woken := make(chan time.Time)

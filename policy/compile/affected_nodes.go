@@ -12,9 +12,9 @@ import (
 // maxSubjectMatches limits the work of CountNodesNeedingSync, which delays other updates.
 const maxSubjectMatches = 100_000
 
-// CountNodesNeedingSync returns an upper bound of the number of nodes on which PodSyncScope reports a stake for a new pod. It
-// returns false if the pod's namespace is unknown, or if the bound would take too long to compute. It reads every
-// policy in the cluster.
+// CountNodesNeedingSync returns an upper bound of the number of nodes on which PodSyncScope requires a sync for a new
+// pod. It returns false if the pod's namespace is unknown, or if the bound would take too long to compute. It reads
+// every policy in the cluster.
 func (c *Compiler) CountNodesNeedingSync(newPod identity.Pod) (count int, ok bool) {
 	newID := c.identities.Preview(newPod)
 	if newID == nil {

@@ -9,8 +9,8 @@ import (
 )
 
 // auditState holds the policies in audit mode. They are stored separately from enforced policies so that they can never
-// reach the ruleset. They are used only to explain verdicts, through [Compiler.ClusterSubset], and to monitor the DNS responses
-// of their pods.
+// reach the ruleset. They are used only to explain verdicts, through [Compiler.ClusterSubset], and to monitor the DNS
+// responses of their pods.
 type auditState struct {
 	policies    map[string]map[policy.Name]policy.Policy // keyed by namespace
 	withDomains map[string]map[policy.Name]struct{}      // names of the policies with FQDN rules, by namespace

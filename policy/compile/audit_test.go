@@ -27,8 +27,8 @@ func withRandomModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 }
 
 // TestAuditedPoliciesStayOutOfRuleset checks that the ruleset contains only enforced policies, whatever the order of
-// policy, namespace and mode changes. It also checks that the cluster subset from Compiler.ClusterSubset is enough to predict
-// the verdict if the audited policies were enforced.
+// policy, namespace and mode changes. It also checks that the cluster subset from Compiler.ClusterSubset is enough to
+// predict the verdict if the audited policies were enforced.
 func TestAuditedPoliciesStayOutOfRuleset(t *testing.T) {
 	audited, differ := 0, 0
 	for seed := range testscale.Seeds(t, 80) {

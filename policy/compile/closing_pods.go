@@ -48,7 +48,7 @@ func (c *Compiler) NextClosingDeadline() (next time.Time) {
 	return next
 }
 
-// MarkLabelsOutdated notes that the caller holds back a label change of a pod or, if k has no name, of a namespace.
+// MarkLabelsOutdated records that the caller holds back a label change of a pod or, if k has no name, of a namespace.
 // The pods get no closing period under their current labels, because a policy may select the new ones.
 func (c *Compiler) MarkLabelsOutdated(k identity.PodKey) {
 	for _, a := range c.attachments.byInterface {

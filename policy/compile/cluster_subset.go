@@ -7,10 +7,10 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// ClusterSubset returns the subset of the cluster that policy.Decide needs for a flow between the given IPs: the pods with those
-// IPs, their namespaces, the policies that select them, all nodes, the API server and the DNS pods. It contains no DNS
-// answers. It includes pending labels, which policy.Decide ignores, and the policies that select them. The caller must
-// not modify the result.
+// ClusterSubset returns the subset of the cluster that policy.Decide needs for a flow between the given IPs: the pods
+// with those IPs, their namespaces, the policies that select them, all nodes, the API server and the DNS pods. It
+// contains no DNS answers. It includes pending labels, which policy.Decide ignores, and the policies that select them.
+// The caller must not modify the result.
 func (c *Compiler) ClusterSubset(ips ...netip.Addr) policy.Cluster {
 	subset := policy.Cluster{Nodes: c.network.current.Nodes, APIServer: c.network.current.APIServer, DNS: c.groups.dns}
 	taken := map[policy.Name]struct{}{}

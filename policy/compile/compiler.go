@@ -10,8 +10,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Compiler maintains the desired ruleset incrementally, at a cost proportional to each change. The result equals that
-// of Compile, whatever the order of the calls and however often they are repeated. It is not safe for concurrent use.
+// Compiler maintains the desired ruleset incrementally, at a cost proportional to each change. The result depends only
+// on the current input, and not on the order of the calls or on how often they are repeated. It is not safe for
+// concurrent use.
 type Compiler struct {
 	// See the package comment for a diagram of the data flow between the components below.
 	identities  *identity.Table

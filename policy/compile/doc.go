@@ -1,7 +1,7 @@
 // Package compile builds a node's nftables ruleset from policies, identities and the pods attached to the node.
 //
-// Input: pods, namespaces, policies, attachments and the nodes' address ranges, all at once (Compile) or incrementally
-// (Compiler). Output: a ruleset.Ruleset, or a ruleset.Transaction with the changes since the previous one.
+// Input: pods, namespaces, policies, attachments and the nodes' address ranges, which a Compiler takes incrementally.
+// Output: a ruleset.Ruleset, or a ruleset.Transaction with the changes since the previous one.
 //
 // A Compiler's update methods only record changes. Commit and Ruleset then pass them through these parts:
 //

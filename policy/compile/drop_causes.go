@@ -45,8 +45,8 @@ func DropCauses() []DropCause {
 	}
 }
 
-// DropCauseOf returns the cause of a drop rule outside the policy chains, given its chain and the sets that it looks up.
-// It does not use the rule's comment, which the tables of earlier releases lack.
+// DropCauseOf returns the cause of a drop rule outside the policy chains, given its chain and the sets that it looks
+// up. It does not use the rule's comment, which a table found at startup may lack.
 func DropCauseOf(chain string, sets []string) DropCause {
 	if cause, ok := base.CauseOf(chain, sets); ok {
 		return DropCause(cause)

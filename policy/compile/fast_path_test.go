@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces fastPathInterfaces lists as eligible for the fast
-// path. The last pod is outside the policy's namespace, so it is always eligible.
+// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces fastPathInterfaces lists as eligible for
+// the fast path. The last pod is outside the policy's namespace, so it is always eligible.
 func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 	in := coffeeCluster()
 	var all []string

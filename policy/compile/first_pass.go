@@ -11,7 +11,8 @@ import (
 )
 
 // While labels are pending (see policy.DecideWithPending), a pod's entry chain first calls a second set of policy
-// chains, which evaluate the newest labels. This first pass either drops a packet or returns, so it cannot allow anything.
+// chains, which evaluate the newest labels. This first pass either drops a packet or returns, so it cannot allow
+// anything.
 //
 // An accepting rule may be in a subchain, and nftables returns only one level. The rule therefore sets a flag, and the
 // callers skip their remaining rules. The flag is ruleset.ArrivedBit, which is the only bit of the packet mark that is
@@ -41,7 +42,8 @@ func (v labelVersion) of(id *identity.Identity) *identity.Identity {
 func returnIfAccepted() ruleset.Rule { return rule.Return(ruleset.Arrived{}) }
 
 // firstPassRules returns the rules of an entry chain that call the first pass, or nil if it has no policies for the
-// traffic that d handles. There is one chain for each value that the borrowed bit must get back, and a packet passes one.
+// traffic that d handles. There is one chain for each value that the borrowed bit must get back, and a packet passes
+// one.
 func (p *entryChainPool) firstPassRules(a *attachmentState, d base.Dispatcher) []ruleset.Rule {
 	isClear, clearBit := ruleset.Mark{Mask: ruleset.ArrivedBit}, rule.New(ruleset.SetMark{Mask: ruleset.ArrivedBit})
 	var tiers []ruleset.Rule
@@ -71,7 +73,8 @@ func changedPendingIdentities(changes identity.Changes) map[*identity.Identity]s
 	return pending
 }
 
-// pendingEffects finds the local pods that some identities with pending labels affect. It is valid until a policy changes.
+// pendingEffects finds the local pods that some identities with pending labels affect. It is valid until a policy
+// changes.
 type pendingEffects struct {
 	policies    *policyStore
 	pending     map[*identity.Identity]struct{}

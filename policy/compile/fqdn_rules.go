@@ -38,8 +38,8 @@ func (d scopedDomain) answerElement(pod, address netip.Addr) ruleset.ElementChan
 // IsSharedDomainSet reports whether one of a domain's sets is for ClusterNetworkPolicies, and so for all namespaces.
 func IsSharedDomainSet(name string) bool { return !strings.Contains(name, "/") }
 
-// OpenConnectionElement converts an element from [DNSClient.AnswerElements] into the element that lets only the established
-// connections between the same two IPs continue.
+// OpenConnectionElement converts an element from [DNSClient.AnswerElements] into the element that lets only the
+// established connections between the same two IPs continue.
 func OpenConnectionElement(e ruleset.ElementChange) ruleset.ElementChange {
 	if domain, is4 := strings.CutPrefix(e.Set, ruleset.SetDNS4); is4 {
 		e.Set = ruleset.SetActive4 + domain
@@ -61,8 +61,8 @@ type DNSClient struct {
 	RecordOnly bool
 }
 
-// AnswerElements returns the set elements to add when the pod resolves name to address: one for each matching domain and each
-// pod IP of the same family. Those for ClusterNetworkPolicies come first.
+// AnswerElements returns the set elements to add when the pod resolves name to address: one for each matching domain
+// and each pod IP of the same family. Those for ClusterNetworkPolicies come first.
 func (l DNSClient) AnswerElements(name policy.Domain, address netip.Addr) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
 	add := func(namespace string, domains []policy.Domain) {

@@ -65,14 +65,15 @@ type Ports struct {
 // Side selects whether a RateLimit applies to an IP as the client or as the server of connections.
 type Side uint8
 
-// The sides of a RateLimit. ClientSide limits the new connections from the IP, as a client. ServerSide limits the new connections
-// to the IP, as a server, from clients that are not pods.
+// The sides of a RateLimit. ClientSide limits the new connections from the IP, as a client. ServerSide limits the new
+// connections to the IP, as a server, from clients that are not pods.
 const (
 	ClientSide Side = iota
 	ServerSide
 )
 
-// RateLimit caps the new connections per second for one IP, in addition to the limit that SetPodRateLimit sets for all local pods.
+// RateLimit caps the new connections per second for one IP, in addition to the limit that SetPodRateLimit sets for all
+// local pods.
 type RateLimit struct {
 	Address   netip.Addr
 	Side      Side

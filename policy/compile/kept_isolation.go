@@ -58,7 +58,8 @@ func (c *Compiler) EndKeptIsolation(namespace string) {
 	})
 }
 
-// putPlaceholderPolicy adds a policy without rules, under a name that the API server does not accept for a NetworkPolicy.
+// putPlaceholderPolicy adds a policy without rules, under a name that the API server does not accept for a
+// NetworkPolicy.
 func (c *Compiler) putPlaceholderPolicy(namespace string, d policy.Direction, suffix string, subject labelSets, window policy.EnforcementWindow) {
 	p := policy.Policy{Namespace: namespace, Name: "kith:terminating-" + d.String() + suffix, Subject: subject, Mode: policy.Enforce, Window: window}
 	if d == policy.Ingress {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/egress"
 )
 
-// SyncScope names the policies that must be synced from the API server before a label change is applied, because applying
-// the change against stale policies could widen access. They are the NetworkPolicies in Namespaces, and all
+// SyncScope names the policies that must be synced from the API server before a label change is applied, because
+// applying the change against stale policies could widen access. They are the NetworkPolicies in Namespaces, and all
 // ClusterNetworkPolicies.
 type SyncScope struct {
 	Namespaces []string // sorted
@@ -54,14 +54,14 @@ func (c *Compiler) PodSyncScope(p identity.Pod) (SyncScope, bool) {
 	return SyncScope{slices.Sorted(maps.Keys(namespaces)), deselects}, mayWiden || deselects
 }
 
-// NamespaceSyncScope reports whether updating a namespace to n could widen access, by changing the result of a selector that
-// applies on this node or by switching the namespace's policies to audit mode. It also returns the policies that must be
-// synced before the update.
+// NamespaceSyncScope reports whether updating a namespace to n could widen access, by changing the result of a selector
+// that applies on this node or by switching the namespace's policies to audit mode. It also returns the policies that
+// must be synced before the update.
 func (c *Compiler) NamespaceSyncScope(n identity.Namespace) (SyncScope, bool) {
 	ownPolicies := policy.IsAuditMode(n.Mode) && !policy.IsAuditMode(c.policies.auditPolicies.namespaceModes[n.Name])
 	before, known := c.identities.KnownNamespace(n.Name)
 	// A known namespace is compared even if it has no pods, because the caller may have deferred its first pod, with a
-	// Stake that holds only for the current labels.
+	// SyncScope that holds only for the current labels.
 	sameLabels := known && slices.Equal(before.LabelSet(), n.LabelSet()) || !known && c.identities.SameNamespace(n)
 	if sameLabels && !ownPolicies {
 		return SyncScope{}, false

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// BenchmarkPodSyncScope measures the check of whether a pod's label change could widen access, for a local and a remote pod
-// whose labels would create a new identity.
+// BenchmarkPodSyncScope measures the check of whether a pod's label change could widen access, for a local and a remote
+// pod whose labels would create a new identity.
 func BenchmarkPodSyncScope(b *testing.B) {
 	for name, i := range map[string]int{"local": 0, "remote": 1} {
 		b.Run(name, func(b *testing.B) {

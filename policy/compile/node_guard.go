@@ -32,9 +32,11 @@ type NodeGuard struct {
 	ExemptSources []netip.Prefix
 	// UnderlayMark holds the bits of the packet mark that make a route lookup skip the mesh. At least two must be set.
 	UnderlayMark uint32
-	// TunnelMark holds the bits that make a route lookup without a protocol use the mesh. They are a subset of UnderlayMark.
+	// TunnelMark holds the bits that make a route lookup without a protocol use the mesh. They are a subset of
+	// UnderlayMark.
 	TunnelMark uint32
-	// HasConntrackLabels is true if the kernel supports conntrack labels. Without them, replies are routed like new connections.
+	// HasConntrackLabels is true if the kernel supports conntrack labels. Without them, replies are routed like new
+	// connections.
 	HasConntrackLabels bool
 }
 
@@ -261,9 +263,9 @@ func tunnelExemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	return slices.Concat(rules, fromPods, onPort(ruleset.SourcePort))
 }
 
-// rerouteMark returns the statement that sets UnderlayMark without its highest bit. This mark selects the routes into the
-// tunnel, and does not match the routing rule that bypasses the mesh. It still contains ArrivedBit, so if other software
-// copies it to the conntrack mark, it cannot be mistaken for the mark of a fast path connection.
+// rerouteMark returns the statement that sets UnderlayMark without its highest bit. This mark selects the routes into
+// the tunnel, and does not match the routing rule that bypasses the mesh. It still contains ArrivedBit, so if other
+// software copies it to the conntrack mark, it cannot be mistaken for the mark of a fast path connection.
 func (g NodeGuard) rerouteMark() ruleset.SetMark {
 	return g.setMark(g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark)))
 }

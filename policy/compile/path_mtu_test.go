@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetConfirmedMTUs, which sets the
-// confirmed path MTUs, and that repeating the call writes nothing.
+// TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetConfirmedMTUs, which
+// sets the confirmed path MTUs, and that repeating the call writes nothing.
 func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
 	random := rand.New(rand.NewPCG(testscale.Seed(t, 1), 2))
 	addrs := mustAddrs("172.18.0.3", "172.18.0.4", "2001:db8::3", "2001:db8::4")
@@ -56,8 +56,8 @@ func TestSmallerPathMTUWinsWhenNodesShareAnIP(t *testing.T) {
 	}
 }
 
-// TestPathMTUsAreReadFromLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a
-// verdict map.
+// TestPathMTUsAreReadFromLegacyVerdictMap checks that an upgrade keeps the path MTUs that an earlier table layout
+// stored in a verdict map.
 func TestPathMTUsAreReadFromLegacyVerdictMap(t *testing.T) {
 	want := ruleset.ConfirmedMTU{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
 	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{

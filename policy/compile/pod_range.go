@@ -40,9 +40,9 @@ func (r *exceptionRules) notForAPIService(f ipFamily) []ruleset.Expr {
 	return nil
 }
 
-// addNextPodCIDRRules drops new connections to the allocator's next blocks while the agent's lease has expired: those of
-// pods, those that a Service has translated, and the node's own UDP. The agent may need a host in those blocks to start
-// again, so the node's DNS, NTP and TCP pass. TCP sends no data unless a real host answers.
+// addNextPodCIDRRules drops new connections to the allocator's next blocks while the agent's lease has expired: those
+// of pods, those that a Service has translated, and the node's own UDP. The agent may need a host in those blocks to
+// start again, so the node's DNS, NTP and TCP pass. TCP sends no data unless a real host answers.
 //
 // The rules are in a NAT chain, after the shortcuts, so only the first packet of a connection that leaves the cluster
 // pays for them.

@@ -27,7 +27,8 @@ func (c *Compiler) HasIPConflict(a Attachment) bool {
 // IsAnnounced reports whether another node has announced that a pod has the IP. The Compiler may not have that pod yet.
 func (c *Compiler) IsAnnounced(a netip.Addr) bool { return c.identities.IsAnnounced(a) }
 
-// IsOutsidePodCIDRs reports whether a pod has the IP although its Node is deleted, or no longer has the IP in its pod CIDRs.
+// IsOutsidePodCIDRs reports whether a pod has the IP although its Node is deleted, or no longer has the IP in its pod
+// CIDRs.
 func (c *Compiler) IsOutsidePodCIDRs(a netip.Addr) bool {
 	node, hasPod := c.identities.NodeOfIP(a)
 	return hasPod && !slices.ContainsFunc(c.network.current.Nodes, func(n policy.Node) bool { return n.Name == node && supernet.AnyContains(n.PodCIDRs, a) })
@@ -36,8 +37,8 @@ func (c *Compiler) IsOutsidePodCIDRs(a netip.Addr) bool {
 // Assignments returns a view of which pod has each IP. It must not be used concurrently with the Compiler.
 func (c *Compiler) Assignments() identity.Assignments { return c.identities }
 
-// WithoutStatusIP returns the attachments that have no IP in their pod's status yet. The status may still list the IPs of the
-// pod's previous sandbox.
+// WithoutStatusIP returns the attachments that have no IP in their pod's status yet. The status may still list the IPs
+// of the pod's previous sandbox.
 func (c *Compiler) WithoutStatusIP() []Attachment {
 	var out []Attachment
 	for _, a := range c.attachments.byInterface {
@@ -91,8 +92,8 @@ func (c *Compiler) EnforcementWindows() map[policy.Name]policy.EnforcementWindow
 // removed.
 func (c *Compiler) WindowChangeCount() int { return c.policies.schedule.changeCount }
 
-// ReservedPortMatcher returns a function that reports whether a destination is one of Kith's node-to-node ports on a node IP,
-// which the current ruleset exempts from DNAT. The function is safe for concurrent use.
+// ReservedPortMatcher returns a function that reports whether a destination is one of Kith's node-to-node ports on a
+// node IP, which the current ruleset exempts from DNAT. The function is safe for concurrent use.
 func (c *Compiler) ReservedPortMatcher() func(protocol uint8, destination netip.AddrPort) bool {
 	ports, nodes := c.network.current.Ports.elementKeys(), c.network.current.Nodes
 	return func(protocol uint8, to netip.AddrPort) bool {

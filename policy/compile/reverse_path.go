@@ -18,7 +18,8 @@ const (
 // arrive inside or outside the tunnel, depending on their ports, but a firewall's route lookup has no ports (see
 // nft_fib_ipv6.c and ip6t_rpfilter.c in net/ipv6/netfilter). The mark selects the matching route instead.
 //
-// chainNodeAdmit runs after the firewalls, and removes UnderlayMark where the kernel's own route lookup must not see it:
+// chainNodeAdmit runs after the firewalls, and removes UnderlayMark where the kernel's own route lookup must not see
+// it:
 //   - A packet that is forwarded to another peer must enter the tunnel.
 //   - A strict rp_filter sysctl must still drop cleartext that is injected into a tunneled connection. Without
 //     conntrack labels, every connection that is not exempt counts as tunneled.

@@ -17,7 +17,8 @@ import (
 type Revocations struct {
 	// RulesChanged is true if a policy, a label or a node has changed the ruleset.
 	RulesChanged bool
-	// OnlyAffected narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat an IP.
+	// OnlyAffected narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat
+	// an IP.
 	OnlyAffected bool
 	Affected     []netip.Addr
 	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the
@@ -57,8 +58,8 @@ func (c *Compiler) recordRevocations(changes identity.Changes, oldPolicies map[p
 	r.Replaced = c.appendRemote(r.Replaced, changes.Replaced)
 }
 
-// recordReleasedCIDRs records the pod CIDRs that lose their Node with the next network. It omits those of another CNI plugin,
-// which may use any of their IPs for the node itself.
+// recordReleasedCIDRs records the pod CIDRs that lose their Node with the next network. It omits those of another CNI
+// plugin, which may use any of their IPs for the node itself.
 func (c *Compiler) recordReleasedCIDRs(next Network) {
 	old, isSkipped := c.network.current, map[netip.Prefix]bool{}
 	for _, cidr := range old.ReleasedCIDRs {

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// A policy may have an enforcement window (policy.EnforcementWindow). The kernel applies the window by the node's clock: the pod's
+// A policy may have a policy.EnforcementWindow. The kernel applies the window by the node's clock: the pod's
 // traffic passes through a timed chain, which checks the current time and continues with the policy chain for that
 // period. A policy therefore expires even if the agent is down or cannot reach the API server. SetTime tells the
 // compiler the time, so that it can delete the chains for past periods.

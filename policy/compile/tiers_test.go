@@ -142,8 +142,8 @@ func TestAddingRuleLeavesExistingSetsUnchanged(t *testing.T) {
 	}
 }
 
-// TestAcceptSetElementsAreNotReportedAsRestrictive checks ElementChange.InDenyOrPassSet, which must be true only for elements
-// of Deny and Pass sets.
+// TestAcceptSetElementsAreNotReportedAsRestrictive checks ElementChange.InDenyOrPassSet, which must be true only for
+// elements of Deny and Pass sets.
 func TestAcceptSetElementsAreNotReportedAsRestrictive(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = tieredPolicies(t)

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// UnassignedCIDRs returns, as sorted prefixes, the addresses that the table treats as pod CIDRs but that belong to no node
-// in n. The table merges adjacent CIDRs, so the prefixes may differ from the CIDRs that the deleted Nodes had.
+// UnassignedCIDRs returns, as sorted prefixes, the addresses that the table treats as pod CIDRs but that belong to no
+// node in n. The table merges adjacent CIDRs, so the prefixes may differ from the CIDRs that the deleted Nodes had.
 func (n Network) UnassignedCIDRs(table ruleset.Ruleset) []netip.Prefix {
 	var unassigned netipx.IPSetBuilder
 	for _, name := range []string{ruleset.SetCluster4, ruleset.SetCluster6} {

@@ -11,8 +11,8 @@ import (
 // addUnassignedIPRules answers a SYN for an unassigned IP of this node's pod CIDRs with a RST. The CIDR's unreachable
 // route answers with an ICMP error too, but the kernel limits those to a few per second, and the other clients hang.
 //
-// The rules are in a NAT chain, which only the first packet of a connection reaches. They ask the routing table, because
-// a starting pod and a pod of a previous CNI plugin have a route but no element.
+// The rules are in a NAT chain, which only the first packet of a connection reaches. They ask the routing table,
+// because a starting pod and a pod of a previous CNI plugin have a route but no element.
 func (r *exceptionRules) addUnassignedIPRules(f ipFamily) {
 	network := r.writer.current
 	if !network.CanReset || r.writer.cannotRejectUnroutable {
@@ -27,8 +27,8 @@ func (r *exceptionRules) addUnassignedIPRules(f ipFamily) {
 	}
 }
 
-// deletedNodeRejectRules returns the rules that answer a SYN for a deleted Node's pod CIDR with a RST. The guard drops all
-// other packets, so an open connection survives if the Node registers again in time.
+// deletedNodeRejectRules returns the rules that answer a SYN for a deleted Node's pod CIDR with a RST. The guard drops
+// all other packets, so an open connection survives if the Node registers again in time.
 //
 // The rules test addresses, because after DNAT the output hook still sees the interface of the original destination.
 //

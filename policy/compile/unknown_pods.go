@@ -24,7 +24,8 @@ func (g *ruleGroup) unknownPodElements() []groupElement {
 	return elements
 }
 
-// addUnknownPodDenial makes a group that denies pods also deny identity.UnknownNumber. It does nothing for other groups.
+// addUnknownPodDenial makes a group that denies pods also deny identity.UnknownNumber. It does nothing for other
+// groups.
 func (f *setFiller) addUnknownPodDenial(x *ruleGroup) {
 	if !x.deniesPods() {
 		return

@@ -7,9 +7,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// OmitUnsupported removes the rules that use an optional expression which the kernel does not support. The optional expressions
-// are ruleset.SetDontFragment, ruleset.ClampMSS and ruleset.SourceToServer, which modify headers but affect no verdict, and
-// ruleset.Unroutable, which matches only packets that cannot be delivered. Other expressions in unsupported are ignored.
+// OmitUnsupported removes the rules that use an optional expression which the kernel does not support. The optional
+// expressions are ruleset.SetDontFragment, ruleset.ClampMSS and ruleset.SourceToServer, which modify headers but affect
+// no verdict, and ruleset.Unroutable, which matches only packets that cannot be delivered. Other expressions in
+// unsupported are ignored.
 func (c *Compiler) OmitUnsupported(unsupported []ruleset.Expr) {
 	c.network.cannotClampMSS = slices.Contains(unsupported, ruleset.Expr(ruleset.ClampMSS{}))
 	c.network.cannotSetSource = slices.Contains(unsupported, ruleset.Expr(ruleset.SourceToServer{Field: ruleset.IPSource}))

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestOnlyOptionalRulesCanBeOmitted checks that OmitUnsupported never removes rules that affect verdicts, and that omitted rules
-// stay out when the network changes.
+// TestOnlyOptionalRulesCanBeOmitted checks that OmitUnsupported never removes rules that affect verdicts, and that
+// omitted rules stay out when the network changes.
 func TestOnlyOptionalRulesCanBeOmitted(t *testing.T) {
 	c := CompilerOf(coffeeCluster())
 	want := slices.DeleteFunc(strings.Split(c.Ruleset().String(), "\n"), func(line string) bool {

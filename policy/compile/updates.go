@@ -56,8 +56,8 @@ func (c *Compiler) ReplaceNamespaces(all []identity.Namespace) {
 }
 
 // PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is returned only by
-// [Compiler.ClusterSubset]. A policy whose enforcement window has ended is moved to audit mode by the next SetTime call, not
-// here, because the Compiler's stored time may be stale.
+// [Compiler.ClusterSubset]. A policy whose enforcement window has ended is moved to audit mode by the next SetTime
+// call, not here, because the Compiler's stored time may be stale.
 func (c *Compiler) PutPolicy(p policy.Policy) { c.policies.put(p) }
 
 // DeletePolicy removes a policy, whether it is enforced or audited.
@@ -66,9 +66,9 @@ func (c *Compiler) DeletePolicy(n policy.Name) { c.policies.delete(n) }
 // ReplacePolicies replaces all policies with the given ones.
 func (c *Compiler) ReplacePolicies(all []policy.Policy) { c.policies.replace(all) }
 
-// PutPolicyDeferringAudit is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is currently
-// enforced and only the Namespace's mode would put it in audit mode, it stays enforced until ApplyDeferredAudit is called,
-// and PutPolicyDeferringAudit returns true.
+// PutPolicyDeferringAudit is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is
+// currently enforced and only the Namespace's mode would put it in audit mode, it stays enforced until
+// ApplyDeferredAudit is called, and PutPolicyDeferringAudit returns true.
 func (c *Compiler) PutPolicyDeferringAudit(p policy.Policy) (waits bool) {
 	return c.policies.putDeferringAudit(p)
 }
@@ -101,7 +101,7 @@ func (c *Compiler) SetPodRateLimit(perPod uint32) { c.limits.setPerPod(perPod) }
 // SetRateLimits replaces all rate limits for individual IPs.
 func (c *Compiler) SetRateLimits(all []RateLimit) { c.limits.setPerAddress(all) }
 
-// SetConfirmedMTUs replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are dropped,
-// because the kernel would otherwise fragment the tunnel's packets for ten minutes. Other errors reach the kernel as
-// usual. If an IP occurs twice, the smaller MTU is used.
+// SetConfirmedMTUs replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are
+// dropped, because the kernel would otherwise fragment the tunnel's packets for ten minutes. Other errors reach the
+// kernel as usual. If an IP occurs twice, the smaller MTU is used.
 func (c *Compiler) SetConfirmedMTUs(all []ruleset.ConfirmedMTU) { c.pathMTUs.set(all) }

@@ -1,9 +1,10 @@
 // Package conntrack decides which pods use more than their fair share of the conntrack table. A node and its pods share
 // the table, and when it is full none of them can open a connection.
 //
-// The caller provides the table's usage and capacity, and the pod and node IPs (Addresses). LimiterState.NextAction says when to scan
-// the table. A scan feeds each entry to a EntryCounter, and EntryCounter.Evaluate says which pods to rate-limit and how many of their
-// entries to evict. A second scan feeds each entry to a EvictionSelector, which picks the entries to evict.
+// The caller provides the table's usage and capacity, and the pod and node IPs (IPClassifier). LimiterState.NextAction
+// says when to scan the table. A scan feeds each entry to an EntryCounter, and EntryCounter.Evaluate says which pods to
+// rate-limit and how many of their entries to evict. A second scan feeds each entry to an EvictionSelector, which picks
+// the entries to evict.
 //
 // Invariants:
 //   - While usage is below ScanThreshold and no pod is limited, nothing is scanned, limited or evicted.
@@ -11,7 +12,7 @@
 //     brings usage down to TargetUsage, and is at least 1/256 of the table.
 //   - Connections that this node opened, or that involve no pod, are never attributed, limited or evicted.
 //   - A pod's unanswered and closing connections are evicted first, then those that have been idle longest.
-//   - Memory use is bounded by the number of pod IPs and by MaxEvictions, the maximum number of evictions per scan.
+//   - Memory use is bounded by the number of pod IPs and by MaxEvictions.
 //
 // Out of scope: reading and deleting entries (package kernel), and enforcing rate limits (policy/compile).
 package conntrack
@@ -33,15 +34,15 @@ type EntryKey struct {
 
 // Connection holds the fields of a conntrack entry that eviction and resets depend on.
 type Connection struct {
-	// ClientIP is the client: the original source IP. ServerIP is the server after DNAT: the reply source IP.
-	ClientIP, ServerIP netip.Addr
-	Class              TimeoutClass
+	ClientIP netip.Addr // before SNAT: the original source
+	ServerIP netip.Addr // after DNAT: the reply source
+	Class    TimeoutClass
 	// SeenReply is true if conntrack has seen packets in both directions.
 	SeenReply bool
-	// Timeout is the remaining timeout: the time until the entry expires if no packet arrives.
+	// Timeout is the time until the entry expires if no packet arrives.
 	Timeout time.Duration
 	// Offloaded is true if a flowtable forwards the connection's packets. An offloaded connection was active within the
-	// flowtable's timeout, and its Rest value is meaningless.
+	// flowtable's timeout, and its Timeout is meaningless.
 	Offloaded bool
 	// RedirectedFrom is the original destination if DNAT changed it.
 	RedirectedFrom netip.AddrPort
@@ -81,13 +82,13 @@ func (c Connection) isExpendable() bool {
 // Side is a pod's role in a connection: client or server.
 type Side uint8
 
-// ClientSide is the client side of a connection, and ServerSide is the server side.
+// The sides of a connection.
 const (
 	ClientSide Side = iota
 	ServerSide
 )
 
-// Owner is the owner to which conntrack entries are charged: a pod IP and the pod's role. A connection is charged to
+// Owner is what conntrack entries are charged to: a pod IP and the pod's role. A connection is charged to
 // the client if the client is a pod, and otherwise to the server pod.
 type Owner struct {
 	Address netip.Addr

@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// EvictionSelector chooses the entries to evict during a scan of the conntrack table. For each owner (a pod IP and its role),
-// it picks at most the number of entries that a ScanResult specifies. T is the type of the caller's key for an entry.
+// EvictionSelector chooses the entries to evict during a scan of the conntrack table. For each owner (a pod IP and its
+// role), it picks at most the number of entries that a ScanResult specifies. T is the type of the caller's key for an
+// entry.
 type EvictionSelector[T any] struct {
 	counter *EntryCounter
 	heaps   map[Owner]*candidateHeap[T]
 }
 
-// NewEvictionSelector returns an empty EvictionSelector, which picks the conntrack entries to evict from those passed to Offer. j.End
-// specifies how many entries to pick for each owner. j must be the result of c.Judge.
+// NewEvictionSelector returns an empty EvictionSelector, which picks the conntrack entries to evict from those passed
+// to Offer. result.Evictions specifies how many entries to pick for each owner. result must come from c.Evaluate.
 func NewEvictionSelector[T any](c *EntryCounter, result ScanResult) *EvictionSelector[T] {
 	s := &EvictionSelector[T]{counter: c, heaps: make(map[Owner]*candidateHeap[T], len(result.Evictions))}
 	for h, n := range result.Evictions {
@@ -24,7 +25,7 @@ func NewEvictionSelector[T any](c *EntryCounter, result ScanResult) *EvictionSel
 	return s
 }
 
-// Offer considers c for eviction. The callback name builds the entry's key, and is called only if c is among the best
+// Offer considers c for eviction. The callback key builds the entry's key, and is called only if c is among the best
 // candidates so far.
 func (s *EvictionSelector[T]) Offer(c Connection, key func() T) {
 	h, ok := s.counter.addresses.ownerOf(c)

@@ -29,7 +29,7 @@ const (
 	rateLimitDivisor = 512
 	// MaxEvictions is the maximum number of entries evicted after one scan.
 	MaxEvictions = 1 << 15
-	// maxOwners limits the number of owners that a EntryCounter counts individually.
+	// maxOwners limits the number of owners that an EntryCounter counts individually.
 	maxOwners = 1 << 16
 )
 
@@ -43,7 +43,7 @@ const (
 	repeatExcessWindow = 10 * time.Second
 )
 
-// EntryCounter counts the entries of a conntrack table by owner (Holder), which is a pod IP and its role as client or server.
+// EntryCounter counts the entries of a conntrack table by Owner, which is a pod IP and its role as client or server.
 type EntryCounter struct {
 	addresses IPClassifier
 	total     int
@@ -210,13 +210,13 @@ func (w LimiterState) scanIfDue(now time.Time) Action {
 	return ActionScan
 }
 
-// AfterScan returns the new limiter state after a table scan at time now that produced j.
+// AfterScan returns the new limiter state after a table scan at time now with the given result.
 func (w LimiterState) AfterScan(result ScanResult, now time.Time) LimiterState {
 	return LimiterState{Limited: result.Limited, lastScan: now, evicted: result.Evictions}
 }
 
-// WithoutIPs returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does not
-// inherit a rate limit.
+// WithoutIPs returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does
+// not inherit a rate limit.
 func (w LimiterState) WithoutIPs(deletedIPs []netip.Addr) LimiterState {
 	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x LimitedOwner) bool { return slices.Contains(deletedIPs, x.Address) })
 	w.evicted = maps.Clone(w.evicted)

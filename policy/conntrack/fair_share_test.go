@@ -64,7 +64,7 @@ var (
 	tcpTimeWait    = TimeoutClass{Protocol: 6, State: 7, SeenReply: true} // TIME_WAIT
 )
 
-// newTestCounter returns a EntryCounter in which pod n has opened counts[n] connections of the given class.
+// newTestCounter returns an EntryCounter in which pod n has opened counts[n] connections of the given class.
 func newTestCounter(class TimeoutClass, counts ...int) *EntryCounter {
 	c := NewEntryCounter(testAddresses())
 	for n, count := range counts {
@@ -129,8 +129,8 @@ func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 }
 
 // TestEvictionKeepsMinimumShareAndReachesTarget checks on random usage that every pod keeps the minimum share, that the
-// remaining entries fit within TargetUsage percent of the table or within the minimum shares, and that one scan evicts at
-// most MaxEvictions entries.
+// remaining entries fit within TargetUsage percent of the table or within the minimum shares, and that one scan evicts
+// at most MaxEvictions entries.
 func TestEvictionKeepsMinimumShareAndReachesTarget(t *testing.T) {
 	r := rand.New(rand.NewPCG(testscale.Seed(t, 1), 1))
 	for range 300 {
@@ -243,8 +243,8 @@ func TestEvictionPrefersClosingOrUnansweredThenLongestIdle(t *testing.T) {
 	}
 }
 
-// TestCountingAndEvictionUseBoundedMemory checks that a EntryCounter tracks at most maxOwners pod IPs, and that a EvictionSelector
-// stores only the entries to evict.
+// TestCountingAndEvictionUseBoundedMemory checks that an EntryCounter tracks at most maxOwners pod IPs, and that an
+// EvictionSelector stores only the entries to evict.
 func TestCountingAndEvictionUseBoundedMemory(t *testing.T) {
 	own := NewIPClassifier([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
 	c, from := NewEntryCounter(own), addr("10.0.0.0")

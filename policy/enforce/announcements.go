@@ -8,18 +8,18 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// maxAnnouncementsPerNode limits the queued pod IP announcements (hints) from one node.
+// maxAnnouncementsPerNode limits the queued pod IP announcements from one node.
 const maxAnnouncementsPerNode = 512
 
-// announcementQueue buffers other nodes' announcements of pod IPs (hints). It occupies at most one slot in the enforcer's
+// announcementQueue buffers other nodes' announcements of pod IPs. It occupies at most one slot in the enforcer's
 // update queue, and limits each sender separately, so a flooding node can neither fill the enforcer's queue nor
-// displace other nodes' hints.
+// displace other nodes' announcements.
 type announcementQueue struct {
 	enforcer *Enforcer
 
 	mu         sync.Mutex
 	pending    map[string][]identity.Announcement // keyed by the name of the announcing node
-	lastExpiry time.Time                          // expiry of the most recent hint
+	lastExpiry time.Time                          // expiry of the most recent announcement
 }
 
 func newAnnouncementQueue(e *Enforcer) *announcementQueue {
@@ -32,7 +32,7 @@ func (h *announcementQueue) add(announcement identity.Announcement) {
 	}
 }
 
-// enqueue stores a hint, and reports whether the caller must schedule an update because none is pending.
+// enqueue stores an announcement, and reports whether the caller must schedule an update because none is pending.
 func (h *announcementQueue) enqueue(announcement identity.Announcement) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -56,14 +56,14 @@ func (h *announcementQueue) applyPending(c *compile.Compiler) {
 	}
 }
 
-// ExpireAnnouncements removes the announcements of pod IPs that have expired. It keeps the announcements that the pod watch,
-// which was last known to be current at podsAsOf, may not have caught up with.
+// ExpireAnnouncements removes the announcements of pod IPs that have expired. It keeps the announcements that the pod
+// watch, which was last known to be current at podsAsOf, may not have caught up with.
 func (in *Input) ExpireAnnouncements(now, podsAsOf time.Time) {
 	in.announcements.dropExpired(now, podsAsOf)
 }
 
-// dropExpired queues an update that removes expired hints from the compiler. It does nothing if all hints were already
-// removed.
+// dropExpired queues an update that removes expired announcements from the compiler. It does nothing if all
+// announcements were already removed.
 func (h *announcementQueue) dropExpired(now, podsAsOf time.Time) {
 	h.mu.Lock()
 	none := h.lastExpiry.IsZero()

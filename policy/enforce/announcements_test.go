@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestPodIPAnnouncementFloodIsBoundedPerNode checks that a node that floods pod IP announcements (hints) uses only one
+// TestPodIPAnnouncementFloodIsBoundedPerNode checks that a node that floods pod IP announcements uses only one
 // slot of the enforcer's queue, and displaces no announcements of other nodes.
 func TestPodIPAnnouncementFloodIsBoundedPerNode(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})

@@ -78,8 +78,8 @@ func (e *Enforcer) Reannounce(ctx context.Context, to Announcer) {
 	})
 }
 
-// announceWithoutStatusIP must run on the enforcer's goroutine, where attachments are also deleted, so that a deleted pod's
-// IPs are never announced again after they were withdrawn.
+// announceWithoutStatusIP must run on the enforcer's goroutine, where attachments are also deleted, so that a deleted
+// pod's IPs are never announced again after they were withdrawn.
 func (e *Enforcer) announceWithoutStatusIP(c *compile.Compiler, to Announcer) {
 	for _, at := range c.WithoutStatusIP() {
 		announceAttachmentIPs(e.log, to, at)

@@ -141,8 +141,8 @@ func TestLabelsAddedDuringRoundWaitAgainOnlyIfTheyMayWidenAccess(t *testing.T) {
 	}
 }
 
-// putPeerGroups adds groups of pods, each pod on a node of its own, and a policy per group that allows the pods with the
-// label peer=GROUP. The local pod is in group 0.
+// putPeerGroups adds groups of pods, each pod on a node of its own, and a policy per group that allows the pods with
+// the label peer=GROUP. The local pod is in group 0.
 func putPeerGroups(c *compile.Compiler, groups, size int) {
 	putBaseInput(c)
 	for g := range groups {

@@ -10,8 +10,8 @@ import (
 
 // DNSTracker maintains the kernel's sets of IPs that domain names resolve to.
 type DNSTracker interface {
-	// SetClients sets the pods with FQDN rules, whose DNS responses must be inspected. It is called after each write of the
-	// table, before the callers of Await return.
+	// SetClients sets the pods with FQDN rules, whose DNS responses must be inspected. It is called after each write of
+	// the table, before the callers of Await return.
 	SetClients(map[netip.Addr]compile.DNSClient)
 	// Restore rewrites the IPs learned from DNS into each set for which lost returns true.
 	Restore(ctx context.Context, lost func(set string) bool)

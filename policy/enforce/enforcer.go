@@ -52,7 +52,7 @@ type Options struct {
 	// OnRevocations is called after each write attempt, with the ways in which it may have denied open connections.
 	OnRevocations func(compile.Revocations)
 	DNS           DNSTracker
-	// InspectAllDNS makes Names inspect the DNS responses of pods without FQDN rules too.
+	// InspectAllDNS makes DNS inspect the DNS responses of pods without FQDN rules too.
 	InspectAllDNS bool
 	FastPath      FastPath
 	// Unsupported lists the optional expressions that the kernel rejects. Rules that use them are omitted.
@@ -103,7 +103,7 @@ type Enforcer struct {
 	startupRuleset      ruleset.Ruleset
 	scheduleTimer       <-chan time.Time // fires when a scheduled policy starts or expires
 	closingTimer        <-chan time.Time // fires when a deleted pod's closing period ends
-	seenScheduleVersion int              // value of Compiler.WindowChangeCount when status.Terms was last refreshed
+	seenScheduleVersion int              // value of Compiler.WindowChangeCount when status.Windows was last refreshed
 	fastPath            fastPathState
 
 	mu              sync.Mutex
@@ -160,14 +160,15 @@ func (e *Enforcer) PutAll(changes map[any]func(*compile.Compiler)) {
 	e.wakeup.Notify()
 }
 
-// MarkSynced signals that all watches have delivered their initial state, so that the enforcer may start writing. It must
-// be called exactly once. The signal goes through the update queue, so it takes effect only after all earlier updates.
+// MarkSynced signals that all watches have delivered their initial state, so that the enforcer may start writing. It
+// must be called exactly once. The signal goes through the update queue, so it takes effect only after all earlier
+// updates.
 func (e *Enforcer) MarkSynced() {
 	e.enqueue(queuedUpdate{change: func(*compile.Compiler) {}, marksSynced: true})
 }
 
-// HasSynced reports whether Complete has taken effect: all watches have synced, and the enforcer writes the compiler's
-// ruleset.
+// HasSynced reports whether MarkSynced has taken effect: all watches have synced, and the enforcer writes the
+// compiler's ruleset.
 func (e *Enforcer) HasSynced() bool {
 	select {
 	case <-e.synced:

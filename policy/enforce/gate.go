@@ -85,7 +85,8 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 }
 
 // catchUpAfterArrival is like catchUp, but repeats the queries for policies if the watch delivers the pod only after
-// they began. With kine, an API server that lacked the pod can also have lacked the policies that were created before it.
+// they began. With kine, an API server that lacked the pod can also have lacked the policies that were created before
+// it.
 func (g gate) catchUpAfterArrival(ctx context.Context, ref identity.PodRef) error {
 	if g.barrier == nil {
 		return g.catchUp(ctx, ref.Pod)

@@ -40,8 +40,8 @@ func NewInput(log *slog.Logger, e *Enforcer, sources Sources, nodes func() int) 
 	return &Input{enforcer: e, ipFilter: s, barrier: newLabelBarrier(log, e, s, sources, nodes), announcements: newAnnouncementQueue(e)}
 }
 
-// OrderAfterEgressGateways makes pod starts, the agent's startup and label changes that deselect a pod wait for the watch
-// of EgressGateways. Call it before Run.
+// OrderAfterEgressGateways makes pod starts, the agent's startup and label changes that deselect a pod wait for the
+// watch of EgressGateways. Call it before Run.
 func (in *Input) OrderAfterEgressGateways(watch ClusterPolicySource) {
 	in.barrier.egressGateways = watch
 }
@@ -49,8 +49,8 @@ func (in *Input) OrderAfterEgressGateways(watch ClusterPolicySource) {
 // Run applies deferred label changes as the watches catch up, until ctx is done.
 func (in *Input) Run(ctx context.Context) error { return in.barrier.run(ctx) }
 
-// CompleteStartup lets the enforcer start writing once it has received everything that the API server had at the time of the
-// call. Call it once, after the watches have delivered their initial lists.
+// CompleteStartup lets the enforcer start writing once it has received everything that the API server had at the time
+// of the call. Call it once, after the watches have delivered their initial lists.
 func (in *Input) CompleteStartup(ctx context.Context) error { return in.barrier.completeStartup(ctx) }
 
 // Pods queues a change of pods, and returns immediately.
@@ -104,7 +104,8 @@ func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) 
 
 // Network queues an update of the cluster's nodes and pod CIDRs. After a pod CIDR is removed from its Node, or the Node
 // is deleted, the ruleset keeps treating the CIDR as part of the cluster for an hour. The callback fits reports whether
-// a removed CIDR may be kept in this way. If n.PodRanges is nil, the previous ranges stay, even those of the previous agent.
+// a removed CIDR may be kept in this way. If n.PodRanges is nil, the previous ranges stay, even those of the previous
+// agent.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	in.node.Store(n.Node)
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
@@ -144,7 +145,8 @@ func (in *Input) WaitWritten(ctx context.Context) error {
 	return in.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true })
 }
 
-// WaitApplied is like Written, but also waits for the first write, and for the label changes that were deferred earlier.
+// WaitApplied is like WaitWritten, but also waits for the first write, and for the label changes that were deferred
+// earlier.
 func (in *Input) WaitApplied(ctx context.Context) error {
 	var passed func() bool
 	return in.enforcer.Await(ctx, func(*compile.Compiler) { passed = in.barrier.checkpoint() }, func(*compile.Compiler) bool { return passed() })
@@ -161,8 +163,8 @@ func (in *Input) Diagnostics() []agentapi.Problem {
 	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())
 }
 
-// WithheldIPs returns the IPs that pods' statuses list, and that the compiler may lack: those of deferred pods, and those
-// of pods whose Node is missing.
+// WithheldIPs returns the IPs that pods' statuses list, and that the compiler may lack: those of deferred pods, and
+// those of pods whose Node is missing.
 func (in *Input) WithheldIPs() []netip.Addr {
 	return slices.Concat(in.barrier.deferredIPs(), in.ipFilter.unverifiedIPs())
 }

@@ -209,8 +209,8 @@ func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 	b.ipFilter.applyPods(immediate, r)
 }
 
-// podSyncScope is like Compiler.PodSyncScope, which knows only the policies that apply to local pods now. While a local pod's
-// change is deferred, other policies are about to apply, so every other label change waits too.
+// podSyncScope is like Compiler.PodSyncScope, which knows only the policies that apply to local pods now. While a local
+// pod's change is deferred, other policies are about to apply, so every other label change waits too.
 func (b *labelBarrier) podSyncScope(p identity.Pod, r *compile.Compiler) (compile.SyncScope, bool) {
 	scope, mustWait := r.PodSyncScope(p)
 	maps.DeleteFunc(b.localPods, func(pod identity.PodKey, _ struct{}) bool { return !b.defers(keyOfPod(pod)) })

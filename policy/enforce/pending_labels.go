@@ -53,8 +53,8 @@ func (c deferredChange) isOverdue() bool {
 	return !c.awaitsCNIAdd && time.Since(c.since) >= restrictAfter
 }
 
-// timeDeferral must be called before a change is deferred. It ends the restriction of an earlier wait, and makes sure that
-// the new wait is timed.
+// timeDeferral must be called before a change is deferred. It ends the restriction of an earlier wait, and makes sure
+// that the new wait is timed.
 func (b *labelBarrier) timeDeferral() {
 	switch {
 	case !b.restriction.isActive:
@@ -87,8 +87,8 @@ func (b *labelBarrier) restrictIfOverdue(r *compile.Compiler) {
 	b.startRestriction(r)
 }
 
-// deletePolicy applies a deletion, and starts the restriction at once if a relabeled object waits. The policy may be the
-// last one that isolates a pod by its old labels.
+// deletePolicy applies a deletion, and starts the restriction at once if a relabeled object waits. The policy may be
+// the last one that isolates a pod by its old labels.
 func (b *labelBarrier) deletePolicy(n policy.Name, r *compile.Compiler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

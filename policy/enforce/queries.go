@@ -21,8 +21,8 @@ func (e *Enforcer) Query(ctx context.Context, query func(*compile.Compiler)) err
 	}
 }
 
-// TransactionCount returns the number of transactions written so far, and reports whether policies are being enforced: all
-// watches have synced, and the last write succeeded.
+// TransactionCount returns the number of transactions written so far, and reports whether policies are being enforced:
+// all watches have synced, and the last write succeeded.
 func (e *Enforcer) TransactionCount() (uint64, bool) {
 	now := e.Status()
 	return now.Apply.Transactions, now.Enforcing

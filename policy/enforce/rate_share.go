@@ -21,9 +21,9 @@ const (
 // what the round confirms.
 //
 // Every node sees every new pod and every policy, so the nodes can divide the rate without talking to each other. Each
-// new pod in the cluster gets an equal part of the rate, which is divided among the nodes that defer the pod. The shares
-// of all nodes thus add up to at most 1. In addition, every node has a minimum share of one divided by the number of
-// nodes.
+// new pod in the cluster gets an equal part of the rate, which is divided among the nodes that defer the pod. The
+// shares of all nodes thus add up to at most 1. In addition, every node has a minimum share of one divided by the
+// number of nodes.
 type rateShare struct {
 	enforcer      *Enforcer
 	newPods       atomic.Int64 // pods that have appeared in the cluster since the last round, deferred or not

@@ -26,7 +26,7 @@ const (
 	maxReleasedCIDRs      = 4096
 )
 
-// update returns n with Vacated set to the retained pod CIDRs of deleted Nodes. It stops retaining a CIDR if fits
+// update returns n with ReleasedCIDRs set to the retained pod CIDRs of deleted Nodes. It stops retaining a CIDR if fits
 // returns false for it, for example because the CIDR turned out to conflict with another range.
 func (c *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
 	var assigned []netip.Prefix

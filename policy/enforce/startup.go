@@ -36,8 +36,8 @@ func (e *Enforcer) inheritPathMTUs(all []ruleset.ConfirmedMTU) {
 	e.startupPathMTUs = all
 }
 
-// StartupMTUs returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has been
-// read at startup, ctx is done or Run has returned.
+// StartupMTUs returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has
+// been read at startup, ctx is done or Run has returned.
 func (e *Enforcer) StartupMTUs(ctx context.Context) []ruleset.ConfirmedMTU {
 	select {
 	case <-e.startupTableRead:

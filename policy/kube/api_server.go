@@ -66,8 +66,8 @@ type EndpointsClient interface {
 // APIServerWatch tracks the endpoints of the API server. It keeps the last ones while the EndpointSlice is empty,
 // deleted or unreadable.
 //
-// It uses get and watch instead of package apiwatch, which needs list. If the agent's Role allows only get, as in earlier
-// charts, each retry of the watch therefore still reads the current endpoints.
+// It uses get and watch instead of package apiwatch, which needs list. If the agent's Role allows only get, each retry
+// of the watch therefore still reads the current endpoints.
 type APIServerWatch struct {
 	// Fallback, if set before Run, reads the Endpoints object default/kubernetes while the slice does not exist.
 	Fallback EndpointsClient

@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/conditions"
 )
 
-// ClusterPolicyState holds what is needed to compute a ClusterNetworkPolicy's status: its identity, version, problems and current
-// conditions.
+// ClusterPolicyState holds what is needed to compute a ClusterNetworkPolicy's status: its identity, version, problems
+// and current conditions.
 type ClusterPolicyState struct {
 	Name, UID       string
 	ResourceVersion string // metadata.resourceVersion
@@ -30,8 +30,8 @@ type ClusterPolicyState struct {
 	Window  policy.EnforcementWindow
 }
 
-// StatusUpdate is a status update: the conditions to write to a ClusterNetworkPolicy, provided that the policy's resource
-// version still equals ResourceVersion.
+// StatusUpdate is a status update: the conditions to write to a ClusterNetworkPolicy, provided that the policy's
+// resource version still equals ResourceVersion.
 type StatusUpdate struct {
 	Name, ResourceVersion string
 	Conditions            []metav1.Condition

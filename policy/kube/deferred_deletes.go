@@ -143,7 +143,8 @@ func (d *deferredDeletes) requestRecheckLocked(namespace string) {
 	}
 }
 
-// recordNamespaces records a change from the namespace watch, and rechecks the namespaces that it shows as active or gone.
+// recordNamespaces records a change from the namespace watch, and rechecks the namespaces that it shows as active or
+// gone.
 func (d *deferredDeletes) recordNamespaces(c identity.NamespaceChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -255,8 +256,8 @@ func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace 
 	}
 }
 
-// repeatInterval returns the time after which an unanswered query is repeated. Polls keep their interval, so that a slow
-// API server gets no more of them than a fast one.
+// repeatInterval returns the time after which an unanswered query is repeated. Polls keep their interval, so that a
+// slow API server gets no more of them than a fast one.
 func (d *deferredDeletes) repeatInterval(namespace string) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 )
 
-// TestDNSServerIPsFollowServiceAndEndpointChanges checks that DNSServerWatch.Addresses follows changes to the DNS Service
-// and its EndpointSlices, and ignores the cluster IP "None" of a headless Service.
+// TestDNSServerIPsFollowServiceAndEndpointChanges checks that DNSServerWatch.Addresses follows changes to the DNS
+// Service and its EndpointSlices, and ignores the cluster IP "None" of a headless Service.
 func TestDNSServerIPsFollowServiceAndEndpointChanges(t *testing.T) {
 	meta := func(namespace, name, app string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"k8s-app": app}}

@@ -37,7 +37,7 @@ func relevantAnnotations(all map[string]string) map[string]string {
 }
 
 // parseEnforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records
-// a problem and returns the zero Window (an unbounded window), so that the policy is always enforced.
+// a problem and returns an unbounded window, so that the policy is always enforced.
 func (t *translator) parseEnforcementWindow(annotations map[string]string) policy.EnforcementWindow {
 	valid := true
 	read := func(key string) time.Time {

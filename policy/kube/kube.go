@@ -44,16 +44,16 @@ type Watch struct {
 	metadataClient metadata.Getter // lists NetworkPolicy metadata
 	source         *apiwatch.Source
 	store          *forwardingStore
-	// IsNamespaceActive reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
-	// IsNamespaceActive is nil, every policy deletion is delayed until the API server confirms that the policy's namespace is not
-	// terminating.
+	// IsNamespaceActive reports whether the namespace watch shows a namespace as present and not terminating. Set it
+	// before Run. If IsNamespaceActive is nil, every policy deletion is delayed until the API server confirms that the
+	// policy's namespace is not terminating.
 	IsNamespaceActive func(namespace string) bool
 }
 
 // NewWatch returns a Watch that calls sink from one goroutine at a time. The changes of one call must take effect
-// together, because a part of a list is a state that the API server never had. Run starts the watch. The parameter names
-// is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every pod start could
-// exhaust memory.
+// together, because a part of a list is a state that the API server never had. Run starts the watch. The parameter
+// names is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every pod start
+// could exhaust memory.
 func NewWatch(client kubernetes.Interface, metadataClient metadata.Interface, sink func([]Change)) *Watch {
 	s := &forwardingStore{known: map[policy.Name]struct{}{}}
 	w := &Watch{metadataClient: metadataClient.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), store: s}
@@ -99,8 +99,8 @@ func (w *Watch) AwaitDeletions(ctx context.Context) error {
 	return w.store.deletions.await(ctx, metav1.NamespaceAll)
 }
 
-// CatchUpAll blocks until the sink has received the current version of every NetworkPolicy. Unlike CatchUpIn, it does not
-// check whether a terminating namespace has been recreated.
+// CatchUpAll blocks until the sink has received the current version of every NetworkPolicy. Unlike CatchUpIn, it does
+// not check whether a terminating namespace has been recreated.
 func (w *Watch) CatchUpAll(ctx context.Context) error { return w.CatchUpIn(ctx, metav1.NamespaceAll) }
 
 // wrapWatchBehind adds policy.ErrWatchBehind to the error of a catch-up that timed out.

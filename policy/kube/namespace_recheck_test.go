@@ -156,7 +156,8 @@ func TestLaterRecheckOvertakesALostOne(t *testing.T) {
 	})
 }
 
-// namespaceEndings returns the changes by which the namespace watch can report that the namespace a no longer terminates.
+// namespaceEndings returns the changes by which the namespace watch can report that the namespace a no longer
+// terminates.
 func namespaceEndings() map[string]identity.NamespaceChange {
 	return map[string]identity.NamespaceChange{
 		"deleted":           {Delete: []string{"a"}},

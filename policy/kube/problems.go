@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// ProblemTracker tracks the current validation problems and expiry times of all policies. The zero value is ready to use, and
-// it is safe for concurrent use.
+// ProblemTracker tracks the current validation problems and expiry times of all policies. The zero value is ready to
+// use, and it is safe for concurrent use.
 type ProblemTracker struct {
 	mu       sync.Mutex
 	byPolicy map[policy.Name]policyProblems

@@ -7,9 +7,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// ApplySizeLimit applies a size limit to p. The limit is a number of nftables set elements, and rules that would exceed it fail
-// closed (see [policy.Policy.WithinSizeLimit]). If any rule does, ApplySizeLimit also returns a single problem, which names the first
-// such rule.
+// ApplySizeLimit applies a size limit to p. The limit is a number of nftables set elements, and rules that would exceed
+// it fail closed (see [policy.Policy.WithinSizeLimit]). If any rule does, ApplySizeLimit also returns a single problem,
+// which names the first such rule.
 func ApplySizeLimit(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	bounded, closed := p.WithinSizeLimit(limit)
 	if len(closed) == 0 {

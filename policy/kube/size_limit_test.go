@@ -14,7 +14,7 @@ import (
 
 // TestOversizedRuleFailsClosedAndIsReported checks that a Deny rule over the size limit is replaced by one that denies
 // all peers. The reported problem and the policy's Accepted status condition must both identify the rule and explain
-// how to fix it. Bounded must not modify the Change that it is called on.
+// how to fix it. WithinSizeLimit must not modify the Change that it is called on.
 func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 	block := policy.Peer{Block: &policy.IPBlock{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}
 	rules := policy.Rules{

@@ -23,9 +23,9 @@ type AppliedPolicies struct {
 	changed task.Signal
 }
 
-// Record records a change to a ClusterNetworkPolicy, and ignores changes to NetworkPolicies. Call it at the same point at
-// which the change is passed to the compiler, because MarkCommitted assumes that a commit includes every change recorded
-// before it.
+// Record records a change to a ClusterNetworkPolicy, and ignores changes to NetworkPolicies. Call it at the same point
+// at which the change is passed to the compiler, because MarkCommitted assumes that a commit includes every change
+// recorded before it.
 func (p *AppliedPolicies) Record(c Change) {
 	if c.Name.Namespace != "" {
 		return

@@ -13,8 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// CounterReader reads how much the table's rule counters have grown between calls. No packet is counted twice, even though a
-// rewritten rule's counter restarts at zero. CounterReader only reads, and may be used concurrently with a Table.
+// CounterReader reads how much the table's rule counters have grown between calls. No packet is counted twice, even
+// though a rewritten rule's counter restarts at zero. CounterReader only reads, and may be used concurrently with a
+// Table.
 type CounterReader struct {
 	namespaceFD int
 	table       string

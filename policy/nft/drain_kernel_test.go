@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testsyscall"
 )
 
-// TestDrainWaitsWhereMembarrierDoesNot checks that Drain rolls back a transaction instead. It recognizes the transaction
-// by refusing its socket. Counting the thread's sleeps would be unreliable, because an expedited grace period can end
-// before the thread sleeps.
+// TestDrainWaitsWhereMembarrierDoesNot checks that Drain rolls back a transaction instead. It recognizes the
+// transaction by refusing its socket. Counting the thread's sleeps would be unreliable, because an expedited grace
+// period can end before the thread sleeps.
 //
 //kith:guest
 func TestDrainWaitsWhereMembarrierDoesNot(t *testing.T) {

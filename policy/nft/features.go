@@ -93,8 +93,8 @@ func missingFeatureError(features string, cause error) error {
 	return fmt.Errorf("the kernel lacks %s; load the modules on the host, or use a kernel that has these features: %w", features, cause)
 }
 
-// UnsupportedExprs returns the optional expressions that the kernel refuses. Recent kernels do not let rules change packet
-// headers in a user namespace (rootless kind, LXC).
+// UnsupportedExprs returns the optional expressions that the kernel refuses. Recent kernels do not let rules change
+// packet headers in a user namespace (rootless kind, LXC).
 func (t *Table) UnsupportedExprs() []ruleset.Expr {
 	var rejected []ruleset.Expr
 	for _, e := range []ruleset.Expr{ruleset.SetDontFragment{}, ruleset.ClampMSS{}, ruleset.SourceToServer{Field: ruleset.IPSource}} {

@@ -15,10 +15,10 @@ import (
 // google/nftables v0.3.0 cannot encode four things that Kith needs. For each, Kith has it encode a placeholder of the
 // same size, and patches the message before sending it. The package documentation lists the upstream fixes.
 //   - "ct original ip saddr": the library omits the direction of the family-specific address keys, which the kernel
-//     requires, and encodes the direction of other keys in four bytes instead of one. The placeholder is another key, with
-//     the real key in an unused byte of the direction.
-//   - "ip6 saddr set": the library omits the flag that updates the transport checksum, unless the IP header has a checksum
-//     too. The placeholder is a header checksum at offset 0.
+//     requires, and encodes the direction of other keys in four bytes instead of one. The placeholder is another key,
+//     with the real key in an unused byte of the direction.
+//   - "ip6 saddr set": the library omits the flag that updates the transport checksum, unless the IP header has a
+//     checksum too. The placeholder is a header checksum at offset 0.
 //   - The byte order of a map's data, without which the nft tool prints the values reversed. The placeholder is the
 //     byte order of the keys, which is irrelevant for addresses.
 //   - The "typeof" of a set with raw payload keys, without which the nft tool cannot load its own output. The

@@ -30,8 +30,8 @@ func OpenReader(opts ...Option) (*Reader, error) {
 // Close closes the netlink socket.
 func (r *Reader) Close() error { return r.socket.conn.Close() }
 
-// WithView calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the last
-// call sees one consistent version of the table. A missing or dormant table appears to have no chains.
+// WithView calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the
+// last call sees one consistent version of the table. A missing or dormant table appears to have no chains.
 func (r *Reader) WithView(fn func(*View) error) error {
 	const maxAttempts = 50
 	for range maxAttempts {
@@ -73,8 +73,8 @@ func (r *Reader) generation() (uint32, error) {
 	return 0, errors.New("read generation of nftables: the response has no generation ID")
 }
 
-// View gives access to the table during Reader.WithView. It holds the base chains and the set specs, and fetches rules and
-// elements on demand, so its cost does not grow with the size of the sets.
+// View gives access to the table during Reader.WithView. It holds the base chains and the set specs, and fetches rules
+// and elements on demand, so its cost does not grow with the size of the sets.
 type View struct {
 	socket     *socket
 	table      string

@@ -61,8 +61,8 @@ func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
 	}
 }
 
-// TestReaderRetriesAfterConcurrentCommit checks that Reader.WithView calls its callback again if the table changes during
-// the callback, and that a missing table has no chains.
+// TestReaderRetriesAfterConcurrentCommit checks that Reader.WithView calls its callback again if the table changes
+// during the callback, and that a missing table has no chains.
 func TestReaderRetriesAfterConcurrentCommit(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns), openReader(t, int(ns))

@@ -29,8 +29,9 @@ type SetWriter struct {
 // maxElementsPerMessage limits the number of set elements in one netlink message.
 const maxElementsPerMessage = 256
 
-// AddWithTimeout adds elements with the given timeouts, and restarts the timeouts of elements that already exist. A failure
-// affects only the sets that the error names: they may lack some elements, whereas all other sets are fully written.
+// AddWithTimeout adds elements with the given timeouts, and restarts the timeouts of elements that already exist. A
+// failure affects only the sets that the error names: they may lack some elements, whereas all other sets are fully
+// written.
 func (w *SetWriter) AddWithTimeout(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -63,8 +64,8 @@ func (w *SetWriter) Delete(elements []ruleset.ElementChange) error {
 	return errors.Join(failed...)
 }
 
-// RemainingTimeouts returns the elements of a set with their remaining lifetimes, or none if there is no such set. It does not
-// delay writes, and may miss elements if the set changes meanwhile. Any goroutine may call it.
+// RemainingTimeouts returns the elements of a set with their remaining lifetimes, or none if there is no such set. It
+// does not delay writes, and may miss elements if the set changes meanwhile. Any goroutine may call it.
 func (w *SetWriter) RemainingTimeouts(set string) (map[ruleset.ElementChange]time.Duration, error) {
 	lists, err := w.readSocket.request(unix.NFT_MSG_GETSETELEM, netlink.Dump,
 		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, w.table.Name), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))

@@ -19,8 +19,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestFullDNSSetDoesNotBlockWritesToOtherSets checks that AddWithTimeout still writes the other domains' sets when one domain's
-// set is full.
+// TestFullDNSSetDoesNotBlockWritesToOtherSets checks that AddWithTimeout still writes the other domains' sets when one
+// domain's set is full.
 func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	pod, rest := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")

@@ -19,7 +19,8 @@ func (w *ruleWriter) setSourceToServer(e ruleset.SourceToServer) {
 	w.add(loadField(e.Server(), firstRegister), &write)
 }
 
-// readSourceToServer decodes what setSourceToServer encodes. It returns false if the next expression is of another kind.
+// readSourceToServer decodes what setSourceToServer encodes. It returns false if the next expression is of another
+// kind.
 func (r *ruleReader) readSourceToServer() (ruleset.Expr, bool) {
 	write, ok := r.peek(1).(*expr.Payload)
 	if _, loadsConntrack := r.peek(0).(*expr.Ct); !loadsConntrack || !ok || write.OperationType != expr.PayloadWrite {

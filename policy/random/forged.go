@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// PodsWithForgedIPs returns the cluster's pods, with Node set from the pod CIDRs, followed by some forged pods. A forged pod
-// simulates IP spoofing: it has the IPs of a real pod and a later creation time, but is on a different node or on no
-// node.
+// PodsWithForgedIPs returns the cluster's pods, with Node set from the pod CIDRs, followed by some forged pods. A
+// forged pod simulates IP spoofing: it has the IPs of a real pod and a later creation time, but is on a different node
+// or on no node.
 func PodsWithForgedIPs(r *rand.Rand, c policy.Cluster) []identity.Pod {
 	s := generator{r}
 	pods := make([]identity.Pod, 0, 2*len(c.Pods))

@@ -71,8 +71,8 @@ func (g generator) answersForNetworkPolicies(c policy.Cluster) (all []policy.DNS
 	return all
 }
 
-// maybeTargetNamedPeer sometimes replaces f with a flow that a rule for the API server or a domain may match. Independent
-// choices of IPs and ports would almost never produce such a flow.
+// maybeTargetNamedPeer sometimes replaces f with a flow that a rule for the API server or a domain may match.
+// Independent choices of IPs and ports would almost never produce such a flow.
 func (g generator) maybeTargetNamedPeer(c policy.Cluster, f policy.Flow) policy.Flow {
 	if g.IntN(3) > 0 || f.Port == 0 {
 		return f

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// DescribeDrift describes the changes that another process made to the table and that t reverts, one line per object. have is
-// the table as read from the kernel. own holds Kith's own pending changes, which are not drift, so the objects that it
-// touches are left out.
+// DescribeDrift describes the changes that another process made to the table and that t reverts, one line per object.
+// have is the table as read from the kernel. own holds Kith's own pending changes, which are not drift, so the objects
+// that it touches are left out.
 func (t Transaction) DescribeDrift(have Ruleset, own Transaction) []string {
 	switch {
 	case len(have.Chains) == 0:

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestDriftReportDescribesOnlyExternalChanges checks that Transaction.DescribeDrift reports each change by another process by
-// object name, and leaves out Kith's own pending changes.
+// TestDriftReportDescribesOnlyExternalChanges checks that Transaction.DescribeDrift reports each change by another
+// process by object name, and leaves out Kith's own pending changes.
 func TestDriftReportDescribesOnlyExternalChanges(t *testing.T) {
 	key := func(last byte) Key { return Key{Low: string([]byte{10, 244, 1, last})} }
 	table := func(change func(Ruleset)) Ruleset {

@@ -52,9 +52,9 @@ const ArrivedBit = 1 << 24
 // LogGroup is the NFLOG group to which denied packets are logged.
 const LogGroup = 7955
 
-// ReplyLogSuffix is appended to the NFLOG prefix of packets in their connection's reply direction. It is needed on kernels
-// without CONFIG_NETFILTER_NETLINK_GLUE_CT, which attach no conntrack entry to an NFLOG message: the listener could not
-// otherwise distinguish a reply from a new connection to the client.
+// ReplyLogSuffix is appended to the NFLOG prefix of packets in their connection's reply direction. It is needed on
+// kernels without CONFIG_NETFILTER_NETLINK_GLUE_CT, which attach no conntrack entry to an NFLOG message: the listener
+// could not otherwise distinguish a reply from a new connection to the client.
 const ReplyLogSuffix = " reply"
 
 // Field is a value that a rule loads from a packet, its metadata or its conntrack entry.
@@ -205,8 +205,8 @@ type (
 		Fields []Field
 		Map    string
 	}
-	// SetPriorityFromMap looks up Field in a map and stores the result in the packet's priority, which Kith uses as a scratch
-	// register for the identity number. If there is no such element, the rule does not match.
+	// SetPriorityFromMap looks up Field in a map and stores the result in the packet's priority, which Kith uses as a
+	// scratch register for the identity number. If there is no such element, the rule does not match.
 	SetPriorityFromMap struct {
 		Field Field
 		Map   string

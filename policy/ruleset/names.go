@@ -86,7 +86,7 @@ const (
 )
 
 // The verdict maps that limit the rate of new connections. Each maps an IP to a rate-limiting chain, to which the first
-// packet of a connection jumps. The UnblocksPod maps limit clients, and the Answers maps limit servers.
+// packet of a connection jumps.
 const (
 	MapClientLimits4 = "opens4" // keyed by client IP
 	MapClientLimits6 = "opens6"
@@ -97,8 +97,8 @@ const (
 // The chains that check ICMP "too big" errors against the confirmed path MTU of the quoted packet's destination. Each
 // MTU has a set of IPs and a chain, both named by ConfirmedMTU.Chain.
 //
-// Despite the constants' names, these are chains and not verdict maps, because such a map needs a "typeof" key, on
-// which nft 0.9.8 crashes. Tables of earlier releases may still contain verdict maps with these names.
+// These are chains and not verdict maps, because such a map needs a "typeof" key, on
+// which nft 0.9.8 crashes. A table found at startup may still have verdict maps with these names.
 const (
 	ChainConfirmedMTU4 = "proved4"
 	ChainConfirmedMTU6 = "proved6"
@@ -298,27 +298,28 @@ func ParseChainName(chain string) (t policy.Tier, d policy.Direction, ok bool) {
 	return 0, 0, false
 }
 
-// GroupSetPrefix returns the name prefix of the sets that a policy chain uses for a group of rules with one action. hash
-// identifies the rules.
+// GroupSetPrefix returns the name prefix of the sets that a policy chain uses for a group of rules with one action.
+// hash identifies the rules.
 func GroupSetPrefix(chain string, a policy.Action, hash string) string {
 	return chain + actionInfixes[a] + hash
 }
 
-// UnblocksPod reports whether the element belongs to one of the sets that list the pods whose traffic may pass. A new pod's
-// traffic is dropped until its elements are in these sets, so the pod's policies must be in the kernel before the
+// UnblocksPod reports whether the element belongs to one of the sets that list the pods whose traffic may pass. A new
+// pod's traffic is dropped until its elements are in these sets, so the pod's policies must be in the kernel before the
 // elements are added.
 func (c ElementChange) UnblocksPod() bool {
 	return c.Set == SetPods4 || c.Set == SetPods6 || c.Set == SetUnblocked
 }
 
-// InImmutableList reports whether the element belongs to an immutable list, which must be complete before any rule uses it.
+// InImmutableList reports whether the element belongs to an immutable list, which must be complete before any rule uses
+// it.
 func (c ElementChange) InImmutableList() bool {
 	kinds := []string{ListNet4, ListNet6, ListBlock4, ListBlock6, ListPorts, ListPortDispatch}
 	return slices.ContainsFunc(kinds, func(kind string) bool { return strings.HasPrefix(c.Set, kind) })
 }
 
-// InDenyOrPassSet reports whether the element belongs to a set of Deny or Pass rules. Such an element must be added before
-// the traffic that it restricts becomes possible, and deleted afterward.
+// InDenyOrPassSet reports whether the element belongs to a set of Deny or Pass rules. Such an element must be added
+// before the traffic that it restricts becomes possible, and deleted afterward.
 func (c ElementChange) InDenyOrPassSet() bool {
 	return strings.Contains(c.Set, actionInfixes[policy.Deny]) || strings.Contains(c.Set, actionInfixes[policy.Pass])
 }

@@ -16,8 +16,8 @@ type ConfirmedMTU struct {
 	Size    uint16
 }
 
-// ConfirmedMTUs returns the confirmed path MTUs that a ruleset contains, sorted by address. It also reads the verdict maps of
-// earlier releases.
+// ConfirmedMTUs returns the confirmed path MTUs that a ruleset contains, sorted by address. It also reads the verdict
+// maps of an earlier table layout.
 func (r Ruleset) ConfirmedMTUs() []ConfirmedMTU {
 	var out []ConfirmedMTU
 	for name, set := range r.Sets {
@@ -37,8 +37,8 @@ func (r Ruleset) ConfirmedMTUs() []ConfirmedMTU {
 	return out
 }
 
-// Chain returns the name of the chain that drops ICMP errors reporting an MTU below p.Size. Proofs with the same size
-// and IP family share the chain, and a set of the same name.
+// Chain returns the name of the chain that drops ICMP errors reporting an MTU below p.Size. Confirmed MTUs with the
+// same size and IP family share the chain, and a set of the same name.
 func (p ConfirmedMTU) Chain() string {
 	if p.Address.Is4() {
 		return fmt.Sprintf("%s_%d", ChainConfirmedMTU4, p.Size)
@@ -46,8 +46,8 @@ func (p ConfirmedMTU) Chain() string {
 	return fmt.Sprintf("%s_%d", ChainConfirmedMTU6, p.Size)
 }
 
-// pathMTUSetSpec returns the type of the set of IPs with one confirmed path MTU, or of the verdict map that earlier
-// releases used instead.
+// pathMTUSetSpec returns the type of the set of IPs with one confirmed path MTU, or of the verdict map that an earlier
+// table layout used instead.
 func pathMTUSetSpec(name string) (SetSpec, bool) {
 	s := SetSpec{Name: name}
 	kind, _, sized := strings.Cut(name, "_")

@@ -1,8 +1,8 @@
 // Package selfcheck detects when a node's kernel does not enforce the policies as written.
 //
-// The input is flow records whose kernel verdict differs from the reference evaluator's (Take). For each, the checker
-// reads the current policies from the compiler and simulates the flow against the kernel's rules, with no commit in
-// between. It counts the remaining mismatches and reports them with their inputs (Diagnostics, State).
+// The input is flow records whose kernel verdict differs from the reference evaluator's (Enqueue). For each, the
+// checker reads the current policies from the compiler and simulates the flow against the kernel's rules, with no
+// commit in between. It counts the remaining mismatches and reports them with their inputs (Diagnostics, State).
 //
 // Invariants:
 //   - A difference that is caused by a change between the packet and its record is not a mismatch.
@@ -45,7 +45,8 @@ type Options struct {
 	Node string
 	// QueryCompiler runs a function on the goroutine that owns the compiler, between two commits.
 	QueryCompiler func(ctx context.Context, query func(*compile.Compiler)) error
-	// TransactionCount returns the sequence number of the last commit, and whether the kernel is up to date with all input.
+	// TransactionCount returns the sequence number of the last commit, and whether the kernel is up to date with all
+	// input.
 	TransactionCount func() (uint64, bool)
 	// Simulate simulates flows against one snapshot of the kernel's rules.
 	Simulate func([]policy.Flow) ([]agentapi.NodeTrace, error)

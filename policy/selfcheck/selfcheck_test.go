@@ -39,7 +39,7 @@ type fakeNode struct {
 	commitUnacked    bool // a commit has reached the kernel, but commitCount does not include it yet
 	resyncCount      int
 	driftFound       bool   // the value that Options.Resync returns
-	onDependencyCall func() // runs when the Checker calls QueryCompiler or Pass, so that tests can inject concurrent changes
+	onDependencyCall func() // runs when the Checker calls QueryCompiler or Simulate, so that tests can inject concurrent changes
 }
 
 var (
@@ -126,8 +126,8 @@ func (n *fakeNode) sendPacket() []flow.Record {
 	return []flow.Record{{Direction: flow.Direction(direction.String()), Verdict: flow.Denied}}
 }
 
-// submitDifferingRecords compares records with the current policies, as policy/flow/observe does, and passes the records
-// whose verdict differs to the Checker.
+// submitDifferingRecords compares records with the current policies, as policy/flow/observe does, and passes the
+// records whose verdict differs to the Checker.
 func (n *fakeNode) submitDifferingRecords(all []flow.Record) {
 	subset := n.compiler.ClusterSubset(webIP, dbIP)
 	v := policy.Decide(subset, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})

@@ -200,8 +200,8 @@ func TestCommonUpdatesDoNotWaitForPacketsInFlight(t *testing.T) {
 	}
 }
 
-// TestFirstAndLastRateLimitChangeInPlace checks that the first limit, which is set during a flood, fills the chain of rate
-// limits without a drain, and that the last limit leaves the table as it was.
+// TestFirstAndLastRateLimitChangeInPlace checks that the first limit, which is set during a flood, fills the chain of
+// rate limits without a drain, and that the last limit leaves the table as it was.
 func TestFirstAndLastRateLimitChangeInPlace(t *testing.T) {
 	c := inFlightCases()["SecondPolicy"][0].cluster()
 	run := newRollout(c, math.MaxInt)

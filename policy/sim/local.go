@@ -28,8 +28,8 @@ func ForNode(network compile.Network, attached []compile.Attachment, table Table
 	return p
 }
 
-// IsDelivered reports whether a new flow's first packet and its reply get through. If not, dropped names the node, hook,
-// chain and rule that drop one of them.
+// IsDelivered reports whether a new flow's first packet and its reply get through. If not, dropped names the node,
+// hook, chain and rule that drop one of them.
 func (p *Simulator) IsDelivered(f policy.Flow) (passes bool, dropped string, err error) {
 	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
 		return true, "", nil // a pod reaches its own IP over its loopback interface, which no rule sees

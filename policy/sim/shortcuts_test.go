@@ -201,7 +201,8 @@ func (t observedTable) Lookup(set ruleset.SetSpec, key string) (ruleset.Value, b
 	return t.Table.Lookup(set, key)
 }
 
-// withLaterMasquerade adds a chain like kube-proxy's, which rewrites the source of a TCP connection without a NAT binding.
+// withLaterMasquerade adds a chain like kube-proxy's, which rewrites the source of a TCP connection without a NAT
+// binding.
 func withLaterMasquerade(r ruleset.Ruleset) ruleset.Ruleset {
 	r.Chains["kube-proxy"] = &ruleset.Chain{
 		ChainSpec: ruleset.ChainSpec{Name: "kube-proxy", Hook: &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: 100}},

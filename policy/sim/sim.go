@@ -46,7 +46,7 @@ type Packet struct {
 // Ports are the ports in a packet's transport header.
 type Ports struct{ Source, Destination uint16 }
 
-// Conn is a packet's conntrack state. ClientIP is the client's IP, and ServerIP is the server's IP after DNAT.
+// Conn is a packet's conntrack state. ServerIP is the server's IP after DNAT.
 type Conn struct {
 	State              ruleset.CTState
 	Direction          ruleset.CTDirection

@@ -81,8 +81,8 @@ func CatchUp[L paging.List](ctx context.Context, s *Source, client paging.Resour
 	return nil
 }
 
-// awaitListing waits until the store has, or has had, the listed objects. Reaching their resource version is not enough,
-// because a restored etcd uses the same versions for other changes.
+// awaitListing waits until the store has, or has had, the listed objects. Reaching their resource version is not
+// enough, because a restored etcd uses the same versions for other changes.
 func (s *Source) awaitListing(ctx context.Context, w *waiter, listed listing) error {
 	reached := func() bool { return !isOlderVersion(s.state.Version, listed.version) }
 	caughtUp := func() bool {
@@ -114,7 +114,8 @@ func (s *Source) awaitListing(ctx context.Context, w *waiter, listed listing) er
 	return s.await(ctx, maxPeriod, caughtUp)
 }
 
-// isAwaitedSince reports whether a CatchUp has been waiting for the store since before t. It must be called with mu held.
+// isAwaitedSince reports whether a CatchUp has been waiting for the store since before t. It must be called with mu
+// held.
 func (s *Source) isAwaitedSince(t time.Time) bool {
 	for w := range s.waiters {
 		if !w.behind.IsZero() && w.behind.Before(t) {

@@ -10,7 +10,7 @@ import (
 )
 
 // confirm checks a watch that has just opened. It asks for the server's resource version shortly before the watch's
-// last bookmark. Once the store reaches that version, it has everything that the server had at the time of the question.
+// last bookmark. Once the store reaches that version, it has everything that the server had at the time of the request.
 // If the store does not reach it, confirm schedules a list.
 func (s *Source) confirm(ctx context.Context, w *stream) {
 	s.mu.Lock()
@@ -53,7 +53,8 @@ func (s *Source) confirm(ctx context.Context, w *stream) {
 	})
 }
 
-// checkOnRequest adds a short watch after each call of Monitor.Check, because only the end of a watch causes a bookmark.
+// checkOnRequest adds a short watch after each call of Monitor.Check, because only the end of a watch causes a
+// bookmark.
 func (s *Source) checkOnRequest(ctx context.Context) {
 	for {
 		select {
@@ -91,8 +92,9 @@ func (s *Source) awaitVersion(ctx context.Context) (version string, ok bool) {
 	}
 }
 
-// requestVersion requests the server's current resource version, and suspends the watch if the store is ahead of it. Since
-// Kubernetes 1.31, the request also advances the server's watch cache to that version, so that the next bookmark has it.
+// requestVersion requests the server's current resource version, and suspends the watch if the store is ahead of it.
+// Since Kubernetes 1.31, the request also advances the server's watch cache to that version, so that the next bookmark
+// has it.
 func (s *Source) requestVersion(ctx context.Context) (version string, ok bool) {
 	reached, requested := s.State().Version, time.Now()
 	list, err := s.client.List(ctx, metav1.ListOptions{Limit: 1})

@@ -14,8 +14,8 @@ type Informer struct {
 	store *notifyingStore
 }
 
-// NewInformer returns an Informer that calls changed after each change of an object, and for each object of a list. before is
-// nil for a new object, and after is nil for a deleted one.
+// NewInformer returns an Informer that calls changed after each change of an object, and for each object of a list.
+// before is nil for a new object, and after is nil for a deleted one.
 func NewInformer[L paging.List](client paging.Resource[L], o Options, changed func(before, after any)) *Informer {
 	store := &notifyingStore{objects: cache.NewStore(cache.MetaNamespaceKeyFunc), changed: changed}
 	return &Informer{New(client, store, o), store}

@@ -66,8 +66,8 @@ type Monitor struct {
 
 type monitorKey struct{}
 
-// WithContext returns a context under which every Source that runs reports to m. Passing the Monitor in the context ensures
-// that no watch is left out. It also keeps this internal type out of the watches' exported constructors.
+// WithContext returns a context under which every Source that runs reports to m. Passing the Monitor in the context
+// ensures that no watch is left out. It also keeps this internal type out of the watches' exported constructors.
 func (m *Monitor) WithContext(ctx context.Context) context.Context {
 	return context.WithValue(ctx, monitorKey{}, m)
 }

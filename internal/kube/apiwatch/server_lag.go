@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/internal/task"
 )
 
-// MaxServerLag is how long an API server's lists can lack a write that another API server has acknowledged. That happens
-// if each has its own kine, which polls the shared database once a second. Lists from etcd never lag.
+// MaxServerLag is how long an API server's lists can lack a write that another API server has acknowledged. That
+// happens if each has its own kine, which polls the shared database once a second. Lists from etcd never lag.
 //
 // The lag was measured with two API servers of Kubernetes 1.34.3, each with kine v0.16.5, on one PostgreSQL 15 over
 // loopback, on two busy cores. A script created a NetworkPolicy through server A, and then listed the policies'
@@ -19,20 +19,22 @@ import (
 //   - through B, after a watch on A had delivered such a pod: 48 of 50 times.
 const MaxServerLag = 1200 * time.Millisecond
 
-// deliveryPoint is what the process knew at some time. It tells whether a later list has all the writes that came before.
+// deliveryPoint is what the process knew at some time. It tells whether a later list has all the writes that came
+// before.
 type deliveryPoint struct {
 	at      time.Time
 	version string // the newest resource version that had been delivered, or ""
 }
 
-// isCoveredBy reports whether a list has every write up to the horizon. A low version alone does not disqualify a list,
-// because versions go back after an etcd restore, and are unrelated if resources are stored in different etcd clusters.
+// isCoveredBy reports whether a list has every write up to the delivery point. A low version alone does not disqualify
+// a list, because versions go back after an etcd restore, and are unrelated if resources are stored in different etcd
+// clusters.
 func (h deliveryPoint) isCoveredBy(started time.Time, version string) bool {
 	return started.After(h.at) && !isNewerVersion(h.version, version) || !started.Before(h.at.Add(MaxServerLag))
 }
 
-// mustRepeat reports whether a list that was requested at the horizon may lack earlier writes. If so, it first waits
-// until every server has them. The second list counts at any version.
+// mustRepeat reports whether a list that was requested at the delivery point may lack earlier writes. If so, it first
+// waits until every server has them. The second list counts at any version.
 func (h deliveryPoint) mustRepeat(ctx context.Context, version string) bool {
 	if !isNewerVersion(h.version, version) {
 		return false
@@ -49,7 +51,8 @@ func (s *Source) recordDelivery(version string) {
 	}
 }
 
-// deliveryPoint returns the present horizon of all Sources that the nftables rules are compiled from. m may be nil.
+// deliveryPoint returns the present delivery point of all Sources that the nftables rules are compiled from. m may be
+// nil.
 func (m *Monitor) deliveryPoint() deliveryPoint {
 	h := deliveryPoint{at: time.Now()}
 	if m == nil {

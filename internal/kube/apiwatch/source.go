@@ -14,7 +14,8 @@
 //   - A failure never changes the store. Only an event or a complete list does.
 //   - The store never returns to an earlier state, unless the server does.
 //   - State.Digest changes only after the store has accepted the change.
-//   - A watch that was interrupted is followed by a list, because the server's history may have been replaced meanwhile.
+//   - A watch that was interrupted is followed by a list, because the server's history may have been replaced
+//     meanwhile.
 //
 // Out of scope: the meaning of the objects, and WatchList (see package paging).
 package apiwatch

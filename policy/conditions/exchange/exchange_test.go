@@ -31,7 +31,7 @@ type fakeCluster struct {
 	policyGeneration  int64
 	nodeWrites        int
 	messageCount      int
-	conditions        []string // every PolicyDigests condition written, in order
+	conditions        []string // every Enforced condition written, in order
 }
 
 type fakeAgent struct {

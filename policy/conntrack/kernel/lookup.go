@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// FindTCP returns the entry to which a TCP packet with the given addresses belongs, in either direction. It returns zero
-// values if there is none. Unlike a dump, it takes constant time.
+// FindTCP returns the entry to which a TCP packet with the given addresses belongs, in either direction. It returns
+// zero values if there is none. Unlike a dump, it takes constant time.
 func (Table) FindTCP(from, to netip.AddrPort) (found conntrack.Connection, name conntrack.EntryKey, err error) {
 	family, source, destination := uint8(unix.AF_INET), nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
 	if from.Addr().Is6() {

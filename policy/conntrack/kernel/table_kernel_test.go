@@ -68,8 +68,8 @@ func countByClient(t testing.TB, table Table) map[string]int {
 	return out
 }
 
-// TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteByIP removes the entries in which one of the IPs is client
-// or server, in both IP families, and no other entries.
+// TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteByIP removes the entries in which one of the IPs is
+// client or server, in both IP families, and no other entries.
 func TestDeleteByIPRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
 	t.Run("small table with one full dump", func(t *testing.T) { checkDeleteByIP(t, 300) })
 	t.Run("large table with filtered dumps and several batches", func(t *testing.T) { checkDeleteByIP(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
@@ -120,8 +120,8 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 	}
 }
 
-// TestScanMemoryIsIndependentOfTableSize checks that counting the entries of a large table (Census) and picking entries
-// to evict (Selection) retain little memory.
+// TestScanMemoryIsIndependentOfTableSize checks that counting the entries of a large table and picking entries
+// to evict retain little memory.
 func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	enterNewNetns(t)
 	count := *connectionCount

@@ -13,8 +13,8 @@ import (
 
 const scanDuration = 10 * time.Millisecond
 
-// slowTable is a fake table whose DeleteByIP takes scanDuration. DeleteByIP returns an error whose text lists the batch's
-// addresses, so that each caller can see which batch it joined.
+// slowTable is a fake table whose DeleteByIP takes scanDuration. DeleteByIP returns an error whose text lists the
+// batch's addresses, so that each caller can see which batch it joined.
 type slowTable struct{ Table }
 
 func (slowTable) DeleteByIP(all []netip.Addr) error {

@@ -1,8 +1,8 @@
 // Package limiter keeps the conntrack table from filling up. It rate-limits pods that exceed their share, evicts their
 // excess entries, and reports those pods as problems.
 //
-// The inputs are the conntrack table (Table), the pod and node IPs (SetNetwork), and pod deletions (Limiter.DeleteConnections). Rate
-// limits are written through Rules.
+// The inputs are the conntrack table (Table), the pod and node IPs (SetNetwork), and pod deletions
+// (Limiter.DeleteConnections). Rate limits are written through Rules.
 //
 // Invariants:
 //   - A pod's new connections are limited before any of its entries is evicted.
@@ -43,8 +43,8 @@ type (
 	// Rules installs connection rate limits in the node's nftables table.
 	Rules interface {
 		SetLimits([]compile.RateLimit)
-		// CheckRateLimits and CheckTCPReset return an error if the kernel lacks support for rate limits or for rejecting with a TCP
-		// reset, respectively.
+		// CheckRateLimits and CheckTCPReset return an error if the kernel lacks support for rate limits or for
+		// rejecting with a TCP reset, respectively.
 		CheckRateLimits() error
 		CheckTCPReset() error
 	}
@@ -89,7 +89,8 @@ func (l *Limiter) Run(ctx context.Context) error {
 	}
 }
 
-// logError logs err unless it equals the previous error. It ignores ErrAbsent, because conntrack may not be loaded yet.
+// logError logs err unless it equals the previous error. It ignores conntrack.ErrUnavailable, because conntrack may not
+// be loaded yet.
 func (l *Limiter) logError(err error) {
 	text := ""
 	if err != nil && !errors.Is(err, conntrack.ErrUnavailable) {
@@ -108,9 +109,10 @@ func (l *Limiter) SetNetwork(n compile.Network) {
 	l.network = n
 }
 
-// DeleteConnections cleans up after deleted pods: it deletes the conntrack entries of the given IPs, and schedules the removal of
-// their rate limits. If the kernel does not expose its conntrack table, DeleteConnections logs a warning and succeeds, so that CNI
-// DEL does not fail. A later pod that reuses one of the IPs may then inherit the remaining entries.
+// DeleteConnections cleans up after deleted pods: it deletes the conntrack entries of the given IPs, and schedules the
+// removal of their rate limits. If the kernel does not expose its conntrack table, DeleteConnections logs a warning and
+// succeeds, so that CNI DEL does not fail. A later pod that reuses one of the IPs may then inherit the remaining
+// entries.
 func (l *Limiter) DeleteConnections(_ context.Context, addresses []netip.Addr) error {
 	err := l.deletions.delete(l.table, addresses)
 	if errors.Is(err, conntrack.ErrUnavailable) {

@@ -227,7 +227,7 @@ func TestMissingResetSupportIsProbedOnceAndReported(t *testing.T) {
 	}
 }
 
-// TestTableReadErrorIsLoggedOnce also checks that ErrAbsent is not logged.
+// TestTableReadErrorIsLoggedOnce also checks that conntrack.ErrUnavailable is not logged.
 func TestTableReadErrorIsLoggedOnce(t *testing.T) {
 	m := &fakeTable{err: errors.New("injected")}
 	k, _, log := newTestLimiter(m)
@@ -245,8 +245,8 @@ func TestTableReadErrorIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// TestPodCleanupToleratesOnlyMissingConntrackTable checks that Limiter.DeleteConnections succeeds, with one warning, if the kernel
-// does not expose its conntrack table, and that it returns any other error.
+// TestPodCleanupToleratesOnlyMissingConntrackTable checks that Limiter.DeleteConnections succeeds, with one warning, if
+// the kernel does not expose its conntrack table, and that it returns any other error.
 func TestPodCleanupToleratesOnlyMissingConntrackTable(t *testing.T) {
 	m := &fakeTable{err: conntrack.ErrUnavailable}
 	k, _, log := newTestLimiter(m)

@@ -24,8 +24,8 @@ func (l *Limiter) Diagnostics() []agentapi.Problem {
 	return all
 }
 
-// FullTableMessages returns a message if the conntrack table is full, in which case the kernel drops all new connections of the node
-// and its pods. Otherwise it returns nil.
+// FullTableMessages returns a message if the conntrack table is full, in which case the kernel drops all new
+// connections of the node and its pods. Otherwise it returns nil.
 func (l *Limiter) FullTableMessages() []string {
 	count, capacity, err := l.table.Usage()
 	if err != nil || count < capacity {
@@ -41,7 +41,7 @@ func (l *Limiter) setProblems(problems []agentapi.Problem) {
 	l.problems = problems
 }
 
-// reportScan replaces the current problems with the problems found by the table scan j, and logs each newly limited
+// reportScan replaces the current problems with the problems found by a table scan, and logs each newly limited
 // pod.
 func (l *Limiter) reportScan(result conntrack.ScanResult) {
 	var found []agentapi.Problem

@@ -193,7 +193,7 @@ func measureCPUTime(b *testing.B, do func()) time.Duration {
 // BenchmarkWay compares the CPU cost of traffic between two pods of a node in five configurations, measured
 // alternately: without Kith, with no isolating policy, and with both pods isolated: as is, with the conntrack events
 // that flow records need, and with the fast path off. -table optionally names a file with another table to compare,
-// such as the output of "nft list table inet kith" from an older agent.
+// such as the output of "nft list table inet kith" from another version.
 func BenchmarkWay(b *testing.B) {
 	isolated := func(l *lab) {
 		ports := []policy.Port{singlePort(identity.UDP, 80), singlePort(identity.TCP, 80), singlePort(identity.TCP, 90)}

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// deepestCluster returns a cluster whose pod needs every kind of nested chain in both passes: scheduled policies of each
-// tier, with domains on a port, and with enough port ranges for a port dispatch.
+// deepestCluster returns a cluster whose pod needs every kind of nested chain in both passes: scheduled policies of
+// each tier, with domains on a port, and with enough port ranges for a port dispatch.
 func deepestCluster() policy.Cluster {
 	c := policy.Cluster{
 		Nodes:      []policy.Node{{Name: "one", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}},

@@ -81,8 +81,8 @@ func TestSYNForDeletedNodeIsRefused(t *testing.T) {
 	})
 }
 
-// TestSYNForDeletedNodeIsRefusedThroughIPVS also shows that no RST leaves with the pod's IP, because a client accepts one
-// only from the address that it has dialed.
+// TestSYNForDeletedNodeIsRefusedThroughIPVS also shows that no RST leaves with the pod's IP, because a client accepts
+// one only from the address that it has dialed.
 //
 //kith:guest
 func TestSYNForDeletedNodeIsRefusedThroughIPVS(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// withNamedPeersFor replaces the policies of c with NetworkPolicies that allow only the API server and a domain. It makes
-// some of the flows' endpoints belong to those peers, which independent random choices rarely do.
+// withNamedPeersFor replaces the policies of c with NetworkPolicies that allow only the API server and a domain. It
+// makes some of the flows' endpoints belong to those peers, which independent random choices rarely do.
 func (r randomGenerator) withNamedPeersFor(c policy.Cluster, flows []testFlow) policy.Cluster {
 	apiServer := policy.Rule{Peers: []policy.Peer{{APIServer: true}}, AllPorts: true}
 	domain := policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"*.example"}}}, AllPorts: true}

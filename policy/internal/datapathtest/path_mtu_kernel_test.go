@@ -78,8 +78,8 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	return s
 }
 
-// setConfirmedMTUs replaces the path MTUs that probes have confirmed (ruleset.ConfirmedMTU), and writes the resulting rules to
-// the kernel.
+// setConfirmedMTUs replaces the path MTUs that probes have confirmed (ruleset.ConfirmedMTU), and writes the resulting
+// rules to the kernel.
 func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.ConfirmedMTU) {
 	m.Helper()
 	m.compiler.SetConfirmedMTUs(all)

@@ -16,7 +16,8 @@ import (
 )
 
 // TestKernelVerdictsMatchReferenceEvaluator checks on random clusters that real packets are delivered or dropped as
-// policy.Decide specifies. A third of the clusters have pending labels, so both versions of the labels must allow a flow.
+// policy.Decide specifies. A third of the clusters have pending labels, so both versions of the labels must allow a
+// flow.
 //
 //kith:quick
 func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {

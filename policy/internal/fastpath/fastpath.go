@@ -116,8 +116,8 @@ func recheckChains(g Generation) []ruleset.Chain {
 	return []ruleset.Chain{forward, output}
 }
 
-// PutChains sets the fast path's chains in r to generation g. It skips chains that r lacks, as in the table of a release
-// without the fast path.
+// PutChains sets the fast path's chains in r to generation g. It skips chains that r lacks, as a table found at startup
+// may.
 func (m Mask) PutChains(r ruleset.Ruleset, g Generation) {
 	for _, c := range m.Chains(g) {
 		if r.Chains[c.Name] != nil {
@@ -126,8 +126,8 @@ func (m Mask) PutChains(r ruleset.Ruleset, g Generation) {
 	}
 }
 
-// CurrentGeneration returns the generation that the fast path chains in r were built for. It returns Suspended if the chains were
-// built for another mask, or were modified.
+// CurrentGeneration returns the generation that the fast path chains in r were built for. It returns Suspended if the
+// chains were built for another mask, or were modified.
 func (m Mask) CurrentGeneration(r ruleset.Ruleset) Generation {
 	first := r.Chains[ruleset.ChainFastPath]
 	if first == nil || len(first.Rules) == 0 || len(first.Rules[0].Exprs) == 0 {

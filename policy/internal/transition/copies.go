@@ -12,7 +12,8 @@ import (
 // copyMarker, followed by a number, is the name suffix of a temporary copy of a chain or set.
 const copyMarker = "_copy"
 
-// OriginalName returns the name of the chain or set of which name is a temporary copy. It returns other names unchanged.
+// OriginalName returns the name of the chain or set of which name is a temporary copy. It returns other names
+// unchanged.
 func OriginalName(name string) string {
 	if original, isCopy := strings.CutSuffix(strings.TrimRight(name, "0123456789"), copyMarker); isCopy {
 		return original

@@ -9,8 +9,8 @@ import (
 )
 
 // Shortcuts returns the rules that start the prerouting and postrouting guards for one IP family. They accept what pod
-// traffic consists of: packets from a veth, packets from the tunnel, and WireGuard's own packets on the underlay. own is
-// a pod CIDR of this node, and cluster contains the pod CIDRs of all nodes.
+// traffic consists of: packets from a veth, packets from the tunnel, and WireGuard's own packets on the underlay. own
+// is a pod CIDR of this node, and cluster contains the pod CIDRs of all nodes.
 //
 // Comparing an interface name costs about three times as much as comparing an address, and a lookup in an interval set
 // eight times. The rules therefore start with comparisons that the other kinds of packets fail, and use no such set.

@@ -67,8 +67,8 @@ func NotInSet(f ruleset.Field, set string) ruleset.Lookup {
 	return ruleset.Lookup{Fields: []ruleset.Field{f}, Op: ruleset.NotEqual, Set: set}
 }
 
-// Shortcut marks r as a rule that only saves time: the rules after it would have the same effect on every packet that it
-// matches.
+// Shortcut marks r as a rule that only saves time: the rules after it would have the same effect on every packet that
+// it matches.
 func Shortcut(r ruleset.Rule) ruleset.Rule {
 	r.Comment = ruleset.ShortcutComment
 	return r
