@@ -35,13 +35,13 @@ type ipAnnouncement struct {
 }
 
 // overrides reports whether the announcement denies that the pod r, which may be nil, has the announcement's IP.
-func (stored ipAnnouncement) overrides(r *podRecord) bool {
-	if r == nil || stored.settled || stored.pod == r.ref() {
+func (announced ipAnnouncement) overrides(r *podRecord) bool {
+	if r == nil || announced.settled || announced.pod == r.ref() {
 		return false
 	}
 	// An assignment also overrides another node's pod, because a deleted Node's pod CIDR passes to a new node. Queries
 	// do not repair the loss of such an assignment, because they go to the previous pod's node.
-	return stored.node == r.node || stored.pod != PodRef{}
+	return announced.node == r.node || announced.pod != PodRef{}
 }
 
 // PutAnnouncement applies a node's announcement. The IPs no longer belong to any other pod of that node, whatever the
@@ -56,48 +56,48 @@ func (t *Table) PutAnnouncement(h Announcement) {
 		return
 	}
 	for _, a := range h.Addresses {
-		stored := ipAnnouncement{pod: h.PodRef, node: unique.Make(h.Node), sequence: h.Sequence, expires: h.Expires}
-		if t.acceptsAnnouncement(a, stored) {
-			t.storeAnnouncement(a, stored)
+		announced := ipAnnouncement{pod: h.PodRef, node: unique.Make(h.Node), sequence: h.Sequence, expires: h.Expires}
+		if t.acceptsAnnouncement(a, announced) {
+			t.storeAnnouncement(a, announced)
 		}
 	}
 }
 
-func (t *Table) acceptsAnnouncement(a netip.Addr, stored ipAnnouncement) bool {
-	if old := t.announcementByIP[a]; old.node == stored.node {
-		return stored.sequence > old.sequence
+func (t *Table) acceptsAnnouncement(a netip.Addr, announced ipAnnouncement) bool {
+	if old := t.announcementByIP[a]; old.node == announced.node {
+		return announced.sequence > old.sequence
 	}
-	return t.announcementsPerNode[stored.node] < maxAnnouncementsPerNode || t.ownerByAddress[a] != nil
+	return t.announcementsPerNode[announced.node] < maxAnnouncementsPerNode || t.ownerByAddress[a] != nil
 }
 
-func (t *Table) storeAnnouncement(a netip.Addr, stored ipAnnouncement) {
+func (t *Table) storeAnnouncement(a netip.Addr, announced ipAnnouncement) {
 	old, owner := t.announcementByIP[a], t.owner(a)
 	t.deleteAnnouncement(a)
 	switch {
-	case stored.pod != PodRef{}:
-		stored.lastPod = hashUID(stored.pod.UID)
-		t.announcedIPsByPod[stored.pod] = append(t.announcedIPsByPod[stored.pod], a)
+	case announced.pod != PodRef{}:
+		announced.lastPod = hashUID(announced.pod.UID)
+		t.announcedIPsByPod[announced.pod] = append(t.announcedIPsByPod[announced.pod], a)
 	case owner != nil:
-		stored.lastPod = hashUID(owner.uid)
+		announced.lastPod = hashUID(owner.uid)
 	default:
-		stored.lastPod = old.lastPod
+		announced.lastPod = old.lastPod
 	}
-	t.announcementByIP[a] = stored
-	t.announcementsPerNode[stored.node]++
+	t.announcementByIP[a] = announced
+	t.announcementsPerNode[announced.node]++
 	t.changes.Addresses[a] = struct{}{}
 	t.applyAnnouncements(old.pod)
-	t.applyAnnouncements(stored.pod)
+	t.applyAnnouncements(announced.pod)
 	t.settleIfReported(a)
 }
 
 // owner returns the pod that has an IP according to statuses and announcements, or nil.
 func (t *Table) owner(a netip.Addr) *podRecord {
-	stored, newest := t.announcementByIP[a], t.ownerByAddress[a]
-	if !stored.overrides(newest) {
+	announced, newest := t.announcementByIP[a], t.ownerByAddress[a]
+	if !announced.overrides(newest) {
 		return newest
 	}
 	for _, r := range t.olderPodsByAddress[a] {
-		if r.node == stored.node && r.ref() == stored.pod {
+		if r.node == announced.node && r.ref() == announced.pod {
 			return r
 		}
 	}
@@ -106,8 +106,8 @@ func (t *Table) owner(a netip.Addr) *podRecord {
 
 // IsReleased reports whether the stored announcement for an IP says that it was released, and no pod has it since.
 func (t *Table) IsReleased(a netip.Addr) bool {
-	stored, known := t.announcementByIP[a]
-	return known && !stored.settled && stored.pod == PodRef{} && t.Lookup(a) == nil
+	announced, known := t.announcementByIP[a]
+	return known && !announced.settled && announced.pod == PodRef{} && t.Lookup(a) == nil
 }
 
 // IsAnnounced reports whether the stored announcement for an IP assigns it to a pod, which the table may not have yet.
@@ -117,14 +117,14 @@ func (t *Table) IsAnnounced(a netip.Addr) bool { return t.announcementByIP[a].po
 // table's pods are known to have been current. An announcement that differs from the statuses expires by that time
 // instead, so it outlasts an outage of the API server.
 func (t *Table) ExpireAnnouncements(now, podsAsOf time.Time) {
-	for a, stored := range t.announcementByIP {
+	for a, announced := range t.announcementByIP {
 		asOf := now
-		if stored.pod != (PodRef{}) || stored.overrides(t.ownerByAddress[a]) {
+		if announced.pod != (PodRef{}) || announced.overrides(t.ownerByAddress[a]) {
 			asOf = podsAsOf
 		}
-		if !stored.expires.After(asOf) {
+		if !announced.expires.After(asOf) {
 			t.deleteAnnouncement(a)
-			t.applyAnnouncements(stored.pod)
+			t.applyAnnouncements(announced.pod)
 		}
 	}
 }
@@ -140,26 +140,26 @@ func (t *Table) StatusIPs(p PodRef) []netip.Addr {
 
 // deleteAnnouncement deletes the stored announcement for an IP.
 func (t *Table) deleteAnnouncement(a netip.Addr) {
-	stored, known := t.announcementByIP[a]
+	announced, known := t.announcementByIP[a]
 	if !known {
 		return
 	}
 	delete(t.announcementByIP, a)
-	if t.announcementsPerNode[stored.node]--; t.announcementsPerNode[stored.node] == 0 {
-		delete(t.announcementsPerNode, stored.node)
+	if t.announcementsPerNode[announced.node]--; t.announcementsPerNode[announced.node] == 0 {
+		delete(t.announcementsPerNode, announced.node)
 	}
-	t.disableAnnouncement(a, stored)
+	t.disableAnnouncement(a, announced)
 }
 
 // disableAnnouncement removes the stored announcement for an IP from its pod's announcements, and records a change of
 // the IP's owner.
-func (t *Table) disableAnnouncement(a netip.Addr, stored ipAnnouncement) {
-	if stored.overrides(t.ownerByAddress[a]) {
+func (t *Table) disableAnnouncement(a netip.Addr, announced ipAnnouncement) {
+	if announced.overrides(t.ownerByAddress[a]) {
 		t.changes.Addresses[a] = struct{}{}
 	}
-	t.announcedIPsByPod[stored.pod] = slices.DeleteFunc(t.announcedIPsByPod[stored.pod], func(x netip.Addr) bool { return x == a })
-	if len(t.announcedIPsByPod[stored.pod]) == 0 {
-		delete(t.announcedIPsByPod, stored.pod)
+	t.announcedIPsByPod[announced.pod] = slices.DeleteFunc(t.announcedIPsByPod[announced.pod], func(x netip.Addr) bool { return x == a })
+	if len(t.announcedIPsByPod[announced.pod]) == 0 {
+		delete(t.announcedIPsByPod, announced.pod)
 	}
 }
 
@@ -168,9 +168,9 @@ func (t *Table) disableAnnouncement(a netip.Addr, stored ipAnnouncement) {
 // because that pod's assignment was lost.
 func (t *Table) settleAnnouncements(r *podRecord, before []netip.Addr) {
 	for _, a := range r.statusIPs() {
-		stored := t.announcementByIP[a]
-		released := stored.pod == PodRef{} && stored.overrides(r)
-		if released && stored.lastPod != hashUID(r.uid) && !slices.Contains(before, a) {
+		announced := t.announcementByIP[a]
+		released := announced.pod == PodRef{} && announced.overrides(r)
+		if released && announced.lastPod != hashUID(r.uid) && !slices.Contains(before, a) {
 			t.settleAnnouncement(a) // r is the IP's next pod, and its announcement was lost
 		}
 		t.settleIfReported(a)
@@ -185,13 +185,13 @@ func (t *Table) settleIfReported(a netip.Addr) {
 }
 
 func (t *Table) settleAnnouncement(a netip.Addr) {
-	stored, known := t.announcementByIP[a]
+	announced, known := t.announcementByIP[a]
 	if !known {
 		return
 	}
-	t.disableAnnouncement(a, stored)
-	stored.pod, stored.settled = PodRef{}, true
-	t.announcementByIP[a] = stored
+	t.disableAnnouncement(a, announced)
+	announced.pod, announced.settled = PodRef{}, true
+	t.announcementByIP[a] = announced
 }
 
 // withAnnouncedIPs returns a copy of statusIPs, followed by the other IPs that node has announced for the pod.

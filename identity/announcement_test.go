@@ -12,10 +12,10 @@ import (
 	"github.com/kithnet/kith/internal/kithtest/testscale"
 )
 
-var hintExpiry = time.Unix(1000, 0)
+var announcementExpiry = time.Unix(1000, 0)
 
 func newAnnouncement(node, pod string, sequence uint64, addresses ...int) Announcement {
-	h := Announcement{Node: node, Sequence: sequence, Expires: hintExpiry}
+	h := Announcement{Node: node, Sequence: sequence, Expires: announcementExpiry}
 	if pod != "" {
 		h.PodRef = PodRef{PodKey{"a", pod}, "uid-" + pod}
 	}
@@ -58,14 +58,14 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 		{"hints from two nodes", []do{announce(newAnnouncement("n1", "x", 1, 1)), announce(newAnnouncement("n2", "x", 9, 2)), put(podOnNodeN1("x", 1))}, "x"},
 		{"pod has another UID", []do{put(other), announce(newAnnouncement("n1", "x", 1, 1))}, ""},
 		{"pod arrives later with another UID", []do{announce(newAnnouncement("n1", "x", 1, 1)), put(other)}, ""},
-		{"hint without a UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Announcement{PodRef: PodRef{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{testIP(1)}, Expires: hintExpiry})}, ""},
+		{"hint without a UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Announcement{PodRef: PodRef{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{testIP(1)}, Expires: announcementExpiry})}, ""},
 		{"status no longer lists the IP", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), put(podOnNodeN1("x", 1, 1)), put(podOnNodeN1("x", 1))}, ""},
 		{"pod terminated", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), put(ended)}, ""},
 		{"pod deleted", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
 		{"pod replaced under the same name", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), put(other)}, ""},
 		{"pod moved to another node", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), put(moved)}, ""},
-		{"hint expired", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), func(t *Table) { t.ExpireAnnouncements(hintExpiry, hintExpiry) }}, ""},
-		{"hint not yet expired", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), func(t *Table) { t.ExpireAnnouncements(hintExpiry.Add(-1), hintExpiry.Add(-1)) }}, "x"},
+		{"hint expired", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), func(t *Table) { t.ExpireAnnouncements(announcementExpiry, announcementExpiry) }}, ""},
+		{"hint not yet expired", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), func(t *Table) { t.ExpireAnnouncements(announcementExpiry.Add(-1), announcementExpiry.Add(-1)) }}, "x"},
 		{"withdrawn", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "x", 1, 1)), announce(newAnnouncement("n1", "", 2, 1))}, ""},
 		{"withdrawn, then a delayed older hint", []do{put(podOnNodeN1("x", 1)), announce(newAnnouncement("n1", "", 2, 1)), announce(newAnnouncement("n1", "x", 1, 1))}, ""},
 		{"IP reused", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1)), announce(newAnnouncement("n1", "x", 1, 1)), announce(newAnnouncement("n1", "y", 2, 1))}, "y"},
@@ -89,7 +89,7 @@ func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 		if got != tt.want {
 			t.Errorf("%s: got owner %q, want %q", tt.name, got, tt.want)
 		}
-		table.ExpireAnnouncements(hintExpiry, hintExpiry)
+		table.ExpireAnnouncements(announcementExpiry, announcementExpiry)
 		expectNoLeaks(t, table)
 	}
 }
@@ -119,7 +119,7 @@ func TestIPOwnershipIsIndependentOfAnnouncementOrder(t *testing.T) {
 		}
 		for i := range 8 {
 			node := r.IntN(2) // each node owns two of the four IPs
-			h := Announcement{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{testIP(2*node + r.IntN(2))}, Expires: hintExpiry}
+			h := Announcement{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{testIP(2*node + r.IntN(2))}, Expires: announcementExpiry}
 			if k := r.IntN(6); k < 5 {
 				h.PodRef = PodRef{PodKey{fmt.Sprint("ns", r.IntN(3)), fmt.Sprint("pod", k)}, fmt.Sprint(k)}
 			}
@@ -155,7 +155,7 @@ func applyInterleaved(t *testing.T, sequences [][]func(*Table), r *rand.Rand) ma
 		expectChangesMatchTable(t, table, seen)
 	}
 	v := snapshotTable(table)
-	table.ExpireAnnouncements(hintExpiry, hintExpiry)
+	table.ExpireAnnouncements(announcementExpiry, announcementExpiry)
 	expectNoLeaks(t, table)
 	return v
 }
@@ -195,7 +195,7 @@ func TestLatestAnnouncementOverridesOutdatedStatus(t *testing.T) {
 			t.PutAnnouncement(newAnnouncement("n1", "", 1, 2+i))
 		}
 	}
-	later := hintExpiry.Add(time.Hour)
+	later := announcementExpiry.Add(time.Hour)
 	outage := func(t *Table) { t.ExpireAnnouncements(later, time.Time{}) }
 	recovery := func(t *Table) { t.ExpireAnnouncements(later, later) }
 	// The pod that gets the IP second was created first, so creation times give the wrong owner.

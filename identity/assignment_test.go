@@ -34,7 +34,7 @@ func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		home, stale, seen := NewTable(), NewTable(), map[netip.Addr]*Identity{}
 		stale.PutNamespace(Namespace{Name: "a"})
-		events := []func(){func() { stale.ExpireAnnouncements(hintExpiry, time.Time{}) }}
+		events := []func(){func() { stale.ExpireAnnouncements(announcementExpiry, time.Time{}) }}
 		var pods []Pod
 		for sequence := range uint64(steps) {
 			ip, name := r.IntN(ips), fmt.Sprint("pod", r.IntN(5))
@@ -56,10 +56,10 @@ func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 		}
 		for _, a := range stale.AssignmentsOn([]string{"n1"})["n1"] {
 			if owner, wrong := home.CheckAssignment(a); wrong {
-				stale.PutAnnouncement(Announcement{PodRef: owner, Node: "n1", Addresses: []netip.Addr{a.Address}, Sequence: steps, Expires: hintExpiry})
+				stale.PutAnnouncement(Announcement{PodRef: owner, Node: "n1", Addresses: []netip.Addr{a.Address}, Sequence: steps, Expires: announcementExpiry})
 			}
 		}
-		stale.ExpireAnnouncements(hintExpiry, time.Time{})
+		stale.ExpireAnnouncements(announcementExpiry, time.Time{})
 		expectChangesMatchTable(t, stale, seen)
 		for i := range ips {
 			want := home.localAllocations[testIP(i)]
@@ -69,7 +69,7 @@ func TestOneQueryGivesEveryIPItsRealOwner(t *testing.T) {
 				t.Fatalf("seed %d: %s has the owner %q, want %q", seed, testIP(i), got.UID, want.UID)
 			}
 		}
-		stale.ExpireAnnouncements(hintExpiry, hintExpiry)
+		stale.ExpireAnnouncements(announcementExpiry, announcementExpiry)
 		expectNoLeaks(t, stale)
 	}
 }

@@ -86,12 +86,12 @@ func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 	a, _ := startAnnouncer(t, "127.40.0.1", lo, testNode("b", "127.40.0.2", "10.2.0.0/24"), testNode("c", "127.40.0.3", "10.3.0.0/24"))
 	_, b := startAnnouncer(t, "127.40.0.2", lo, testNode("a", "127.40.0.1", "10.1.0.0/24"))
 	_, c := startAnnouncer(t, "127.40.0.3", lo, testNode("a", "127.40.0.1", "10.1.0.0/24"))
-	pin := sampleAnnouncement().PodRef
-	if err := a.Announce(pin, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
+	ref := sampleAnnouncement().PodRef
+	if err := a.Announce(ref, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
 	first := awaitAnnouncement(t, b, 0)
-	if first.PodRef != pin || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != mustParseAddr("10.1.0.5") || time.Until(first.Expires) > Lifetime {
+	if first.PodRef != ref || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != mustParseAddr("10.1.0.5") || time.Until(first.Expires) > Lifetime {
 		t.Errorf("got %+v, want the announced hint", first)
 	}
 	awaitAnnouncement(t, c, 0)

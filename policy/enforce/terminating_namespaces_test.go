@@ -162,12 +162,12 @@ func TestRelabeledPodDoesNotExemptAnIsolatedOne(t *testing.T) {
 
 func TestRestartCutsNoAllowedTrafficOfTerminatingNamespace(t *testing.T) {
 	hour := func(h int) time.Time { return time.Date(2001, 1, 1, h, 0, 0, 0, time.UTC) }
-	for term, denialsByHour := range map[policy.EnforcementWindow][]string{
+	for window, denialsByHour := range map[policy.EnforcementWindow][]string{
 		{From: hour(1)}:  {"[]", "[api:ingress]", "[api:ingress]"},
 		{Until: hour(1)}: {"[api:ingress]", "[]", "[]"},
 	} {
 		scheduled := isolating(labels.Set{"app": "api"})
-		scheduled.Window = term
+		scheduled.Window = window
 		for name, after := range map[string][]policy.Policy{"existing policy": {scheduled}, "deleted policy": nil} {
 			for _, restart := range []int{0, 2} {
 				table := &memoryTable{}
@@ -176,7 +176,7 @@ func TestRestartCutsNoAllowedTrafficOfTerminatingNamespace(t *testing.T) {
 					runAgentAt(t, hour(restart), table, identity.Namespace{Name: "shop", Terminating: true}, after)
 					for h := restart; h < len(denialsByHour); h++ {
 						if got := deniedDirectionsAt(t, hour(h), table); got != denialsByHour[h] {
-							t.Errorf("%s %v, restart at hour %d: got the denials %s at hour %d, want %s", name, term, restart, got, h, denialsByHour[h])
+							t.Errorf("%s %v, restart at hour %d: got the denials %s at hour %d, want %s", name, window, restart, got, h, denialsByHour[h])
 						}
 					}
 				}

@@ -83,9 +83,9 @@ func TestOldNftToolDoesNotCrashOnTable(t *testing.T) {
 		must(t, "create the DNS table", err)
 		t.Cleanup(func() { dnsTable.Close() })
 	})
-	proved := compile.NewCompiler()
-	proved.SetConfirmedMTUs([]ruleset.ConfirmedMTU{{Address: netip.MustParseAddr("192.0.2.2"), Size: 1500}, {Address: netip.MustParseAddr("2001:db8::2"), Size: 1400}})
-	all := []ruleset.Ruleset{proved.Ruleset(), fullRuleset()}
+	confirmed := compile.NewCompiler()
+	confirmed.SetConfirmedMTUs([]ruleset.ConfirmedMTU{{Address: netip.MustParseAddr("192.0.2.2"), Size: 1500}, {Address: netip.MustParseAddr("2001:db8::2"), Size: 1400}})
+	all := []ruleset.Ruleset{confirmed.Ruleset(), fullRuleset()}
 	for _, name := range []string{"domains", "tiers", "ranges", "blocks", "named-port"} {
 		all = append(all, loadGoldenRuleset(t, name))
 	}

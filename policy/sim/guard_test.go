@@ -117,12 +117,12 @@ func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 		{"10.244.1.5", "10.244.2.5", "172.18.0.1"}, {"fd00:1::5", "fd00:2::5", "fc00::1"}, // from a pod
 		{"172.18.0.1", "10.244.2.5", "172.18.0.1"}, {"fc00::1", "fd00:2::5", "fc00::1"}, // from the node
 	} {
-		for _, vacated := range [][]netip.Prefix{gone, nil} {
-			r := compiletest.Compile(compiletest.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, ReleasedCIDRs: vacated}})
+		for _, released := range [][]netip.Prefix{gone, nil} {
+			r := compiletest.Compile(compiletest.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, ReleasedCIDRs: released}})
 			p := Packet{In: "", Out: "eth0", Source: addr(flow.src), Destination: addr(flow.dst), Protocol: protoTCP, MasqueradeIP: addr(flow.address)}
 			p.Conn = Conn{State: ruleset.StateNew, ClientIP: p.Source, ServerIP: p.Destination}
 			got, err := EvaluateHook(compiletest.MemoryTable(r), "postrouting", p)
-			if kept := vacated != nil; err != nil || got.Dropped != kept || (kept && got.Masquerade) {
+			if kept := released != nil; err != nil || got.Dropped != kept || (kept && got.Masquerade) {
 				t.Errorf("%s to %s, its CIDR kept %t: %+v, %v", flow.src, flow.dst, kept, got, err)
 			}
 			if got.Dropped && !strings.Contains(got.DroppedBy, string(compile.NodeDeleted)) {

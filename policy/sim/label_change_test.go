@@ -91,12 +91,12 @@ func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
 		p.Labels = random.Cluster(r).Pods[0].Labels
 		for _, n := range c.Nodes {
 			in := compiletest.NodeInput(c, n.Name)
-			stake, _ := compiletest.CompilerOf(in).PodSyncScope(p)
+			scope, _ := compiletest.CompilerOf(in).PodSyncScope(p)
 			local := map[string]bool{}
 			for _, a := range in.Attachments {
 				local[a.Pod.Namespace] = true
 			}
-			for _, namespace := range stake.Namespaces {
+			for _, namespace := range scope.Namespaces {
 				if !local[namespace] {
 					t.Errorf("seed %d, node %s: the change waits for namespace %s, want only those of local pods: %v", s, n.Name, namespace, slices.Collect(maps.Keys(local)))
 				}
@@ -190,9 +190,9 @@ func TestNamespaceLabelIsDeferredOnlyIfSelectorResultChanges(t *testing.T) {
 			}
 			c.Namespaces = append(c.Namespaces, n)
 		}
-		stake, deferred := compiletest.CompilerOf(compiletest.NodeInput(c, node.Name)).NamespaceSyncScope(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
-		if deferred != tt.deferred || !slices.Equal(stake.Namespaces, tt.policiesOf) {
-			t.Errorf("%s: got deferred %t until the policies of %q arrive, want %t and %q", tt.name, deferred, stake.Namespaces, tt.deferred, tt.policiesOf)
+		scope, deferred := compiletest.CompilerOf(compiletest.NodeInput(c, node.Name)).NamespaceSyncScope(identity.Namespace{Name: tt.namespace, Labels: map[string]string{tt.after: "1"}})
+		if deferred != tt.deferred || !slices.Equal(scope.Namespaces, tt.policiesOf) {
+			t.Errorf("%s: got deferred %t until the policies of %q arrive, want %t and %q", tt.name, deferred, scope.Namespaces, tt.deferred, tt.policiesOf)
 		}
 	}
 }

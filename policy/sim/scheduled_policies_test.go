@@ -18,12 +18,12 @@ func withRandomSchedules(c policy.Cluster, r *rand.Rand, start time.Time) policy
 		ends[ofNamespace] = start.Add(time.Duration(1+r.IntN(4)) * time.Minute)
 	}
 	for i := range c.Policies {
-		term, end := &c.Policies[i].Window, ends[c.Policies[i].Tier == policy.NetworkPolicy]
+		window, end := &c.Policies[i].Window, ends[c.Policies[i].Tier == policy.NetworkPolicy]
 		switch r.IntN(4) {
 		case 0:
-			term.From = end
+			window.From = end
 		case 1:
-			term.Until = end
+			window.Until = end
 		}
 	}
 	return c

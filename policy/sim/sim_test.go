@@ -45,13 +45,13 @@ func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 	for s := range testscale.Seeds(t, clusterCount/3) {
 		r := random.New(s)
 		c := random.Cluster(r)
-		screen, homes := identity.NewIPFilter(), map[string][]netip.Prefix{}
+		filter, homes := identity.NewIPFilter(), map[string][]netip.Prefix{}
 		for _, n := range c.Nodes {
 			homes[n.Name] = n.PodCIDRs
 		}
-		screen.SetPodCIDRs(homes)
+		filter.SetPodCIDRs(homes)
 		with := c
-		with.Pods = screen.FilterAll(random.PodsWithForgedIPs(r, c))
+		with.Pods = filter.FilterAll(random.PodsWithForgedIPs(r, c))
 		paths := compileCluster(with)
 		for range *flowsPerCluster {
 			f := random.Flow(r, c)

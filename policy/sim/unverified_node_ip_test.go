@@ -13,7 +13,7 @@ import (
 // TestUnverifiedNodeIPsMatchOnlyDenyRules checks that an IP that appears only in a Node's status matches the node peers
 // of Deny rules, but not those of Accept or Pass rules.
 func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
-	stated, vouched := netip.MustParseAddr("203.0.113.9"), netip.MustParseAddr("172.18.0.1")
+	unverified, vouched := netip.MustParseAddr("203.0.113.9"), netip.MustParseAddr("172.18.0.1")
 	rule := func(a policy.Action, p policy.Peer) policy.Rule {
 		return policy.Rule{Action: a, Peers: []policy.Peer{p}, AllPorts: true}
 	}
@@ -33,11 +33,11 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 				Namespaces: []identity.Namespace{{Name: "a"}}, Pods: []identity.Pod{pod},
 				Nodes: []policy.Node{
 					{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}},
-					{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}, Addresses: []netip.Addr{vouched}, UnverifiedIPs: []netip.Addr{stated}},
+					{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}, Addresses: []netip.Addr{vouched}, UnverifiedIPs: []netip.Addr{unverified}},
 				},
 				Policies: []policy.Policy{{Name: "p", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &tt.rules}},
 			}
-			for to, want := range map[netip.Addr]bool{stated: tt.allowsUnverified, vouched: tt.allowsVerified} {
+			for to, want := range map[netip.Addr]bool{unverified: tt.allowsUnverified, vouched: tt.allowsVerified} {
 				f := policy.Flow{Source: pod.Addresses[0], Destination: to, Protocol: identity.TCP, Port: 80}
 				got, trace, err := compileCluster(c).SimulateFlow(f)
 				if err != nil || got != want || policy.Decide(c, f).Allowed != want {

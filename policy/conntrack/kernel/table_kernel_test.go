@@ -128,16 +128,16 @@ func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	table := New("/proc/sys")
 	createEntries(t, "10.244.1.5", "10.244.1.6", count)
 	createEntries(t, "10.244.1.7", "10.244.1.6", 100)
-	census := conntrack.NewEntryCounter(conntrack.NewIPClassifier([]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, nil, nil))
+	counter := conntrack.NewEntryCounter(conntrack.NewIPClassifier([]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, nil, nil))
 	kept := heapGrowth(func() any {
-		timedScan(t, table, "count", func(c conntrack.Connection, _ func() conntrack.EntryKey) { census.Count(c) })
-		return census
+		timedScan(t, table, "count", func(c conntrack.Connection, _ func() conntrack.EntryKey) { counter.Count(c) })
+		return counter
 	})
 	if kept > 1<<20 {
 		t.Errorf("a Census of %d entries retains %d KB, want at most 1024", count, kept>>10)
 	}
-	j := census.Evaluate(count, conntrack.LimiterState{}, time.Now())
-	picked := conntrack.NewEvictionSelector[conntrack.EntryKey](census, j)
+	j := counter.Evaluate(count, conntrack.LimiterState{}, time.Now())
+	picked := conntrack.NewEvictionSelector[conntrack.EntryKey](counter, j)
 	kept = heapGrowth(func() any { timedScan(t, table, "pick", picked.Offer); return picked })
 	if maxBytes := uint64(conntrack.MaxEvictions * 256); kept > maxBytes {
 		t.Errorf("a Selection from %d entries retains %d KB, want at most %d", count, kept>>10, maxBytes>>10)

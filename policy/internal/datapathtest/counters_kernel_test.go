@@ -18,9 +18,9 @@ import (
 
 // readDropsByCause reads the nftables drop counters, and returns the nonzero counts for the given causes since the
 // previous read.
-func readDropsByCause(t *testing.T, tally *nft.CounterReader, causes ...compile.DropCause) map[compile.DropCause]uint64 {
+func readDropsByCause(t *testing.T, counters *nft.CounterReader, causes ...compile.DropCause) map[compile.DropCause]uint64 {
 	t.Helper()
-	counted, err := tally.Read()
+	counted, err := counters.Read()
 	must(t, "read counters", err)
 	all := map[compile.DropCause]uint64{}
 	for _, c := range counted {
@@ -43,22 +43,22 @@ func readDropsByCause(t *testing.T, tally *nft.CounterReader, causes ...compile.
 func TestEachDroppedPacketIsCountedOnce(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
-		proof := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
-		tally := nft.NewCounterReader(nft.Option{NamespaceFD: int(s.router.ns)})
-		readDropsByCause(t, tally)
+		confirmed := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
+		counters := nft.NewCounterReader(nft.Option{NamespaceFD: int(s.router.ns)})
+		readDropsByCause(t, counters)
 		controlMTU := 1450
 		for round := range 3 {
 			s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
-			s.setConfirmedMTUs(proof, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
+			s.setConfirmedMTUs(confirmed, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 			for range 1 + round {
 				controlMTU--
 				s.acceptsTooBig(s.outside, s.udpPacketToQuote(s.targetIP, 51820), 1300, controlMTU)
 			}
 			want := map[compile.DropCause]uint64{compile.ICMPError: uint64(1 + round)}
-			if diff := cmp.Diff(want, readDropsByCause(t, tally, compile.ICMPError)); diff != "" {
+			if diff := cmp.Diff(want, readDropsByCause(t, counters, compile.ICMPError)); diff != "" {
 				t.Errorf("round %d (-want +got):\n%s", round, diff)
 			}
-			if again := readDropsByCause(t, tally, compile.ICMPError); len(again) > 0 {
+			if again := readDropsByCause(t, counters, compile.ICMPError); len(again) > 0 {
 				t.Errorf("round %d: counted again: %v", round, again)
 			}
 		}
@@ -72,8 +72,8 @@ func TestEachDroppedPacketIsCountedOnce(t *testing.T) {
 // harmless link-local packets that IPv6 sends on every link, although one chain drops both.
 func TestSpoofedAndLinkLocalDropsAreCountedSeparately(t *testing.T) {
 	s := newPathMTULab(t, 1)
-	tally := nft.NewCounterReader(nft.Option{NamespaceFD: int(s.router.ns)})
-	readDropsByCause(t, tally)
+	counters := nft.NewCounterReader(nft.Option{NamespaceFD: int(s.router.ns)})
+	readDropsByCause(t, counters)
 	pod := s.pods[0]
 	for source, count := range map[netip.Addr]int{s.pods[1].addresses[1]: 2, netip.MustParseAddr("fe80::77"): 5} {
 		for range count {
@@ -83,7 +83,7 @@ func TestSpoofedAndLinkLocalDropsAreCountedSeparately(t *testing.T) {
 	}
 	got := map[compile.DropCause]uint64{}
 	s.waitUntil("both are counted", func() bool {
-		for cause, n := range readDropsByCause(t, tally, compile.Spoofed, compile.LinkLocal) {
+		for cause, n := range readDropsByCause(t, counters, compile.Spoofed, compile.LinkLocal) {
 			got[cause] += n
 		}
 		return got[compile.Spoofed] >= 2 && got[compile.LinkLocal] >= 5

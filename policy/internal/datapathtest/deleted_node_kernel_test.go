@@ -21,9 +21,9 @@ import (
 )
 
 // enforceWithReleasedCIDRs applies policies in a cluster that retains the given pod CIDRs of deleted Nodes.
-func (l *lab) enforceWithReleasedCIDRs(network compile.Network, vacated []netip.Prefix, policies ...policy.Policy) {
+func (l *lab) enforceWithReleasedCIDRs(network compile.Network, released []netip.Prefix, policies ...policy.Policy) {
 	cluster := l.cluster()
-	network.ReleasedCIDRs = vacated
+	network.ReleasedCIDRs = released
 	nfttest.Reconcile(l, l.table, compiletest.Compile(compiletest.Input{
 		Pods: cluster.Pods, Namespaces: cluster.Namespaces, Attachments: l.attachments(), Network: network, Policies: policies,
 	}))
@@ -62,12 +62,12 @@ func (l *lab) requireRefusals(from endpoint, to netip.AddrPort) {
 func TestSYNForDeletedNodeIsRefused(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
-		vacated := kithtest.Prefixes("10.244.3.0/24", "fd00:3::/64")
-		l.addRoute(l.router, underlayLink, vacated[family], externalIPs[family]) // in place of a default route
-		server := netip.AddrPortFrom(vacated[family].Addr().Next(), 80)
+		released := kithtest.Prefixes("10.244.3.0/24", "fd00:3::/64")
+		l.addRoute(l.router, underlayLink, released[family], externalIPs[family]) // in place of a default route
+		server := netip.AddrPortFrom(released[family].Addr().Next(), 80)
 		nodePort := netip.AddrPortFrom(localNodeIPs[family], firstNodePort)
 		l.addServiceForAllClients(nodePort, server)
-		l.enforceWithReleasedCIDRs(l.network(), vacated,
+		l.enforceWithReleasedCIDRs(l.network(), released,
 			isolatingPolicy("pod1", policy.Egress, policy.Rule{AllPeers: true, AllPorts: true}), isolatingPolicy("pod1", policy.Ingress),
 			isolatingPolicy("pod2", policy.Egress))
 		for _, from := range []endpoint{l.pods[0].endpoint, l.pods[1].endpoint, l.router.endpoint} {

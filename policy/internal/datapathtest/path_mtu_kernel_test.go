@@ -94,9 +94,9 @@ func TestForgedICMPTooBigWithExtraHeadersIsIgnored(t *testing.T) {
 		s := newPathMTULab(t, family)
 		size := 1400
 		for _, next := range []byte{unix.IPPROTO_DSTOPTS, unix.IPPROTO_HOPOPTS, unix.IPPROTO_FRAGMENT} {
-			for _, proved := range []bool{true, false} {
+			for _, confirmed := range []bool{true, false} {
 				s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
-				if proved {
+				if confirmed {
 					s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 				}
 				size--
@@ -105,8 +105,8 @@ func TestForgedICMPTooBigWithExtraHeadersIsIgnored(t *testing.T) {
 					s.sendTooBig(s.outside, s.udpPacketToQuote(s.controlIP, 51820), size)
 					return s.cachedMTU(s.controlIP) == size
 				})
-				if got := s.cachedMTU(s.targetIP) == size; got == proved {
-					t.Errorf("extra header of type %d, MTU confirmed %v: the kernel accepted MTU %d: %v", next, proved, size, got)
+				if got := s.cachedMTU(s.targetIP) == size; got == confirmed {
+					t.Errorf("extra header of type %d, MTU confirmed %v: the kernel accepted MTU %d: %v", next, confirmed, size, got)
 				}
 			}
 		}
@@ -157,15 +157,15 @@ func TestICMPTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
 		controlMTU := 1450
-		for _, proof := range []uint16{1500, 1390} {
-			s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.targetIP, Size: proof}, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
+		for _, confirmed := range []uint16{1500, 1390} {
+			s.setConfirmedMTUs(ruleset.ConfirmedMTU{Address: s.targetIP, Size: confirmed}, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 			for what, quoted := range map[string]ipPacket{
 				"the tunnel": s.udpPacketToQuote(s.targetIP, 51820), "an unknown connection": s.udpPacketToQuote(s.targetIP, 9), "a ping": s.pingPacketToQuote(s.targetIP),
 			} {
-				for _, size := range []int{int(proof) - 1, 1280, 576, 1, 0} {
+				for _, size := range []int{int(confirmed) - 1, 1280, 576, 1, 0} {
 					controlMTU--
 					if s.acceptsTooBig(s.outside, quoted, size, controlMTU) {
-						t.Fatalf("MTU %d is confirmed: an error about %s with MTU %d changed the cached MTU to %d", proof, what, size, s.cachedMTU(s.targetIP))
+						t.Fatalf("MTU %d is confirmed: an error about %s with MTU %d changed the cached MTU to %d", confirmed, what, size, s.cachedMTU(s.targetIP))
 					}
 				}
 			}
@@ -187,15 +187,15 @@ func TestICMPTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
-		proof := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
-		s.setConfirmedMTUs(proof, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
+		confirmed := ruleset.ConfirmedMTU{Address: s.targetIP, Size: 1500}
+		s.setConfirmedMTUs(confirmed, ruleset.ConfirmedMTU{Address: s.controlIP, Size: 1280})
 		count := func() uint64 {
-			n, err := nft.ReadDropCounts([]string{proof.Chain(), "none"}, nft.Option{NamespaceFD: int(s.router.ns)})
+			n, err := nft.ReadDropCounts([]string{confirmed.Chain(), "none"}, nft.Option{NamespaceFD: int(s.router.ns)})
 			must(t, "count", err)
 			if len(n) != 2 || n["none"] != 0 {
 				t.Fatalf("got counts %v, want both chains, with zero for the missing one", n)
 			}
-			return n[proof.Chain()]
+			return n[confirmed.Chain()]
 		}
 		if n := count(); n != 0 {
 			t.Errorf("got %d drops before any error, want 0", n)
