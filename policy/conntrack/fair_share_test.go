@@ -85,7 +85,7 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 	limited := func(n, entries, share int) LimitedOwner { return LimitedOwner{clientOwner(n), entries, share} }
 	for _, tt := range []struct {
 		name        string
-		census      *EntryCounter
+		counter     *EntryCounter
 		before      LimiterState
 		wantLimited []LimitedOwner
 		wantEvicted map[Owner]int
@@ -110,7 +110,7 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 		{"limited, and its excess is closing connections", newTestCounter(tcpTimeWait, 900), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}},
 			[]LimitedOwner{limited(0, 900, 700)}, map[Owner]int{clientOwner(0): 200}},
 	} {
-		j := tt.census.Evaluate(1000, tt.before, testNow)
+		j := tt.counter.Evaluate(1000, tt.before, testNow)
 		same := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
 		if d := cmp.Diff(ScanResult{tt.wantLimited, tt.wantEvicted}, j, same); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, d)

@@ -18,9 +18,9 @@ BenchmarkIdentities/1000-2     	     100	  12 ns/op	         0.200 ms/change	   
 BenchmarkIdentities/100000-2   	     100	  12 ns/op	         0.200 ms/change	      1000.0 MB
 PASS
 goos: linux
-BenchmarkWay-2   	     200	  17156158 ns/op	         1.231 free-connect-ratio	         1.164 free-echo-ratio	         1.181 free-stream-ratio	     13164 ns/echo-without
-BenchmarkWay-2 200 1 ns/op 1.300 free-echo-ratio
-BenchmarkWay-2 200 1 ns/op 1.100 free-echo-ratio
+BenchmarkSameNode-2   	     200	  17156158 ns/op	         1.231 free-connect-ratio	         1.164 free-echo-ratio	         1.181 free-stream-ratio	     13164 ns/echo-without
+BenchmarkSameNode-2 200 1 ns/op 1.300 free-echo-ratio
+BenchmarkSameNode-2 200 1 ns/op 1.100 free-echo-ratio
 PASS
 `
 

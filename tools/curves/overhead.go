@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// policyScenarios are the pod-to-pod setups for which the datapath benchmark (BenchmarkWay) reports Kith's overhead
-// relative to a node without Kith.
+// policyScenarios are the pod-to-pod setups for which the datapath benchmark (BenchmarkSameNode) reports Kith's
+// overhead relative to a node without Kith.
 var policyScenarios = [...]struct{ name, label string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
@@ -21,14 +21,14 @@ var policyScenarios = [...]struct{ name, label string }{
 	{"evaluated", "With policies, fast path off"},
 }
 
-// trafficTypes are the workloads that BenchmarkWay runs in each scenario.
+// trafficTypes are the workloads that BenchmarkSameNode runs in each scenario.
 var trafficTypes = [...]struct{ name, label string }{
 	{"echo", "UDP round trip"}, {"stream", "TCP stream"}, {"connect", "New connection"},
 }
 
 var ratioPattern = regexp.MustCompile(`([\d.]+) (\w+-\w+)-ratio`)
 
-// overheadTable returns a Markdown table of BenchmarkWay's results.
+// overheadTable returns a Markdown table of BenchmarkSameNode's results.
 func overheadTable(text string) string {
 	found := map[string][]float64{}
 	for _, m := range ratioPattern.FindAllStringSubmatch(text, -1) {
@@ -64,9 +64,9 @@ func medianAndRange(runs []float64) string {
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", runs[len(runs)/2], runs[0], runs[len(runs)-1])
 }
 
-// measureOverhead runs BenchmarkWay.
+// measureOverhead runs BenchmarkSameNode.
 func measureOverhead(ctx context.Context, root string, out io.Writer) error {
-	cmd := exec.CommandContext(ctx, "go", "test", "-tags", "kernel", "-run", "^$", "-bench", "^BenchmarkWay$", "-count", "15", "-benchtime", "100x",
+	cmd := exec.CommandContext(ctx, "go", "test", "-tags", "kernel", "-run", "^$", "-bench", "^BenchmarkSameNode$", "-count", "15", "-benchtime", "100x",
 		"-timeout", "30m", "./policy/internal/datapathtest")
 	cmd.Dir = root
 	cmd.Stdout = io.MultiWriter(out, os.Stdout)

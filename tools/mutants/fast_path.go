@@ -27,7 +27,7 @@ func fastPathMutants() []mutant {
 		kernel("a generation that a foreign mark contains is used", enforcer, "UnusedGenerations(remaining)", "UnusedGenerations(remaining[:0])", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),
 		kernel("the ingress verdict alone stamps a connection", rules, "newRule(connMarkEquals(egressAccepted),", "newRule(", "TestVerdictsFromDifferentGenerationsDoNotEnableFastPath"),
 		kernel("a reply stamps a connection to a mesh port", rules,
-			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsWithVariableVerdictStayOffFastPath"),
+			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetWireGuardPorts, ruleset.ConnProtocol", "TestConnectionsWithVariableVerdictStayOffFastPath"),
 		kernel("stamps outlast a policy's term", "policy/compile/fast_path.go", "!a.hasSchedule() &&", "", "TestConnectionsWithVariableVerdictStayOffFastPath"),
 		kernel("FQDN rules stamp connections", "policy/compile/fast_path.go", "&& !a.hasDomainRules()", "", "TestConnectionsWithVariableVerdictStayOffFastPath"),
 	}

@@ -100,7 +100,7 @@ func protectionWiringMutants() []mutant {
 // repairScanMutants returns faults that spare the connections that were opened while the table was damaged.
 func repairScanMutants() []mutant {
 	const pkg, file, test = "./policy/enforce", "policy/enforce/enforcer.go", "TestTableRepairRevokesAllConnections"
-	const revokeAll = "revocations.Rules, revocations.Limited, revocations.Affected = true, false, nil"
+	const revokeAll = "revocations.RulesChanged, revocations.OnlyAffected, revocations.Affected = true, false, nil"
 	return []mutant{
 		{
 			name: "a table repair causes no scan", file: file,

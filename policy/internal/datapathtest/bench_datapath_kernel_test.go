@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
-var otherTable = flag.String("table", os.Getenv("KITH_TABLE"), "`file` with another nftables table for BenchmarkWay to compare")
+var otherTable = flag.String("table", os.Getenv("KITH_TABLE"), "`file` with another nftables table for BenchmarkSameNode to compare")
 
 // addKubeProxyChains simulates kube-proxy, to give the benchmark a realistic baseline: it adds a rule that uses
 // conntrack, and empty NAT chains.
@@ -190,11 +190,11 @@ func measureCPUTime(b *testing.B, do func()) time.Duration {
 	return threadCPUTime(b) - start
 }
 
-// BenchmarkWay compares the CPU cost of traffic between two pods of a node in five configurations, measured
+// BenchmarkSameNode compares the CPU cost of traffic between two pods of a node in five configurations, measured
 // alternately: without Kith, with no isolating policy, and with both pods isolated: as is, with the conntrack events
 // that flow records need, and with the fast path off. -table optionally names a file with another table to compare,
 // such as the output of "nft list table inet kith" from another version.
-func BenchmarkWay(b *testing.B) {
+func BenchmarkSameNode(b *testing.B) {
 	isolated := func(l *lab) {
 		ports := []policy.Port{singlePort(identity.UDP, 80), singlePort(identity.TCP, 80), singlePort(identity.TCP, 90)}
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress, allowPod("pod1", ports...)), isolatingPolicy("pod1", policy.Egress, allowPod("pod0", ports...)))
