@@ -60,7 +60,7 @@ func TestInventoryIncludesEveryBuiltInFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := map[string]string{"links.txt": "lo: device", "settings.txt": "net.ipv4.conf.all.rp_filter = ", "system.txt": "Linux version",
-		"goroutines.txt": "inventory.collect", "routes.txt": "", "neighbours.txt": "neighbours", "counters.txt": "Tcp:"}
+		"goroutines.txt": "sysdump.collect", "routes.txt": "", "neighbours.txt": "neighbours", "counters.txt": "Tcp:"}
 	for _, p := range got.Files {
 		if p.Text == "" && p.Missing == "" || p.Missing == "" && !strings.Contains(p.Text, want[p.Name]) {
 			t.Errorf("%s lacks %q:\n%s", p.Name, want[p.Name], p.Text)
