@@ -49,7 +49,7 @@ func (a *agent) bootGuard() (bootrules.Guard, bool) {
 	return bootrules.Guard{Nodes: a.mesh.guardExceptions(nodes).NodeGuard, Pods: pods, LacksPodRange: podRange.Ranges == nil}, true
 }
 
-// watchBootRoutes has the keeper inspect the routes after a change, because a routing daemon may start after the agent.
+// watchBootRoutes reports route changes to the reconciler, because a routing daemon may start after the agent.
 func (a *agent) watchBootRoutes(ctx context.Context, reconciler *bootrules.Reconciler) error {
 	if !reconciler.Enabled {
 		<-ctx.Done()

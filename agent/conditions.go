@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/conditions/writer"
 )
 
-// publishEnforcedVersions publishes the versions of the ClusterNetworkPolicies, EgressGateways and NodeFirewalls that this
-// node's kernel enforces.
+// publishEnforcedVersions publishes the versions of the ClusterNetworkPolicies, EgressGateways and NodeFirewalls that
+// this node's kernel enforces.
 func (a *agent) publishEnforcedVersions(ctx context.Context) error {
 	if err := a.mesh.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil

@@ -235,8 +235,8 @@ func (mc *meshComponent) probePaths() []path.Path {
 	return nil
 }
 
-// unsyncedNodes returns the nodes that may miss an announcement of a pod IP: their agents are stopped, cannot be reached,
-// or have not synced. Gossip cannot tell that, because an agent joins it before it has synced.
+// unsyncedNodes returns the nodes that may miss an announcement of a pod IP: their agents are stopped, cannot be
+// reached, or have not synced. Gossip cannot tell that, because an agent joins it before it has synced.
 func (mc *meshComponent) unsyncedNodes() (unsynced []string) {
 	var synced map[string]bool
 	if m := mc.joined.Get(); m != nil {

@@ -21,7 +21,7 @@ import (
 )
 
 // TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel checks that a node with Kith's nftables rules receives its peer's pod
-// IP announcements (hints) through the tunnel, and ignores a local process that spoofs the peer's address.
+// IP announcements through the tunnel, and ignores a local process that spoofs the peer's address.
 func TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel(t *testing.T) {
 	const port = 7948
 	l := newTunnelLab(t, wireGuardMode(t))
@@ -50,12 +50,12 @@ func TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel(t *testing.T) {
 	var packet identity.Announcement
 	select {
 	case packet = <-received:
-		t.Logf("received the hint after %s", time.Since(start))
+		t.Logf("received the announcement after %s", time.Since(start))
 	case <-time.After(tunnelTimeout):
-		t.Fatal("no hint was received")
+		t.Fatal("no announcement was received")
 	}
 	if packet.PodRef != pin || packet.Node != n.apiNode.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
-		t.Errorf("got hint %+v, want the second node's pod", packet)
+		t.Errorf("got announcement %+v, want the second node's pod", packet)
 	}
 	l.sendSpoofedAnnouncement(port)
 	for end := time.After(2 * time.Second); ; {

@@ -13,8 +13,8 @@ import (
 // because no event signals a peer's first response.
 const keyAcceptancePoll = time.Second
 
-// keyNotAcceptedReason returns why this node must not start pods after replacing its signing key, or "" if it may. Only the
-// node's own change of key starts that state, so no peer can take a node out of service. The state ends when an
+// keyNotAcceptedReason returns why this node must not start pods after replacing its signing key, or "" if it may. Only
+// the node's own change of key starts that state, so no peer can take a node out of service. The state ends when an
 // administrator accepts the key, or when most peers turn out not to have pinned the earlier key.
 func (mc *meshComponent) keyNotAcceptedReason(m *joinedMesh) string {
 	own := mc.localNode.Claim.SigningKey()
@@ -42,7 +42,7 @@ func mostPeersHaveResponded(peers int, paths []path.Path) bool {
 	return peers == 0 || 2*responded > peers
 }
 
-// watchKeyAcceptance keeps the scheduler off this node while keyNotAcceptedReason gives a reason, until ctx is canceled.
+// watchKeyAcceptance keeps the scheduler off this node while its signing key is not accepted, until ctx is canceled.
 func (mc *meshComponent) watchKeyAcceptance(ctx context.Context, m *joinedMesh) error {
 	changed := mc.changed.Subscribe()
 	for {

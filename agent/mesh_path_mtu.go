@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// pathMTURules adapts the enforcer to engine.PMTURules. It stores in nftables the path MTUs that probes have confirmed
-// (type Proof), so that ICMP errors with a lower MTU are dropped.
+// pathMTURules adapts the enforcer to engine.PMTURules. It stores in nftables the path MTUs that probes have confirmed,
+// so that ICMP errors with a lower MTU are dropped.
 type pathMTURules struct{ enforcer *enforce.Enforcer }
 
 func (r pathMTURules) ConfirmedMTUs(ctx context.Context) (out []engine.ConfirmedMTU) {

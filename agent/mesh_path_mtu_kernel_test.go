@@ -38,7 +38,7 @@ type pathMTULab struct {
 	pathMTURecorder
 }
 
-// pathMTURecorder is a fake engine.PMTURules. It stores the confirmed path MTUs until the test loads them into the kernel.
+// pathMTURecorder is a fake engine.PMTURules. It keeps the confirmed MTUs until the test loads them into the kernel.
 type pathMTURecorder struct{ confirmedMTUs []ruleset.ConfirmedMTU }
 
 func (*pathMTURecorder) ConfirmedMTUs(context.Context) []engine.ConfirmedMTU { return nil }

@@ -16,7 +16,7 @@ import (
 
 // kernelSupport has an error for each missing kernel feature that traffic to node IPs needs.
 type kernelSupport struct {
-	// conntrackLabelsErr are conntrack labels, with which a reply takes the same path as its request: inside or outside the tunnel.
+	// With conntrack labels, a reply takes the same path as its request: inside or outside the tunnel.
 	conntrackLabelsErr error
 	policyRoutingErr   map[overlay.Family]error
 }

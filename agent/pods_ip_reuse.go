@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
-// releaseHoldsOfSyncedNodes tells IPAM whenever a silent node follows the changes of pod IPs again.
+// releaseHoldsOfSyncedNodes notifies IPAM whenever an unsynced node follows the changes of pod IPs again.
 func (pc *podComponent) releaseHoldsOfSyncedNodes(ctx context.Context) error {
 	if err := pc.validatedNodes.Wait(ctx); err != nil {
 		return nil // an empty list of nodes would end all holds

@@ -5,7 +5,7 @@ import (
 	resetcontroller "github.com/kithnet/kith/policy/reset/controller"
 )
 
-// setBootIDs passes the boot IDs of the other nodes to the watcher, which resets the connections that a reboot has ended.
+// setBootIDs passes the other nodes' boot IDs to the watcher, which resets the connections that a reboot has ended.
 func (pc *policyComponent) setBootIDs(nodes []overlay.Node) {
 	if !pc.resetsConnections() {
 		return

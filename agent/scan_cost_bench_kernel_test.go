@@ -129,7 +129,7 @@ func BenchmarkResetIrrelevantLabel(b *testing.B) {
 	})
 }
 
-// BenchmarkResetScan measures the CPU time for a new policy, after which the node judges all of its connections.
+// BenchmarkResetScan measures the CPU time for a new policy, after which the node evaluates all of its connections.
 func BenchmarkResetScan(b *testing.B) {
 	for _, load := range []scanLoad{{hosts: 20_000, cidrs: 1}, {hosts: 20_000, cidrs: 2000}, {hosts: 1000, domains: 30}} {
 		b.Run(fmt.Sprintf("hosts=%d/cidrs=%d/domains=%d", load.hosts, load.cidrs, load.domains), func(b *testing.B) {

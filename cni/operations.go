@@ -59,8 +59,8 @@ type Gate interface {
 
 // Conntrack gives access to the kernel's conntrack table.
 type Conntrack interface {
-	// DeleteConnections deletes all conntrack entries with one of the IPs as client or server, so that the next pod with that IP does
-	// not inherit them.
+	// DeleteConnections deletes all conntrack entries with one of the IPs as client or server, so that the next pod
+	// with that IP does not inherit them.
 	DeleteConnections(context.Context, []netip.Addr) error
 }
 
@@ -71,9 +71,9 @@ type Deps struct {
 	Links     Links
 	Gate      Gate
 	Conntrack Conntrack
-	// EndsConnectionsFirst, if not nil, reports whether to call Conntrack.DeleteConnections before the veth is deleted. End then also
-	// sees the entries that are masqueraded toward the pod, which the kernel deletes with the veth. It must return false
-	// unless a closed Gate keeps packets from creating entries.
+	// EndsConnectionsFirst, if not nil, reports whether to call Conntrack.DeleteConnections before the veth is deleted.
+	// It then also sees the entries that are masqueraded toward the pod, which the kernel deletes with the veth. It
+	// must return false unless a closed Gate keeps packets from creating entries.
 	EndsConnectionsFirst func() bool
 	// ClearConnections, if not nil, deletes the conntrack entries of newly allocated IPs. Packets recreate the entries
 	// that Conntrack.DeleteConnections has deleted if another program flushes the node's rules at that moment.

@@ -70,8 +70,8 @@ type NetConf struct {
 	Socket string
 	// PrevResult is the result of the previous plugin (ADD) or of the whole chain (CHECK, DEL).
 	PrevResult *types100.Result
-	// ValidAttachments lists the attachments that GC must keep. HasValidAttachments is true if the configuration has that list, even
-	// if it is empty.
+	// ValidAttachments lists the attachments that GC must keep. HasValidAttachments is true if the configuration has
+	// that list, even if it is empty.
 	ValidAttachments    []Key
 	HasValidAttachments bool
 	// Delegates lists the additional plugins that the pod needs, in ADD order.

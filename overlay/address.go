@@ -37,8 +37,8 @@ func ParseAddresses(s string) ([]netip.Addr, error) {
 	return out, nil
 }
 
-// FilterKnownIPs returns those of the node's known IPs (its advertised WireGuard endpoints and the IPs in its status) that are
-// also in interfaces, the list of IPs assigned to the node's network interfaces.
+// FilterKnownIPs returns those of the node's known IPs (its advertised WireGuard endpoints and the IPs in its status)
+// that are also in interfaces, the list of IPs assigned to the node's network interfaces.
 func (n Node) FilterKnownIPs(interfaces []netip.Addr) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range slices.Concat(n.EndpointIPs, n.InternalIPs, n.ExternalIPs) {
@@ -61,10 +61,10 @@ func (n Node) AllIPs() []netip.Addr {
 	return out
 }
 
-// SplitVerified splits addrs into two lists. vouched has the IPs that the node's agent has confirmed, by advertising them as
-// WireGuard endpoints (n.Reached) or finding them on an interface (n.Own). stated has the IPs that appear only in the
-// Node's status. If the agent has published nothing, as on a node without Kith, the first InternalIP of each family
-// counts as confirmed.
+// SplitVerified splits addrs into two lists. verified has the IPs that the node's agent has confirmed, by advertising
+// them as WireGuard endpoints (n.EndpointIPs) or finding them on an interface (n.InterfaceIPs). unverified has the IPs
+// that appear only in the Node's status. If the agent has published nothing, as on a node without Kith, the first
+// InternalIP of each family counts as confirmed.
 func (n Node) SplitVerified(addrs []netip.Addr) (verified, unverified []netip.Addr) {
 	noAgent := len(n.EndpointIPs) == 0 && len(n.InterfaceIPs) == 0
 	for _, a := range addrs {

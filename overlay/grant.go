@@ -25,7 +25,7 @@ type ReservedRange struct {
 	Description string // a description for error messages, such as "the gateway"
 }
 
-// APIServer is the description (ReservedRange.Description) of a reserved range that contains an address of the API server.
+// APIServer is the Description of a ReservedRange that contains an address of the API server.
 const APIServer = "the API server"
 
 // DNSServer is the description of a reserved range that contains a DNS server of the local node.
@@ -213,8 +213,8 @@ func (g *grantBuilder) nodeIPsIn(cidr netip.Prefix) []nodeAddress {
 	return g.nodeIPs[first:last]
 }
 
-// AllowsPodCIDR reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes. An IP in a node's own
-// pod CIDRs does not count, because some kubelets also list the mesh IP.
+// AllowsPodCIDR reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes. An IP in a
+// node's own pod CIDRs does not count, because some kubelets also list the mesh IP.
 func (b Bounds) AllowsPodCIDR(cidr netip.Prefix, nodes []Node) bool {
 	reason, _ := b.cidrViolation(cidr)
 	coversNode := func(n Node) bool {

@@ -281,8 +281,8 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 }
 
 // TestOnlyAgentConfirmedIPsAreTrusted checks that an IP in a Node's status goes into Node.Addresses only if the node's
-// agent advertises it or found it on an interface. Other IPs go into the less trusted Node.UnverifiedIPs, because any client
-// that may write the status could forge them.
+// agent advertises it or found it on an interface. Other IPs go into the less trusted Node.UnverifiedIPs, because any
+// client that may write the status could forge them.
 func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 	status := kithtest.Addrs("203.0.113.9", "172.18.0.3", "172.19.0.3", "fc00::3")
 	for name, c := range map[string]struct{ claimIPs, interfaceIPs, wantConfirmed, wantStatusOnly []netip.Addr }{

@@ -16,8 +16,8 @@ func ClaimNodes(nodes []Node) []claim.Node {
 	return out
 }
 
-// WithEndpointIPs returns a copy of nodes in which each node's WithEndpointIPs field lists the IPs at which peers reach it: the first
-// endpoint IP of each family in the node's claim (its signed key and endpoint advertisement).
+// WithEndpointIPs returns a copy of nodes in which each node's EndpointIPs field lists the IPs at which peers reach it:
+// the first endpoint IP of each family in the node's claim (its signed key and endpoint advertisement).
 func WithEndpointIPs(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {
@@ -32,8 +32,8 @@ func WithEndpointIPs(nodes []Node, claims *claim.Store) []Node {
 	return out
 }
 
-// WithVerifiedClaims returns a copy of nodes in which the signing keys and claims (signed key advertisements) are replaced by
-// the verified ones from the store. The agent caches the result for its next restart.
+// WithVerifiedClaims returns a copy of nodes in which the signing keys and claims (signed key advertisements) are
+// replaced by the verified ones from the store. The agent caches the result for its next restart.
 func WithVerifiedClaims(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range claims.WithVerifiedClaims(ClaimNodes(nodes)) {

@@ -60,8 +60,8 @@ func (r Routing) MayTunnelOwnTraffic(self string, nodes []Node) bool {
 	return r.EncryptNodes || hasMultipleSites(nodes) || slices.ContainsFunc(nodes, advertisesAll)
 }
 
-// VerifiedIPs returns the IPs that the node's agent has confirmed: first its advertised WireGuard endpoints, then the IPs
-// that it found on its interfaces.
+// VerifiedIPs returns the IPs that the node's agent has confirmed: first its advertised WireGuard endpoints, then the
+// IPs that it found on its interfaces.
 func (n Node) VerifiedIPs() []netip.Addr { return distinctRoutable(n.EndpointIPs, n.InterfaceIPs) }
 
 // TunnelIPs returns the IPs that node encryption and routing between sites cover. They include the IPs that the node has

@@ -24,8 +24,8 @@ type PeerStatus struct {
 type Cache struct {
 	Nodes      []Node
 	GossipKeys [][]byte
-	// APIServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while the
-	// API server is unreachable.
+	// APIServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while
+	// the API server is unreachable.
 	APIServerPorts []uint16
 	// JoinedUID is the UID with which the local Node could last start pods, or "". A Node with another UID must first
 	// advertise FromPods, if it is configured to. JoinedUID is nil in an earlier layout, whose Node has pods already.

@@ -11,16 +11,16 @@ func InnerMTU(underlayMTU int, endpoint netip.AddrPort) int {
 	return Local{UnderlayMTU: underlayMTU}.routeMTU(FamilyOf(endpoint.Addr()))
 }
 
-// OuterPacketSize returns the size of the outer packet that WireGuard sends to endpoint for an inner packet of the given size.
-// It includes WireGuard's padding, which never extends the inner packet beyond deviceMTU.
+// OuterPacketSize returns the size of the outer packet that WireGuard sends to endpoint for an inner packet of the
+// given size. It includes WireGuard's padding, which never extends the inner packet beyond deviceMTU.
 func OuterPacketSize(size, deviceMTU int, endpoint netip.AddrPort) int {
 	padded := (size + wgPaddingMultiple - 1) / wgPaddingMultiple * wgPaddingMultiple
 	return max(size, min(padded, deviceMTU)) + FamilyOf(endpoint.Addr()).tunnelOverhead()
 }
 
-// ClampRouteMTUs returns a copy of m in which each route's MTU is lowered to the path MTU of the destination node. pathMTUs is
-// keyed by node name. If a node's path MTU is unknown, its route keeps the MTU of the existing route in have if that is
-// lower, because an earlier probe measured it. No route's MTU is raised.
+// ClampRouteMTUs returns a copy of m in which each route's MTU is lowered to the path MTU of the destination node.
+// pathMTUs is keyed by node name. If a node's path MTU is unknown, its route keeps the MTU of the existing route in
+// have if that is lower, because an earlier probe measured it. No route's MTU is raised.
 func (m Mesh) ClampRouteMTUs(pathMTUs map[string]int, have []Route) Mesh {
 	limits := make(map[netip.Prefix]int, len(m.Routes))
 	for _, r := range have {
@@ -63,8 +63,8 @@ func (m Mesh) RemoveResetPeers(want Mesh, paths map[string]Path) (Mesh, []Step) 
 	return m, removals
 }
 
-// RecreatePeerPlan returns a plan that recreates a node's peer on both WireGuard devices. That discards the peer's sessions and
-// any endpoint that WireGuard learned by roaming. The plan is empty if the node has no peer.
+// RecreatePeerPlan returns a plan that recreates a node's peer on both WireGuard devices. That discards the peer's
+// sessions and any endpoint that WireGuard learned by roaming. The plan is empty if the node has no peer.
 func (m Mesh) RecreatePeerPlan(node string) Plan {
 	var plan Plan
 	for i, lane := range m.Lanes {

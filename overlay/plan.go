@@ -82,9 +82,9 @@ type (
 	RemoveUnreachable struct{ CIDR netip.Prefix }
 )
 
-// SetPeer adds or updates a WireGuard peer. PresharedKey is set only for a new peer. AddAllowedIPs lists the allowed IPs to add:
-// the peer keeps its existing allowed IPs, and WireGuard removes the added ones from any other peer. A zero Endpoint or
-// nil Keepalive leaves the current value unchanged. Whenever Endpoint is set, Keepalive is set too.
+// SetPeer adds or updates a WireGuard peer. PresharedKey is set only for a new peer. AddAllowedIPs lists the allowed
+// IPs to add: the peer keeps its existing allowed IPs, and WireGuard removes the added ones from any other peer. A zero
+// Endpoint or nil Keepalive leaves the current value unchanged. Whenever Endpoint is set, Keepalive is set too.
 type SetPeer struct {
 	LaneRef
 	Name          string

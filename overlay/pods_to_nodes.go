@@ -37,9 +37,9 @@ type PodTargets struct {
 	Sources []netip.Addr
 	// ByNode has the IPs of the other nodes, by node name.
 	ByNode map[string][]netip.Addr
-	// BySecondarySource has the IPs in ByNode whose source is not the first of its family in Sources. A node's second IP is
-	// reached from the second own IP, and so on, because a UDP server on the wildcard address would otherwise reply from
-	// an IP that the pod has not dialed.
+	// BySecondarySource has the IPs in ByNode whose source is not the first of its family in Sources. A node's second
+	// IP is reached from the second own IP, and so on, because a UDP server on the wildcard address would otherwise
+	// reply from an IP that the pod has not dialed.
 	BySecondarySource map[netip.Addr][]netip.Addr
 	// Resolvers are the IPs in ByNode that are DNS servers of the node. Their DNS port is exempt, because any node could
 	// otherwise answer the cluster's DNS queries by reporting such an IP.
@@ -89,7 +89,8 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 	return t
 }
 
-// isReservedFor reports whether the local node uses addr for the purpose, and NodeCIDRs does not confirm that a node has it.
+// isReservedFor reports whether the local node uses addr for the purpose, and NodeCIDRs does not confirm that a node
+// has it.
 func (r Routing) isReservedFor(addr netip.Addr, description string) bool {
 	return len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, description))
 }

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// PresharedKey is a WireGuard preshared key, which two nodes mix into their handshakes on one device. The zero value means
-// no key. It is redacted in logs and formatted output.
+// PresharedKey is a WireGuard preshared key, which two nodes mix into their handshakes on one device. The zero value
+// means no key. It is redacted in logs and formatted output.
 type PresharedKey [32]byte
 
 const redactedPresharedKey = "(preshared key)"

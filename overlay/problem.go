@@ -41,8 +41,8 @@ const (
 	NoHub              ProblemKind = "no-hub"
 )
 
-// IsNormalDuringJoin reports whether a healthy new node can pass through this state. A node publishes its pod CIDR, its keys
-// and its advertisement in separate updates.
+// IsNormalDuringJoin reports whether a healthy new node can pass through this state. A node publishes its pod CIDR, its
+// keys and its advertisement in separate updates.
 func (k ProblemKind) IsNormalDuringJoin() bool {
 	return k == NoPodCIDR || k == ClaimMissing || k == NodeTrafficPending || k == PodsToNodePending
 }

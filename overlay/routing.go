@@ -117,8 +117,8 @@ type Port struct {
 	Number   uint16
 }
 
-// BypassPorts returns the ports whose traffic always bypasses the tunnel, and those whose traffic bypasses it only within a
-// site.
+// BypassPorts returns the ports whose traffic always bypasses the tunnel, and those whose traffic bypasses it only
+// within a site.
 func (r Routing) BypassPorts(wireGuardPort uint16) (always, withinSite []Port) {
 	ports := func(protocol uint8, numbers ...uint16) (out []Port) {
 		for _, number := range slices.Compact(slices.Sorted(slices.Values(numbers))) {

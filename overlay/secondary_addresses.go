@@ -18,8 +18,8 @@ func ParseSecondaryAddresses(value string) []netip.Addr {
 	return slices.DeleteFunc(parseValidAddresses(value, MaxSecondaryAddresses), func(a netip.Addr) bool { return !isRoutableHost(a) })
 }
 
-// SelectSecondaryIPs returns the value of Node.SecondaryIPs for a node whose interfaces have the given IPs. If there are too
-// many, it keeps the first ones.
+// SelectSecondaryIPs returns the value of Node.SecondaryIPs for a node whose interfaces have the given IPs. If there
+// are too many, it keeps the first ones.
 func (n Node) SelectSecondaryIPs(interfaces []netip.Addr) (out []netip.Addr) {
 	for _, a := range interfaces {
 		if len(out) < MaxSecondaryAddresses && isRoutableHost(a) && !slices.Contains(n.Addresses, a) && !slices.Contains(out, a) {

@@ -250,10 +250,10 @@ func relayedMTU(direct int) int {
 	return max(mtu-mtu%wgPaddingMultiple, minMTU4)
 }
 
-// IgnoreRoaming returns a copy of m, the mesh read from the kernel, in which endpoints are adjusted so that Diff leaves roamed
-// endpoints alone. WireGuard updates the endpoint of a peer in another site when a NAT changes it, and Diff would
-// otherwise undo that update. With the copy, Diff sets such an endpoint only if the peer is new or Path.SendKeepalive requests
-// it.
+// IgnoreRoaming returns a copy of m, the mesh read from the kernel, in which endpoints are adjusted so that Diff leaves
+// roamed endpoints alone. WireGuard updates the endpoint of a peer in another site when a NAT changes it, and Diff
+// would otherwise undo that update. With the copy, Diff sets such an endpoint only if the peer is new or
+// Path.SendKeepalive requests it.
 func (m Mesh) IgnoreRoaming(want Mesh, paths map[string]Path) Mesh {
 	for lane := range m.Lanes {
 		wanted := peersByKey(want.Lanes[lane].Peers)

@@ -31,7 +31,7 @@ type UnderlaySelector struct {
 	Sources []netip.Addr
 }
 
-// Select returns a global unicast IP from local that matches c. Among the matching IPs, it returns the first that is in
+// Select returns a global unicast IP from local that matches s. Among the matching IPs, it returns the first that is in
 // preferred, or else the first in the family of preferred[0], or else the first. If no IP matches, the error lists the
 // settings, the node's IPs and the remedy.
 func (s UnderlaySelector) Select(local []InterfaceAddr, preferred []netip.Addr) (netip.Addr, error) {

@@ -84,8 +84,8 @@ type Reconciler struct {
 	saveErr  error
 }
 
-// FinishBootLoad waits for a running load of the saved rules, and prevents any later one in this boot. The agent must call it
-// before it starts any task.
+// FinishBootLoad waits for a running load of the saved rules, and prevents any later one in this boot. The agent must
+// call it before it starts any task.
 func (r *Reconciler) FinishBootLoad() {
 	var err error
 	if r.outcome, err = (bootload.Loader{RulesPath: filepath.Join(r.Dir, rulesFile), RunDir: r.RunDir}).Finish(); err != nil {

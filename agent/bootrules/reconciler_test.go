@@ -22,8 +22,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// testReconciler is a Reconciler whose input the test sets. A nil firewall or guard means that the input is unknown. The Reconciler
-// does not access the kernel while guardGone is set.
+// testReconciler is a Reconciler whose input the test sets. A nil firewall or guard means that the input is unknown.
+// The Reconciler does not access the kernel while guardGone is set.
 type testReconciler struct {
 	Reconciler
 	firewall *string

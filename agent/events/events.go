@@ -9,7 +9,7 @@
 //     unreachable, after which the remaining problems are written.
 //   - Events are only created, never read or updated.
 //
-// Out of scope: detecting problems, and choosing which node reports a cluster-wide one (see cmd/kith-agent).
+// Out of scope: detecting problems, and choosing which node reports a cluster-wide one (see package agent).
 package events
 
 import (
@@ -86,7 +86,7 @@ func (w Writer) Run(ctx context.Context) error {
 	}
 }
 
-// poll writes the Events that are due, for as long as the rate limiter allows, and records them in m.
+// poll writes the Events that are due, for as long as the rate limiter allows, and records them in history.
 func (w Writer) poll(ctx context.Context, history *eventHistory, now time.Time, allow func() bool) {
 	for due := history.dueEvents(w.Current(), now); len(due) > 0 && allow(); {
 		i := history.pickFairly(due)

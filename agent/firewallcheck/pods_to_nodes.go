@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// CheckPodsToNodes returns the problems that the calling thread's network namespace would have once the connections from
-// guard.PodTargets to the node's IPs arrive through the tunnel. It needs neither an agent nor Kith's interfaces.
+// CheckPodsToNodes returns the problems that the calling thread's network namespace would have once the connections
+// from guard.PodTargets to the node's IPs arrive through the tunnel. It needs neither an agent nor Kith's interfaces.
 //
 // Forwarded connections are left out, because the agent accepts them in iptables when it starts.
 func CheckPodsToNodes(ips []netip.Addr, guard compile.NodeGuard) ([]agentapi.Problem, error) {

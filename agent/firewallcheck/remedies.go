@@ -29,7 +29,7 @@ type finding struct {
 	fromKith bool
 }
 
-// acceptRule is an accept rule.
+// acceptRule is a rule that a remedy proposes.
 type acceptRule struct {
 	direction string // "in" or "out"
 	iface     string // a final + matches any suffix

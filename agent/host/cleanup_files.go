@@ -119,7 +119,7 @@ func (t *taskRunner) containsKeys(stateDir string) bool {
 	return slices.Contains(findStateFiles(t.hostPath(stateDir)), t.hostPath(stateDir, wireguard.KeyFile))
 }
 
-// findUnrecognizedKeyFiles returns the files with the names of Kith's key files that remain in the active state directory.
+// findUnrecognizedKeyFiles returns the files named like Kith's key files that remain in the active state directory.
 func (t *taskRunner) findUnrecognizedKeyFiles(r installrecord.Record) (paths []string) {
 	for _, name := range []string{signingKeyFile, wireguard.KeyFile} {
 		if _, err := os.Lstat(t.hostPath(r.ActiveStateDir, name)); r.ActiveStateDir != "" && err == nil {

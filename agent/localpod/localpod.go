@@ -46,8 +46,8 @@ type Pod struct {
 	ProbeRates map[uint16]float64
 }
 
-// Matches reports whether p is the pod that the runtime names, and not another with the same name. The name alone decides if
-// the runtime passes no UID.
+// Matches reports whether p is the pod that the runtime names, and not another with the same name. The name alone
+// decides if the runtime passes no UID.
 func (p Pod) Matches(pod cni.Pod) bool {
 	hasUID := pod.UID == "" || pod.UID == cmp.Or(p.StaticUID, p.UID)
 	return p.Namespace == pod.Namespace && p.Name == pod.Name && hasUID
@@ -76,8 +76,8 @@ func (n Node) attachmentOf(p Pod) (cni.Attachment, bool) {
 // maxWaitingPods limits the result of WaitingPods. A runtime that cannot call the plugin fails every pod alike.
 const maxWaitingPods = 8
 
-// WaitingPods returns the first few pods that have neither an IP nor an attachment. The agent cannot tell whether such a
-// pod waits for a volume or the container runtime cannot call the plugin, so the CLI reads the pod's Events.
+// WaitingPods returns the first few pods that have neither an IP nor an attachment. The agent cannot tell whether such
+// a pod waits for a volume or the container runtime cannot call the plugin, so the CLI reads the pod's Events.
 //
 // An attachment whose sandbox is gone does not count. It remains if a chained plugin fails both ADD and DEL.
 func (n Node) WaitingPods(sandboxExists func(netns string) bool) (waiting []agentapi.PodReference) {

@@ -1,7 +1,7 @@
 // Package metrics serves the agent's Prometheus metrics, which docs/metrics.md lists, and the kubelet's health probes.
 //
-// Most values are read through Options during a scrape. Durations are pushed by ObserveApply, ObserveCNIOperation and ObserveCNIStep. The
-// metrics have their own registry.
+// Most values are read through Options during a scrape. Durations are pushed by ObserveApply, ObserveCNIOperation and
+// ObserveCNIStep. The metrics have their own registry.
 //
 // Invariants:
 //   - Nothing is polled between scrapes, and scrapes within one second share a snapshot.
@@ -98,9 +98,9 @@ func New(o Options) *Metrics {
 	return m
 }
 
-// GuardDrops returns, by cause, the number of packets that Kith's built-in rules (such as anti-spoofing) have dropped since
-// the agent started. Calling it from Options.Report would deadlock, because a scrape holds the same lock while it calls
-// Report.
+// GuardDrops returns, by cause, the number of packets that Kith's built-in rules (such as anti-spoofing) have dropped
+// since the agent started. Calling it from Options.Report would deadlock, because a scrape holds the same lock while it
+// calls Report.
 func (m *Metrics) GuardDrops() []agentapi.DropCount {
 	m.collector.mu.Lock()
 	defer m.collector.mu.Unlock()

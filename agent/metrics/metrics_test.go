@@ -127,7 +127,7 @@ func TestStatusAndScrapesShareDropCounters(t *testing.T) {
 	m := populatedMetrics()
 	scrape(t, m)
 	// The counts are twice those in populatedMetrics, because the fake returns the same increase for the scrape and for
-	// Guard.
+	// GuardDrops.
 	want := map[string]uint64{"leaves-in-clear": 4, "untranslated": 6, "other": 12, "comes-in-clear": 0}
 	for _, d := range m.GuardDrops() {
 		if n, listed := want[d.Cause]; listed && n != d.Count {

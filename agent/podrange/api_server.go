@@ -35,8 +35,8 @@ func ResolveHosts(ctx context.Context, hosts ...string) (all []netip.Addr, err e
 	return all, err
 }
 
-// ConnectedAPIServers returns the hosts near the pod CIDRs to which this node has a TCP connection that may be for the API
-// server. That finds the address in the kubelet's kubeconfig, a file that the agent cannot read.
+// ConnectedAPIServers returns the hosts near the pod CIDRs to which this node has a TCP connection that may be for the
+// API server. That finds the address in the kubelet's kubeconfig, a file that the agent cannot read.
 func ConnectedAPIServers(serverPorts []uint16, ownPodCIDRs, services []netip.Prefix) (all []netip.Addr, err error) {
 	const widestRangeBits = 8
 	ports := append([]uint16{443, 6443, 8443}, serverPorts...) // a load balancer's port may differ from its backends'

@@ -14,8 +14,8 @@ import (
 // minReadInterval limits the cost of frequent reports, because a scan of the range leaves many addresses to read.
 const minReadInterval = 10 * time.Second
 
-// DropTracker finds the addresses for which the guard keeps dropping packets. A pod on a new Node is dropped only until the
-// agent sees that Node, so such an address is probably a real host's. The zero value is ready to use.
+// DropTracker finds the addresses for which the guard keeps dropping packets. A pod on a new Node is dropped only until
+// the agent sees that Node, so such an address is probably a real host's. The zero value is ready to use.
 type DropTracker struct {
 	mu       sync.Mutex
 	lastRead time.Time

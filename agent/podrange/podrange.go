@@ -29,7 +29,7 @@ type Cluster struct {
 	Config *config.Config
 	Bounds overlay.Bounds
 	Nodes  []overlay.Node // validated
-	// ProxyRanges is the pod range of the node's kube-proxy. Unlike Bounds.PodRanges, it is never used to refuse a Node.
+	// ProxyRanges is the pod range of the node's kube-proxy. Unlike Bounds.PodRanges, it never refuses a Node.
 	ProxyRanges []netip.Prefix
 	// APIServers are further addresses at which nodes reach the API server, such as a load balancer's.
 	APIServers []netip.Addr

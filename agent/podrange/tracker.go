@@ -27,7 +27,7 @@ type Tracker struct {
 	watchedRanges []netip.Prefix // contain everything that may be guarded, and rarely change
 	podCIDRs      []netip.Prefix
 	routes        overlappingRoutes
-	isCurrent     bool // routes matches the kernel's routes and areas
+	isCurrent     bool // routes matches the kernel's routes and watchedRanges
 }
 
 // overlappingRoutes describes the routes of other software that overlap Tracker.watchedRanges.

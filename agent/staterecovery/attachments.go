@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/cni/veth"
 )
 
-// AttachmentRecovery recovers the attachments that the IPAM journal has lost. The kernel shows which veths exist, and the
-// runtime's cache shows which pod each veth belongs to. Neither needs the API server.
+// AttachmentRecovery recovers the attachments that the IPAM journal has lost. The kernel shows which veths exist, and
+// the runtime's cache shows which pod each veth belongs to. Neither needs the API server.
 type AttachmentRecovery struct {
 	Log   *slog.Logger
 	Links *veth.Links

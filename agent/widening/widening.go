@@ -91,8 +91,8 @@ func labelKeys(s metav1.LabelSelector) []string {
 	return keys
 }
 
-// compareSelectors returns a clause if a selector has lost a requirement and gained no label key. before and after have the
-// label key of each requirement.
+// compareSelectors returns a clause if a selector has lost a requirement and gained no label key. before and after have
+// the label key of each requirement.
 func compareSelectors(noun string, before, after []string) []string {
 	if len(after) >= len(before) || slices.ContainsFunc(after, func(key string) bool { return !slices.Contains(before, key) }) {
 		return nil

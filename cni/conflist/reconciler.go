@@ -26,8 +26,8 @@ const (
 	retryDelay = 5 * time.Second
 )
 
-// Reconciler keeps Kith's network configuration list up to date in the runtime's configuration directory, and reports other
-// files that take precedence over the list.
+// Reconciler keeps Kith's network configuration list up to date in the runtime's configuration directory, and reports
+// other files that take precedence over the list.
 type Reconciler struct {
 	Log         *slog.Logger
 	Dir, Socket string

@@ -202,7 +202,7 @@ func TestConflistFollowsChangeOfRuntime(t *testing.T) {
 	t.Cleanup(func() { <-done })
 	for _, step := range [][2]string{{"containerd://2.1.0", "1.1.0"}, {"containerd://1.7.27", "1.0.0"}} {
 		runtime.Store(step[0])
-		kithtest.Eventually(t, "the keeper receives the signal", func() bool {
+		kithtest.Eventually(t, "the reconciler receives the signal", func() bool {
 			select {
 			case changed <- struct{}{}:
 				return true

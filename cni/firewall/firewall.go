@@ -53,8 +53,8 @@ type Options struct {
 	TunnelPorts []uint16
 }
 
-// Reconciler keeps the other firewalls of one network namespace from dropping pod traffic, and reports the rules that drop
-// some of it or no longer apply to it.
+// Reconciler keeps the other firewalls of one network namespace from dropping pod traffic, and reports the rules that
+// drop some of it or no longer apply to it.
 type Reconciler struct {
 	// Options must not change once Run has started.
 	Options Options
@@ -90,7 +90,7 @@ func Open(namespace int, prefix string) (*Reconciler, error) {
 }
 
 // SetPodCIDRs sets the cluster's pod CIDRs. If they have changed, it makes Run scan again. Before the first
-// call, the Reconciler assumes that no rule names a pod's IP. After it, the Reconciler reports only the IP families of networks.
+// call, the Reconciler assumes that no rule names a pod's IP. Afterwards, it reports only the IP families of networks.
 func (r *Reconciler) SetPodCIDRs(networks []netip.Prefix) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,8 +115,8 @@ func (r *Reconciler) Diagnostics() []agentapi.Problem {
 // signaled only while Run is running.
 func (r *Reconciler) Changed() <-chan struct{} { return r.changed.Subscribe() }
 
-// Run calls reconcile after each firewall change until ctx is canceled. It calls report whenever the problems or the error
-// differ from those of the previous scan.
+// Run calls reconcile after each firewall change until ctx is canceled. It calls report whenever the problems or the
+// error differ from those of the previous scan.
 func (r *Reconciler) Run(ctx context.Context, report func(changed []string, err error)) error {
 	stop := context.AfterFunc(ctx, func() { _ = r.notifications.SetReadDeadline(time.Unix(0, 1)) })
 	defer stop()

@@ -24,9 +24,9 @@ type hold struct {
 	IPs   []netip.Addr `json:"ips"`
 }
 
-// SetUnsyncedNodesFunc sets a function that returns the names of the nodes that do not follow the changes of pod IPs now. The IPs
-// that were in use when such a node fell silent are allocated only if no other IP is free. The function must not call
-// the store.
+// SetUnsyncedNodesFunc sets a function that returns the names of the nodes that do not follow the changes of pod IPs
+// now. The IPs that were in use when such a node fell silent are allocated only if no other IP is free. The function
+// must not call the store.
 func (s *Store) SetUnsyncedNodesFunc(unsyncedNodes func() []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

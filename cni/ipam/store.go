@@ -114,8 +114,8 @@ func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 	return nil
 }
 
-// SetExcludedIPsFunc sets a function that returns IPs that must not be allocated to a pod even though they are free in the store,
-// such as the IPs of pods that another CNI plugin started. The function must not call the store.
+// SetExcludedIPsFunc sets a function that returns IPs that must not be allocated to a pod even though they are free in
+// the store, such as the IPs of pods that another CNI plugin started. The function must not call the store.
 func (s *Store) SetExcludedIPsFunc(addresses func(cni.Pod) []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

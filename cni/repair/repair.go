@@ -88,7 +88,7 @@ type repairHistory struct {
 	attachment cni.Key // zero for a node-wide sysctl
 	count      int
 	lastRepair time.Time
-	// problem describes damage that has not been repaired. It is empty if there is none.
+	// problem describes drift that has not been repaired. It is empty if there is none.
 	problem string
 }
 
@@ -105,12 +105,11 @@ func New(log *slog.Logger, links Links, records Records) *Repairer {
 	return &Repairer{log: log, links: links, records: records, history: map[string]repairHistory{}}
 }
 
-// OperationEnded notifies r that a CNI operation has finished, so that r retries any repair that it skipped because of the
-// operation.
+// OperationEnded notifies r that a CNI operation has finished, so that r retries any repair that it skipped meanwhile.
 func (r *Repairer) OperationEnded() { r.operationEnded.Notify() }
 
-// EnsureIPv6Forwarding enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the node's setting
-// is left alone.
+// EnsureIPv6Forwarding enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the
+// node's setting is left alone.
 func (r *Repairer) EnsureIPv6Forwarding(podCIDRs []netip.Prefix) error {
 	if !slices.ContainsFunc(podCIDRs, func(cidr netip.Prefix) bool { return cidr.Addr().Is6() }) {
 		return nil

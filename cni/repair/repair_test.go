@@ -222,7 +222,7 @@ func TestForwardingIsReEnabledOnlyForIPFamiliesThatPodsUse(t *testing.T) {
 	})
 }
 
-// TestDeletedAttachmentIsNotRestored covers a DEL that finishes between the detection of damage and its repair.
+// TestDeletedAttachmentIsNotRestored covers a DEL that finishes between the detection of drift and its repair.
 func TestDeletedAttachmentIsNotRestored(t *testing.T) {
 	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
 		w.update(func() { w.deleteOnLock = true })

@@ -9,7 +9,7 @@ import (
 )
 
 // TestExternalContainerLockExcludesCNIOperations checks that TryLock blocks a container's CNI operations, and fails
-// while an operation is running or a DEL is pending. It also checks that Options.OnUnlock is called after each operation.
+// while an operation is running or a DEL is pending. Options.OnUnlock must be called after each operation.
 func TestExternalContainerLockExcludesCNIOperations(t *testing.T) {
 	n := newFakeNode()
 	ended := make(chan struct{}, 10)

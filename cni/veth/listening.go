@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/internal/linux/sockdiag"
 )
 
-// IsListening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and port.
-// If a.Netns is empty, it checks the host network namespace. It queries sock_diag for that port only.
+// IsListening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and
+// port. If a.Netns is empty, it checks the host network namespace. It queries sock_diag for that port only.
 func (l *Links) IsListening(a cni.Attachment, protocol uint8, to netip.AddrPort) (bool, error) {
 	sockets, err := listListeners(a, protocol, to.Port())
 	if err != nil {

@@ -75,8 +75,8 @@ func (l *Links) EnableIPv4Forwarding() error {
 	return l.sysctls.set([]sysctlSetting{{"ipv4/ip_forward", "1"}})
 }
 
-// EnableIPv6Forwarding enables IPv6 forwarding on the node. It first changes accept_ra from 1 to 2 on each interface, because a
-// forwarding node would otherwise ignore the router advertisements that provide its addresses and routes.
+// EnableIPv6Forwarding enables IPv6 forwarding on the node. It first changes accept_ra from 1 to 2 on each interface,
+// because a forwarding node would otherwise ignore the router advertisements that provide its addresses and routes.
 func (l *Links) EnableIPv6Forwarding() error {
 	const forwarding = "ipv6/conf/all/forwarding"
 	if current, err := l.sysctls.get(forwarding); err != nil || current == "1" {

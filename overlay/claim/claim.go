@@ -1,8 +1,8 @@
 // Package claim signs and verifies claims: a node's advertisement of its WireGuard keys and endpoints.
 //
 // [Sign] encodes a claim, and [Parse] and [SignedClaim.Verify] decode and authenticate it. A [Store] takes signing keys
-// and claims from Node annotations ([Node]) and claims from gossip ([GossipClaim]). It returns each node's current [Claim],
-// and the reasons why others were rejected.
+// and claims from Node annotations ([Node]) and claims from gossip ([GossipClaim]). It returns each node's current
+// [Claim], and the reasons why others were rejected.
 //
 // Invariants:
 //   - A claim is valid for only one Node name and UID. It is verified with the signing key in that Node's annotation,
@@ -51,7 +51,7 @@ type Claim struct {
 	SigningKey SigningKey
 }
 
-// Stored is the local node's last claim as stored on disk: the signed encoding, and the Node UID that it was signed for.
+// Stored is the local node's last claim on disk: the signed encoding, and the Node UID that it was signed for.
 type Stored struct {
 	UID    string
 	Signed []byte
@@ -155,7 +155,7 @@ func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	return c, nil
 }
 
-// IsForNode reports whether the claim was created for this node name and UID, judging by the signatures made with its
+// IsForNode reports whether the claim was created for this node name and UID, according to the signatures made with its
 // WireGuard keys. Unlike Verify it needs no signing key, and so it does not authenticate the claim.
 func (s SignedClaim) IsForNode(node, uid string) bool {
 	c := s.claim

@@ -13,9 +13,9 @@ const (
 	maxEndpoints = 8
 )
 
-// appendBody appends the claim's canonical encoding to b: the format version, Epoch, Generation, SettledGeneration, Keys, the
-// number of endpoints, and the endpoints. An endpoint is a family byte (4 or 6), an IP and a port. Integers are
-// big-endian. The signatures are not included: Sign appends them.
+// appendBody appends the claim's canonical encoding to b: the format version, Epoch, Generation, SettledGeneration,
+// Keys, the number of endpoints, and the endpoints. An endpoint is a family byte (4 or 6), an IP and a port. Integers
+// are big-endian. The signatures are not included: Sign appends them.
 func (c Claim) appendBody(b []byte) ([]byte, error) {
 	if len(c.Endpoints) > maxEndpoints {
 		return nil, fmt.Errorf("%d endpoints, at most %d", len(c.Endpoints), maxEndpoints)

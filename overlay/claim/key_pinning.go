@@ -30,8 +30,8 @@ func (a Acceptance) String() string { return a.UID + " " + a.Key.String() }
 // before the first SetNodes.
 func (s *Store) DisablePinning() { s.pinningDisabled = true }
 
-// SetAcceptedKeys replaces the set of administrator-approved signing key changes, keyed by node name. The approvals take effect
-// at the next SetNodes.
+// SetAcceptedKeys replaces the set of administrator-approved signing key changes, keyed by node name. The approvals
+// take effect at the next SetNodes.
 func (s *Store) SetAcceptedKeys(all map[string]Acceptance) { s.acceptances = all }
 
 // isKeyAccepted reports whether an administrator has accepted the signing key in n's annotation.

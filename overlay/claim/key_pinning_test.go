@@ -122,8 +122,8 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	}
 }
 
-// TestSigningKeyCanChangeWhenPinningIsDisabled checks that after DisablePinning, a new key in the annotation replaces a key
-// that was pinned in the cache and verified through gossip.
+// TestSigningKeyCanChangeWhenPinningIsDisabled checks that after DisablePinning, a new key in the annotation replaces a
+// key that was pinned in the cache and verified through gossip.
 func TestSigningKeyCanChangeWhenPinningIsDisabled(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)

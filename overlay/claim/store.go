@@ -55,7 +55,7 @@ type nodeState struct {
 	revision          *uint64 // points to Store.revision
 }
 
-// GossipClaim is a claim received through gossip: the member's name, its advertised gossip address, and its signed claim.
+// GossipClaim is a claim received through gossip: the member's name, its advertised address, and its signed claim.
 type GossipClaim struct {
 	Name    string
 	Address netip.AddrPort
@@ -260,8 +260,8 @@ func (s *Store) Endpoints(node, uid string) []netip.AddrPort {
 	return slices.Clone(state.claim.Endpoints)
 }
 
-// WithVerifiedClaims returns a copy of nodes with the annotations replaced by the Store's claims and signing keys. Passing the
-// result to SetNodes on a new Store restores this state.
+// WithVerifiedClaims returns a copy of nodes with the annotations replaced by the Store's claims and signing keys.
+// Passing the result to SetNodes on a new Store restores this state.
 func (s *Store) WithVerifiedClaims(nodes []Node) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {

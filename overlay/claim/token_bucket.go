@@ -2,7 +2,7 @@ package claim
 
 import "time"
 
-// TokenBucket is a token bucket rate limiter that holds Burst tokens and refills at PerSecond. It starts full.
+// TokenBucket is a rate limiter that holds Burst tokens and refills at PerSecond. It starts full.
 type TokenBucket struct {
 	Burst, PerSecond float64
 	usedTokens       float64

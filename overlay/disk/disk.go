@@ -5,7 +5,7 @@
 // preceded by a header line with the file's name, format version and checksum.
 //
 // Invariants:
-//   - Writes are atomic, even across a crash. Sweep removes leftover temporary files at the next start.
+//   - Writes are atomic, even across a crash. RemoveTempFiles removes leftover temporary files at the next start.
 //   - A file that is truncated, modified or of another version is rejected entirely, with an error that gives the
 //     reason.
 //   - The signing key never appears in logs or formatted output.

@@ -156,8 +156,8 @@ func TestRepeatedWriteErrorsAreIdentical(t *testing.T) {
 	}
 }
 
-// TestSweepRemovesOnlyTempFiles checks that RemoveTempFiles removes the temporary files left by a crash, which may contain keys,
-// and nothing else.
+// TestSweepRemovesOnlyTempFiles checks that RemoveTempFiles removes the temporary files left by a crash, which may
+// contain keys, and nothing else.
 func TestSweepRemovesOnlyTempFiles(t *testing.T) {
 	f := Dir(t.TempDir())
 	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveClaim(claim.Stored{UID: "1"}), os.Mkdir(filepath.Join(string(f), "ipam.tmp-1"), 0o700)); err != nil {

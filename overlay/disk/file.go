@@ -15,8 +15,7 @@ type File string
 // File returns the file with the given name in the state directory.
 func (d Dir) File(name string) File { return File(filepath.Join(string(d), name)) }
 
-// RemoveTempFiles removes temporary files left by a crash, because they may contain keys. It must not run concurrently with a
-// write.
+// RemoveTempFiles removes the files left by a crash, which may contain keys. It must not run during a write.
 func (d Dir) RemoveTempFiles() error { return atomicfile.RemoveTempFiles(string(d)) }
 
 func (f File) String() string { return string(f) }

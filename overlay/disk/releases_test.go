@@ -19,7 +19,7 @@ import (
 
 // releases returns the names of the testdata directories, one per release, oldest first. Kith supports rolling back to
 // every release except the oldest. e1667523, 46d732a5, 6f7a5da8, 0dbba369 and 639240e9 have no directory, because they
-// write the same bytes as c242c0ec. 0dbba369 adds the field LostIPs only for a node that has lost an IP.
+// write the same bytes as c242c0ec. 0dbba369 adds the field Lost only for a node that has lost an IP.
 func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec"} }
 
 // decodedState is the decoded content of a state directory.

@@ -76,7 +76,7 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 }
 
 // toCache converts the record to an overlay.Cache. Version 1 of the file has two layouts. The older layout has no
-// Requested field, and its PodCIDRs are the Node's unvalidated spec.podCIDRs, which must still pass overlay.Grant. In
+// RequestedPodCIDRs, and its PodCIDRs are the Node's unvalidated spec.podCIDRs, which must still pass overlay.Grant. In
 // the newer layout, PodCIDRs are the granted subset of RequestedPodCIDRs.
 func (r meshRecord) toCache() overlay.Cache {
 	c := overlay.Cache{GossipKeys: r.GossipKeys, APIServerPorts: r.APIServerPorts, JoinedUID: r.JoinedUID}

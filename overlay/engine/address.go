@@ -11,7 +11,7 @@ import (
 )
 
 // Address returns this node's underlay IP: the IP that the configuration selects, or else the Node's InternalIP, or
-// else the source IP of the route to the API server. It also records any error for [LocalNode.NotReadyReason] to report.
+// else the source IP of the route to the API server. It also records any error for [LocalNode.NotReadyReason].
 func (l *LocalNode) Address() (netip.Addr, error) {
 	address, err := l.selectAddress()
 	l.SetError(err)
@@ -67,7 +67,7 @@ func (l *LocalNode) isOnAnotherNode(ip netip.Addr) bool {
 func (l *LocalNode) LostIP() (netip.Addr, bool) {
 	self, _ := l.Node()
 	local, err := l.Interfaces.Addresses()
-	if err != nil { // Obstacle reports it
+	if err != nil { // NotReadyReason reports it
 		return netip.Addr{}, false
 	}
 	for _, ip := range slices.Concat(self.InterfaceIPs, self.LostIPs) {

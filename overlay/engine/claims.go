@@ -110,7 +110,7 @@ func (c *Claims) DisablePinning() {
 	c.store.DisablePinning()
 }
 
-// withEndpointIPs returns a copy of nodes in which each withEndpointIPs field lists the endpoint IPs in that node's claim.
+// withEndpointIPs returns a copy of nodes in which EndpointIPs lists the endpoint IPs in each node's claim.
 func (c *Claims) withEndpointIPs(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +125,7 @@ func (c *Claims) SetAcceptedKeys(all map[string]claim.Acceptance) {
 	c.changed.Notify()
 }
 
-// withVerifiedClaims returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
+// withVerifiedClaims returns nodes with the annotated signing keys and claims replaced by the verified ones.
 func (c *Claims) withVerifiedClaims(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()

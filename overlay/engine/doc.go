@@ -9,7 +9,7 @@
 //   - [Lanes] rotates keys, negotiates preshared keys, and selects which of the two devices (lanes) carries each peer's
 //     traffic.
 //   - [PathTracker] selects the probe targets and reports confirmed path MTUs to the nftables rules.
-//   - [Self] determines this node's underlay IP and publishes its claim.
+//   - [LocalNode] determines this node's underlay IP and publishes its claim.
 //   - [Claims] stores the verified claims of all nodes.
 //   - [Nodes] lists the Nodes with their validated pod CIDRs and addresses.
 //   - [Cache] saves the state needed to restart without the API server.

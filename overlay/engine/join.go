@@ -51,7 +51,7 @@ type joinProgress struct {
 	isBlocked func() bool // may be nil
 }
 
-// waited returns the time since the node was first free of other obstacles. Until then, its peers may not have accepted
+// waited returns the time since the node first waited only for its tunnels. Until then, its peers may not have accepted
 // its signing key, and it does not advertise the support for sites that its tunnels to other sites need.
 func (j *joinProgress) waited(now time.Time) time.Duration {
 	if j.started.IsZero() && j.isBlocked != nil && j.isBlocked() {
@@ -83,8 +83,8 @@ func (l *Lanes) observeJoin(peerViews []peerView, sendingLanes map[string]int, n
 	return awaited
 }
 
-// hasHadTunnel reports whether this node has had a usable tunnel to the peer. That needs a session on both lanes, because
-// the peer may send on either.
+// hasHadTunnel reports whether this node has had a usable tunnel to the peer. That needs a session on both lanes,
+// because the peer may send on either.
 func (l *Lanes) hasHadTunnel(peer peerView, sending int, now time.Time) bool {
 	canSend := peer.routeLane == sending && !l.preshared.lastValidHandshake(peer, sending, now).IsZero()
 	// Between sites, the first sessions carry the negotiation, and are replaced when it ends.

@@ -37,8 +37,8 @@ type (
 	}
 )
 
-// LocalNode determines this node's underlay IP, and publishes the node's claim (signed advertisement of its WireGuard keys
-// and endpoint) on its Node and through gossip. Set the exported fields before calling any method.
+// LocalNode determines this node's underlay IP, and publishes the node's claim (signed advertisement of its WireGuard
+// keys and endpoint) on its Node and through gossip. Set the exported fields before calling any method.
 type LocalNode struct {
 	Log        *slog.Logger
 	Name       string
@@ -46,7 +46,7 @@ type LocalNode struct {
 	Claim      *OwnClaim
 	Nodes      *Nodes
 	Interfaces Interfaces
-	// Selector is the configured rule for selecting the underlay IP. ResolveReaches resolves UnderlaySelector.Reaches to IPs.
+	// Selector selects the underlay IP. ResolveReaches resolves Selector.Reaches to IPs.
 	Selector       overlay.UnderlaySelector
 	ResolveReaches func() ([]netip.Addr, error)
 	// APIServers returns the API server's addresses, for a Node without an InternalIP. It may be nil.
@@ -69,7 +69,7 @@ const addressPollInterval = 5 * time.Second
 // Node returns the local Node and whether it exists.
 func (l *LocalNode) Node() (overlay.Node, bool) { return l.Nodes.Get(l.Name) }
 
-// NotReadyReason returns the reason why this node cannot join the mesh or determine its current IP, or "" if there is none.
+// NotReadyReason returns why this node cannot join the mesh or determine its current IP, or "" if there is none.
 func (l *LocalNode) NotReadyReason() string {
 	if text := l.lastError.Load(); text != nil {
 		return *text
@@ -171,9 +171,10 @@ func (l *LocalNode) buildPublication() (p overlay.Publication, ok bool, err erro
 	return p, true, nil
 }
 
-// SyncGossip passes this node's claim and the gossip keys to the gossip layer whenever they change, until ctx is canceled.
-// address is the underlay IP that the agent started with. If the node's IP changes, SyncGossip returns an error, so that
-// the agent restarts with new sockets and a new claim. The mesh stays configured in the kernel during the restart.
+// SyncGossip passes this node's claim and the gossip keys to the gossip layer whenever they change, until ctx is
+// canceled. address is the underlay IP that the agent started with. If the node's IP changes, SyncGossip returns an
+// error, so that the agent restarts with new sockets and a new claim. The mesh stays configured in the kernel
+// meanwhile.
 func (l *LocalNode) SyncGossip(ctx context.Context, address netip.Addr, members Gossiper, keys GossipKeys) error {
 	claimed, rekeyed := l.Claim.Changed(), keys.Changed()
 	logged := ""

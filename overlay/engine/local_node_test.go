@@ -43,7 +43,7 @@ func interfacesOnTwoNetworks() fakeInterfaces {
 	return fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1", "10.50.0.1": "eth1", "10.244.1.1": "kith0"}
 }
 
-// newTestLocalNode returns a Self whose InternalIP is 192.0.2.1 and which currently advertises the endpoint IP 10.50.0.1.
+// newTestLocalNode returns a LocalNode with the InternalIP 192.0.2.1 that advertises the endpoint IP 10.50.0.1.
 func newTestLocalNode(t *testing.T, choice overlay.UnderlaySelector, interfaces Interfaces) *LocalNode {
 	t.Helper()
 	n := newLaneTestNodes(t, true)[0]
@@ -87,8 +87,8 @@ func TestUnderlayIPMatchesConfiguration(t *testing.T) {
 	}
 }
 
-// TestUnmatchedUnderlayConfigIsReported checks that a node without a matching IP selects none, and that NotReadyReason names
-// the setting and the remedy.
+// TestUnmatchedUnderlayConfigIsReported checks that a node without a matching IP selects none, and that NotReadyReason
+// names the setting and the remedy.
 func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 	for key, choice := range map[string]overlay.UnderlaySelector{
 		"underlay.interface nosuch":         {Interface: "nosuch"},
@@ -101,7 +101,7 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 			t.Errorf("%s: got address %s, want an error", key, address)
 		}
 		if reason := s.NotReadyReason(); !strings.Contains(reason, key) || !strings.Contains(reason, "change Kith's configuration") {
-			t.Errorf("%s: got obstacle %q, want the setting and the remedy", key, reason)
+			t.Errorf("%s: got the reason %q, want the setting and the remedy", key, reason)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestAdvertisedUnderlayIPIsKeptWithoutAPIServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := s.Address(); err == nil || !strings.Contains(s.NotReadyReason(), "underlay.reaches api-server") {
-		t.Errorf("without a claimed IP: got address %v and obstacle %q, want an error about underlay.reaches", got, s.NotReadyReason())
+		t.Errorf("without a claimed IP: got address %v and the reason %q, want an error about underlay.reaches", got, s.NotReadyReason())
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 )
 
 type (
-	// OwnClaimStore persists this node's last claim (signed key advertisement) across restarts. LoadClaim returns the zero
-	// value if there is none.
+	// OwnClaimStore persists this node's last claim (signed key advertisement) across restarts. LoadClaim returns the
+	// zero value if there is none.
 	OwnClaimStore interface {
 		LoadClaim() (claim.Stored, error)
 		SaveClaim(claim.Stored) error

@@ -21,17 +21,17 @@ type (
 		Paths() []path.Path
 	}
 	// PMTURules manages the nftables rules that drop ICMP errors that report an MTU below a path MTU that probes have
-	// confirmed. Each confirmed path MTU is a ConfirmedMTU.
+	// confirmed.
 	PMTURules interface {
 		// ConfirmedMTUs returns the confirmed path MTUs that the previous agent process left in the nftables rules.
 		ConfirmedMTUs(context.Context) []ConfirmedMTU
 		SetConfirmedMTUs([]ConfirmedMTU)
-		// ICMPDropCounts returns, for each ConfirmedMTU, the number of dropped ICMP errors that reported a lower MTU. Several
-		// Proofs may share one counter.
+		// ICMPDropCounts returns, for each ConfirmedMTU, the number of dropped ICMP errors that reported a lower MTU.
+		// Several of them may share one counter.
 		ICMPDropCounts([]ConfirmedMTU) (map[ConfirmedMTU]uint64, error)
 	}
-	// UnderlayMTUFunc returns two underlay MTUs for an endpoint: the limit of the local route, and the kernel's cached path
-	// MTU, which ICMP errors can lower.
+	// UnderlayMTUFunc returns two underlay MTUs for an endpoint: the limit of the local route, and the kernel's cached
+	// path MTU, which ICMP errors can lower.
 	UnderlayMTUFunc func(endpoint netip.AddrPort) (limit, cachedMTU int, err error)
 )
 
@@ -149,7 +149,7 @@ func (t *PathTracker) pingSilentNodes(targets []path.Destination) {
 }
 
 // probeSizes returns two packet sizes for probing endpoint. limit is the largest packet that this node can send into
-// the tunnel. hint is the largest packet that fits the kernel's cached path MTU, or zero if that is unknown. The hint
+// the tunnel. cachedLimit is the largest packet that fits the kernel's cached path MTU, or zero if that is unknown. It
 // is only a reason to probe, and does not limit the probes.
 func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU UnderlayMTUFunc) (limit, cachedLimit int) {
 	if !endpoint.IsValid() {

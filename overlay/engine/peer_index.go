@@ -103,7 +103,7 @@ func (x *peerIndex) firstPodRoute(cidrs []netip.Prefix) overlay.Route {
 
 // probeTargets returns a target for each peer that shares an IP family with this node. The target's address is the
 // peer's first mesh IP in a shared family. Each target combines the peer's status on both lanes, because probes simply
-// follow the route, to whichever lane it uses. A target is Doubted if one of its endpoints has an IP in contradicted.
+// follow the route, to whichever lane it uses. MTUContradicted is set if an endpoint has an IP in contradicted.
 func (x *peerIndex) probeTargets(underlayMTU UnderlayMTUFunc, contradicted map[netip.Addr]bool) []path.Destination {
 	out := make([]path.Destination, 0, len(x.peers))
 	for i := range x.peers {
@@ -145,8 +145,8 @@ func (p *indexedPeer) endpoint() (last netip.AddrPort) {
 	return last
 }
 
-// verifiedEndpoint returns the peer's endpoint. It returns false if the lanes have endpoints at different IPs, or if one is
-// not the node's address, because the peer could then be spoofing another host's IP.
+// verifiedEndpoint returns the peer's endpoint. It returns false if the lanes have endpoints at different IPs, or if
+// one is not the node's address, because the peer could then be spoofing another host's IP.
 func (p *indexedPeer) verifiedEndpoint() (netip.AddrPort, bool) {
 	endpoint := p.endpoint()
 	for _, l := range p.lanes {

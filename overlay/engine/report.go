@@ -37,8 +37,7 @@ func DescribeMembers(nodes []overlay.Node, members []overlay.Member) []agentapi.
 	return out
 }
 
-// DescribePeers returns each peer's status on the WireGuard device (lane) that this node sends on, with the byte counts of both
-// devices.
+// DescribePeers returns each peer's status on the lane that this node sends on, with the byte counts of both lanes.
 func DescribePeers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]PeerLanes) []agentapi.Peer {
 	byKey := make(map[claim.Key]overlay.PeerStatus, len(statuses))
 	for _, s := range statuses {

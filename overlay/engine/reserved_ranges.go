@@ -161,7 +161,7 @@ const (
 	// refusalRereadFactor multiplies that limit while a pod CIDR stays refused. The agent may not watch kubeadm's
 	// ConfigMap, so no event tells that an administrator has corrected the range.
 	refusalRereadFactor = 10
-	// maxDenials is the number of consecutive denied reads, about a minute of them, at which the result counts as final.
+	// maxDenials is the number of denied reads in a row, about a minute of them, that make the result final.
 	maxDenials = 6
 )
 

@@ -135,7 +135,7 @@ func TestUnfinishedRotationNamesTheNodeThatItWaitsFor(t *testing.T) {
 }
 
 // TestRestartFromCacheKeepsRotatedKeys restarts an agent whose periodic write of the cache has not finished since its
-// peer rotated. The agent reconciles before it hears from the API server or from gossip.
+// peer rotated. The agent reconciles before it receives anything from the API server or from gossip.
 func TestRestartFromCacheKeepsRotatedKeys(t *testing.T) {
 	forSeeds(t, 2, singleSiteTopologies(), func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)

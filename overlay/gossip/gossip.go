@@ -195,7 +195,7 @@ func (g *Gossip) UndecryptableCount() uint64 { return g.logWriter.undecryptableC
 // DropCounts returns the counts of traffic dropped before verification, by source IP and cause.
 func (g *Gossip) DropCounts() []DropCount { return g.limiter.dropCounts() }
 
-// RecentDropCounts is like Dropped, but returns only the counts of members' IPs that have grown within the last period.
+// RecentDropCounts is like DropCounts, but returns only the counts of members' IPs that grew within the last period.
 func (g *Gossip) RecentDropCounts(period time.Duration) []DropCount {
 	return g.limiter.recentDropCounts(period)
 }

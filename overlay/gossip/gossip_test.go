@@ -226,7 +226,7 @@ func TestMembersRejoinAfterPartition(t *testing.T) {
 	c.network.assignSide(1, c.addr(3), c.addr(4))
 	c.awaitMemberList(c.members["a"], "ab(c)(d)")
 	c.awaitMemberList(c.members["d"], "(a)(b)cd")
-	// memberlist forgets dead members, so without seeds only Kith's own member list (the roster) still has their
+	// memberlist forgets dead members, so without seeds only Kith's own memberTable still has their
 	// addresses.
 	for _, name := range names {
 		c.members[name].SetSeeds(nil)

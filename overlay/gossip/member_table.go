@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// memberTable tracks the gossip members and seed addresses, including the dead members that memberlist forgets. memberlist
-// calls the roster while holding its own lock, so the roster must not call back into memberlist.
+// memberTable tracks the gossip members and seed addresses, including the dead members that memberlist forgets.
+// memberlist calls the table while holding its own lock, so the table must not call back into memberlist.
 type memberTable struct {
 	self         string
 	verifier     Verifier

@@ -72,8 +72,8 @@ func ipAddresses(all []corev1.NodeAddress) []corev1.NodeAddress {
 	return out
 }
 
-// ToMeshNode converts a Kubernetes Node to an overlay.Node that overlay.Grant has not yet validated. Malformed addresses are
-// omitted.
+// ToMeshNode converts a Kubernetes Node to an overlay.Node that overlay.Grant has not yet validated. Malformed
+// addresses are omitted.
 func ToMeshNode(node *corev1.Node) overlay.Node {
 	out := overlay.Node{
 		Name:       node.Name,

@@ -24,7 +24,7 @@ const (
 	rotateToAnnotation = "kith.network/rotate-to"
 )
 
-// MissingSecretReason says that the Secret does not exist and why the agent cannot create it, or returns "" if the Secret exists.
+// MissingSecretReason says that the Secret is missing and why the agent cannot create it, or returns "" if it exists.
 func (g *GossipKeys) MissingSecretReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

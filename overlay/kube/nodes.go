@@ -9,8 +9,8 @@
 //   - The cache holds only the Node fields that Kith needs.
 //   - Changed fires only for changes that affect the mesh: not for heartbeats, and not for labels that UseLabels
 //     excludes.
-//   - Publish and PublishPolicyDigest write only annotations of the local Node. KeepNetworkReady sets one condition and removes
-//     one taint. None of them writes if the Node is already up to date.
+//   - Publish and PublishPolicyDigest write only annotations of the local Node. KeepNetworkReady sets one condition and
+//     removes one taint. None of them writes if the Node is already up to date.
 //   - The Secret is written once, by the first agent that finds it missing. The admission check changes nothing.
 //
 // Out of scope: interpreting and verifying the annotations of other Nodes.
@@ -129,8 +129,8 @@ func (n *Nodes) List() []overlay.Node {
 	return nodes
 }
 
-// PolicyDigests returns, by node name, the digest of the cluster policies that each node reports as applied. Digests do not
-// affect the mesh, so a change triggers PolicyDigestsChanged and not Changed.
+// PolicyDigests returns, by node name, the digest of the cluster policies that each node reports as applied. Digests do
+// not affect the mesh, so a change triggers PolicyDigestsChanged and not Changed.
 func (n *Nodes) PolicyDigests() map[string]string {
 	out := map[string]string{}
 	for _, object := range n.informer.List() {

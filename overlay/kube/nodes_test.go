@@ -255,8 +255,8 @@ func TestRefusedAnnotationsAreReportedUntilTheyAreWritten(t *testing.T) {
 	}
 }
 
-// TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats checks that PolicyDigestsChanged fires for a new policy digest, but
-// not for other Node updates.
+// TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats checks that PolicyDigestsChanged fires for a new policy digest,
+// but not for other Node updates.
 func TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats(t *testing.T) {
 	n := &Nodes{self: "b"}
 	changed := n.PolicyDigestsChanged()

@@ -65,8 +65,8 @@ func (n *Nodes) PublishSecondaryAddresses(ctx context.Context, addresses []netip
 	return n.annotateWithRetry(ctx, map[string]string{overlay.SecondaryAddressesAnnotation: overlay.FormatAddresses(addresses)})
 }
 
-// AnnotationRejection returns the API server's reason for refusing annotations that are still being retried, or "". An unreachable
-// API server and a missing Node do not count.
+// AnnotationRejection returns the API server's reason for refusing annotations that are still being retried, or "". An
+// unreachable API server and a missing Node do not count.
 func (n *Nodes) AnnotationRejection() (reason string) {
 	for _, text := range n.rejections.Range {
 		reason = max(reason, text.(string)) // a stable choice among several

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// runWithCachedMTU advances the simulation by d. Every two seconds, as an agent would, it sets the first target's MTU hint
-// (the kernel's cached path MTU) to the next value of cachedMTUAt.
+// runWithCachedMTU advances the simulation by d. Every two seconds, as an agent would, it sets the first target's
+// CachedMTU (the kernel's cached path MTU) to the next value of cachedMTUAt.
 func (s *simNetwork) runWithCachedMTU(d time.Duration, cachedMTUAt func(n int) int) {
 	s.Helper()
 	for n, end := 0, s.now.Add(d); s.now.Before(end); n++ {
@@ -16,7 +16,7 @@ func (s *simNetwork) runWithCachedMTU(d time.Duration, cachedMTUAt func(n int) i
 	}
 }
 
-// TestForgedKernelPathMTUDoesNotLowerMTU checks that false MTU hints (the kernel's cached path MTU) about a healthy
+// TestForgedKernelPathMTUDoesNotLowerMTU checks that false cached path MTUs about a healthy
 // path leave its MTU unchanged and cost only a few probes.
 func TestForgedKernelPathMTUDoesNotLowerMTU(t *testing.T) {
 	for name, cachedMTUAt := range map[string]func(n int) int{
@@ -38,15 +38,15 @@ func TestForgedKernelPathMTUDoesNotLowerMTU(t *testing.T) {
 				t.Fatalf("%s: got MTU %d, want 1440", name, got)
 			}
 		}
-		// In each interval, a hint may cause one small probe and two MTU probes.
+		// In each interval, a cached MTU may cause one small probe and two MTU probes.
 		if extra, limit := w.probesSent-quiet.probesSent, 3*int(10*time.Minute/w.table.config.Interval); extra > limit {
 			t.Errorf("%s: costs %d probes, at most %d expected", name, extra, limit)
 		}
 	}
 }
 
-// TestKernelPathMTUSpeedsUpMTUDetection checks that an MTU hint (the kernel's cached path MTU) lets a reduced path MTU
-// be found after a few lost probes, even if the hint is inaccurate.
+// TestKernelPathMTUSpeedsUpMTUDetection checks that the kernel's cached path MTU lets a reduced path MTU
+// be found after a few lost probes, even if the cached value is inaccurate.
 func TestKernelPathMTUSpeedsUpMTUDetection(t *testing.T) {
 	for _, c := range []struct {
 		pathMTU, hint, withinSeconds int

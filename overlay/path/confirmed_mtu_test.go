@@ -31,24 +31,24 @@ func TestPathMTUStaysConfirmedUnderPacketLoss(t *testing.T) {
 }
 
 // TestFragmentableProbesDoNotConfirmPathMTU checks the probes that are larger than the kernel's cached path MTU
-// (Target.CachedMTU), which the local kernel may fragment. They count toward Path.MTU, but not toward the confirmed MTU.
+// (Target.CachedMTU), which the local kernel may fragment. They count toward Path.MTU, but not Path.ConfirmedMTU.
 func TestFragmentableProbesDoNotConfirmPathMTU(t *testing.T) {
 	for _, cachedMTU := range []int{0, 576, 1300, 1439} {
 		w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440, CachedMTU: cachedMTU})
 		for range 120 {
 			w.runFor(time.Second)
 			if size, _ := w.confirmedMTU(); size > cachedMTU {
-				t.Fatalf("hint %d: got confirmed MTU %d, want at most the hint", cachedMTU, size)
+				t.Fatalf("cached MTU %d: got confirmed MTU %d, want at most the cached one", cachedMTU, size)
 			}
 		}
 		if got := w.pathTo("n").MTU; got != 1440 {
-			t.Errorf("hint %d: got MTU %d, want 1440", cachedMTU, got)
+			t.Errorf("cached MTU %d: got MTU %d, want 1440", cachedMTU, got)
 		}
 		w.targets[0].CachedMTU = 1440
 		w.updateTargets()
 		w.runFor(2 * w.table.config.MTUCheckInterval)
 		if size, _ := w.confirmedMTU(); size != 1440 {
-			t.Errorf("after the hint rose: got confirmed MTU %d, want 1440", size)
+			t.Errorf("after the cached MTU rose: got confirmed MTU %d, want 1440", size)
 		}
 	}
 }

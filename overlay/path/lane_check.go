@@ -119,7 +119,7 @@ func (c *laneCheck) endRound() (changed bool) {
 	return changed
 }
 
-// lossIsRecent reports whether probes are being lost, and the latest round began within Config.RecreateAfter of the first.
+// lossIsRecent reports whether probes are being lost, and the latest round began within RecreateAfter of the first.
 func (ps *pathState) lossIsRecent() bool {
 	return ps.consecutiveLosses > 0 && ps.lanes.roundStart.Sub(ps.firstLossSentAt) < ps.config.RecreateAfter
 }
@@ -183,7 +183,7 @@ func (c *laneCheck) probeNumber(lane int) uint64 {
 	return laneProbeFlag | (c.round*Lanes + uint64(lane))
 }
 
-// RecordLaneResponse records a node's response to a probe of a lane check. arrival is the lane that carried the response.
+// RecordLaneResponse records a node's response to a probe of a lane check. arrival is the lane that carried it.
 func (t *Table) RecordLaneResponse(now time.Time, node string, number uint64, arrival int) {
 	lane, checksLane := Probe{Number: number}.Lane()
 	ps := t.paths[node]
@@ -207,8 +207,8 @@ func (t *Table) RecordLaneResponse(now time.Time, node string, number uint64, ar
 	}
 }
 
-// RecordLaneProbe records that a probe of a node's lane check has arrived, and returns the lanes on which to respond. It
-// starts a check in return, because the node may leave a stalled lane before this node has lost a probe on it.
+// RecordLaneProbe records that a probe of a node's lane check has arrived, and returns the lanes on which to respond.
+// It starts a check in return, because the node may leave a stalled lane before this node has lost a probe on it.
 //
 // The result includes the lane that carried the probe. That lane has a session, even if a slow agent has not read it
 // yet. Without a response on it, the node would consider the lane stalled.

@@ -23,8 +23,8 @@ type mtuSearch struct {
 	nextIncreaseSearch time.Time // when to search for a higher MTU
 	failedAttempts     int       // consecutive attempts in which the probed size got no response
 
-	lastCachedMTU    int       // the last MTU hint (the kernel's cached path MTU) that was handled
-	recheckAllowedAt time.Time // earliest time at which a hint or an ICMP error may trigger another search
+	lastCachedMTU    int       // the last Target.CachedMTU that was handled
+	recheckAllowedAt time.Time // earliest time at which a cached MTU or an ICMP error may trigger another search
 	lastPeerSize     int       // the size of the peer's last MTU probe that was handled
 
 	searching bool
@@ -41,7 +41,7 @@ type mtuSearch struct {
 // because in a small mesh it coincides with each target update and with the peer's check.
 func (s *mtuSearch) isBusy() bool { return s.searching || s.failedAttempts > 1 }
 
-// handleCachedMTU immediately probes both the known MTU and hint, the kernel's cached path MTU, if hint is lower. The hint
+// handleCachedMTU immediately probes both the known MTU and the kernel's cached path MTU, if that is lower. cachedMTU
 // comes from unauthenticated ICMP errors, so it is never adopted without a probe.
 func (s *mtuSearch) handleCachedMTU(now time.Time, cachedMTU int) {
 	if cachedMTU == 0 || cachedMTU >= s.mtu {

@@ -199,7 +199,7 @@ func (ps *pathState) onResponse(now time.Time, number uint64) {
 }
 
 // sendsUnfragmented reports whether this node sends a probe of the given size without fragmenting it. The kernel may
-// fragment a probe that exceeds its cached path MTU (target.Hint), and a fragmented probe does not confirm the path
+// fragment a probe that exceeds its cached path MTU, and a fragmented probe does not confirm the path
 // MTU.
 func (ps *pathState) sendsUnfragmented(size int) bool { return size > 0 && size <= ps.target.CachedMTU }
 

@@ -164,7 +164,8 @@ func (s *simNetwork) runWithPeerProbes(size int) {
 	}
 }
 
-// TestLargerProbeFromPeerStartsSearch lowers and raises the MTU of the peer's link twice within Config.MTURaiseInterval.
+// TestLargerProbeFromPeerStartsSearch lowers and raises the MTU of the peer's link twice within
+// Config.MTURaiseInterval.
 func TestLargerProbeFromPeerStartsSearch(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", MaxMTU: 1440})
 	for step, mtu := range []int{1340, 1440, 1340, 1440} {

@@ -56,8 +56,8 @@ func (t *timing) lastTickWithin(now time.Time, wait time.Duration, origin time.T
 }
 
 // assignBatches spreads batches of paths over the probe interval. A single batch is due when the agent's other periodic
-// tasks are (see task.AfterAligned). A larger mesh must not follow the wall clock, because all nodes would then probe the same
-// node at once, and overflow its socket buffer.
+// tasks are (see task.AfterAligned). A larger mesh must not follow the wall clock, because all nodes would then probe
+// the same node at once, and overflow its socket buffer.
 func (t *Table) assignBatches() {
 	batches := (len(t.sorted) + pathsPerBatch - 1) / pathsPerBatch
 	origin := time.Unix(0, 0)

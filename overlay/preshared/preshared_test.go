@@ -183,8 +183,8 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 }
 
 // TestRequestForDeviceInUseIsRejectedButItsTimeRecorded checks that a key request for a WireGuard device that is in use
-// is rejected, but that PeerRequestedAt then returns the request's time. Older, repeated and forged requests must not change
-// that time.
+// is rejected, but that PeerRequestedAt then returns the request's time. Older, repeated and forged requests must not
+// change that time.
 func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	b.inUse[0] = true

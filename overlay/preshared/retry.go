@@ -35,37 +35,37 @@ type pendingRequest struct {
 	peerSequence uint64    // the sequence number that the peer asked for at refusedAt
 }
 
-func (pending *pendingRequest) retryAt() time.Time {
-	if pending.lastSent.Equal(pending.firstSent) || !pending.refusedAt.IsZero() {
-		return pending.lastSent.Add(pending.timeout)
+func (r *pendingRequest) retryAt() time.Time {
+	if r.lastSent.Equal(r.firstSent) || !r.refusedAt.IsZero() {
+		return r.lastSent.Add(r.timeout)
 	}
-	return pending.lastSent.Add(2 * pending.timeout)
+	return r.lastSent.Add(2 * r.timeout)
 }
 
 // isOpen reports whether the request has neither expired nor been refused.
-func (pending *pendingRequest) isOpen(now time.Time) bool {
-	return pending.refusedAt.IsZero() && now.Sub(pending.firstSent) < timeoutsPerRequest*pending.timeout
+func (r *pendingRequest) isOpen(now time.Time) bool {
+	return r.refusedAt.IsZero() && now.Sub(r.firstSent) < timeoutsPerRequest*r.timeout
 }
 
-// nextSequence returns the lowest sequence number for the request that replaces q. After a refusal, that number follows
+// nextSequence returns the lowest sequence number for the request that replaces r. After a refusal, that number follows
 // the peer's clock.
-func (pending *pendingRequest) nextSequence(now time.Time) uint64 {
-	if pending.refusedAt.IsZero() {
-		return pending.message.sequence + 1
+func (r *pendingRequest) nextSequence(now time.Time) uint64 {
+	if r.refusedAt.IsZero() {
+		return r.message.sequence + 1
 	}
-	return pending.peerSequence + uint64(max(0, now.Sub(pending.refusedAt)))
+	return r.peerSequence + uint64(max(0, now.Sub(r.refusedAt)))
 }
 
-// observeLateResponse doubles the timeout if m answers a request that q has replaced. Silence does not do that, because
+// observeLateResponse doubles the timeout if m answers a request that r has replaced. Silence does not do that, because
 // a long timeout would delay the recovery from an outage.
-func (pending *pendingRequest) observeLateResponse(m *message) {
-	if pending.lateFrom <= m.sequence && m.sequence < pending.message.sequence {
-		pending.timeout = min(2*pending.timeout, maxResponseTimeout)
-		pending.lateFrom = m.sequence + 1
+func (r *pendingRequest) observeLateResponse(m *message) {
+	if r.lateFrom <= m.sequence && m.sequence < r.message.sequence {
+		r.timeout = min(2*r.timeout, maxResponseTimeout)
+		r.lateFrom = m.sequence + 1
 	}
 }
 
-// Handle processes a message from peer o, and returns the reply to send, or nil if there is none. A valid request that
+// Handle processes a message from peer, and returns the reply to send, or nil if there is none. A valid request that
 // is rejected gets both an error and a reply: the earlier response if the request is a copy, and otherwise a refusal.
 //
 // A refusal carries a sequence number that this node accepts as new, so that the peer's clock need not be correct. It

@@ -31,8 +31,8 @@ import (
 // Prober probes the paths to other nodes, and responds to their probes.
 type Prober struct {
 	// IsSynced, if not nil, reports whether this node's rules follow the cluster, which its responses then confirm.
-	// OnSynced, if not nil, is called when a node enters the result of Synced. Both must be set before SetTargets is called,
-	// and must not call the Prober.
+	// OnSynced, if not nil, is called when a node enters the result of Synced. Both must be set before SetTargets is
+	// called, and must not call the Prober.
 	IsSynced func() bool
 	OnSynced func()
 
@@ -232,7 +232,7 @@ func (p *Prober) Responsive() []string {
 	return p.table.Responsive()
 }
 
-// PeersToRecreate returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
+// PeersToRecreate returns the nodes whose WireGuard peers should be recreated now, each at most once per outage.
 func (p *Prober) PeersToRecreate() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -43,9 +43,9 @@ const overdueAfter = time.Minute
 // Peer is the rotation state of another node.
 //
 // Lane is the lane that the routes to the peer currently use, or negative if there are none. Handshake is the time of
-// each lane's last handshake with its current keys, or zero if there was none. PresharedKeyReady is true for each lane that has
-// its preshared key installed or needs none. KeepPeer is true for each lane whose WireGuard peer must not be removed, as
-// it would be if either node rekeyed the lane.
+// each lane's last handshake with its current keys, or zero if there was none. PresharedKeyReady is true for each lane
+// that has its preshared key installed or needs none. KeepPeer is true for each lane whose WireGuard peer must not be
+// removed, as it would be if either node rekeyed the lane.
 type Peer struct {
 	Name                          string
 	Alive                         bool
@@ -68,8 +68,8 @@ type Input struct {
 // Action is an operation on the local node's WireGuard keys.
 type Action uint8
 
-// NoAction leaves the keys unchanged. Renumber keeps the keys but renumbers them as Decision.Generation. Rekey rekeys the
-// idle lane, which starts the next generation.
+// NoAction leaves the keys unchanged. Renumber keeps the keys but renumbers them as Decision.Generation. Rekey rekeys
+// the idle lane, which starts the next generation.
 const (
 	NoAction Action = iota
 	Renumber
@@ -78,9 +78,9 @@ const (
 
 // Decision is the result of [Rotation.Decide].
 //
-// SettledGeneration is the settled generation to advertise, computed before Action is applied. Lanes maps each peer's name to the
-// lane to send on. BlockedBy lists the live peers that block a pending rotation, starting with those that lag behind.
-// If no rotation is pending, it lists the live peers that have not followed the last rotation for a minute.
+// SettledGeneration is the settled generation to advertise, computed before Action is applied. Lanes maps each peer's
+// name to the lane to send on. BlockedBy lists the live peers that block a pending rotation, starting with those that
+// lag behind. If no rotation is pending, it lists the live peers that have not followed the last rotation for a minute.
 type Decision struct {
 	Action            Action
 	Generation        uint32 // new generation number if Action is Renumber
@@ -159,9 +159,9 @@ func (r *Rotation) overduePeers(in Input) []string {
 	return names
 }
 
-// SendingLane returns the lane on which to send to p. Among the lanes with a session, it prefers a lane with a preshared
-// key, and then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the current
-// lane.
+// SendingLane returns the lane on which to send to p. Among the lanes with a session, it prefers a lane with a
+// preshared key, and then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the
+// current lane.
 func (in Input) SendingLane(p Peer) int {
 	best := int(min(in.Generation, p.Generation) % claim.Lanes)
 	if p.Lane < 0 {

@@ -483,8 +483,8 @@ func TestPeerFarAheadInGenerationDoesNotTriggerRotation(t *testing.T) {
 	}
 }
 
-// TestOnlyLaggingNodesAreReportedAsBlockingRotation checks that Decision.BlockedBy includes a node that lags behind, but
-// not the peers that are merely waiting for that node.
+// TestOnlyLaggingNodesAreReportedAsBlockingRotation checks that Decision.BlockedBy includes a node that lags behind,
+// but not the peers that are merely waiting for that node.
 func TestOnlyLaggingNodesAreReportedAsBlockingRotation(t *testing.T) {
 	in := Input{Now: testStartTime, Generation: 5, Due: true}
 	for _, p := range []Peer{{Name: "b"}, {Name: "c"}, {Name: "d"}} {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DetectMode returns Kernel if the kernel supports WireGuard, and otherwise Userspace. It creates and deletes a device with
-// a random name, which also loads the module if that is possible.
+// DetectMode returns Kernel if the kernel supports WireGuard, and otherwise Userspace. It creates and deletes a device
+// with a random name, which also loads the module if that is possible.
 func DetectMode() (Mode, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {

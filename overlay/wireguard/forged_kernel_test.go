@@ -96,8 +96,8 @@ func TestGenuineICMPTriggersProbing(t *testing.T) {
 	transferTCP(t, a, b, podAddr(b.object.PodCIDRs[0]), 256<<10)
 }
 
-// TestLocalRouteAndLinkMTUsLimitUnderlayMTU checks that Device.UnderlayMTUFunc limits the underlay MTU to the MTU of a local
-// route, or to the IPv6 link MTU that router advertisements set.
+// TestLocalRouteAndLinkMTUsLimitUnderlayMTU checks that Device.UnderlayMTUFunc limits the underlay MTU to the MTU of a
+// local route, or to the IPv6 link MTU that router advertisements set.
 func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
@@ -136,8 +136,8 @@ func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	}
 }
 
-// TestUnderlayMTUFollowsLinkMTUChanges checks that one function from Device.UnderlayMTUFunc, which the agent keeps while it runs,
-// returns a link's current MTU.
+// TestUnderlayMTUFollowsLinkMTUChanges checks that one function from Device.UnderlayMTUFunc, which the agent keeps
+// while it runs, returns a link's current MTU.
 func TestUnderlayMTUFollowsLinkMTUChanges(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
 	underlayMTU := n.dev.UnderlayMTUFunc(9000)

@@ -13,12 +13,12 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// NeighborPinner pins the neighbor (ARP and NDP) entries of a node's next hops, so that they cannot be evicted. The kernel
-// has one neighbor table for the node and all its pods, and evicts idle entries when it is full. To pin an entry is to
-// flag it as externally learned (NTF_EXT_LEARNED). Such entries neither count toward the table's limit nor get evicted.
-// The kernel still resolves them, and follows changes of their MAC address.
+// NeighborPinner pins the neighbor (ARP and NDP) entries of a node's next hops, so that they cannot be evicted. The
+// kernel has one neighbor table for the node and all its pods, and evicts idle entries when it is full. To pin an entry
+// is to flag it as externally learned (NTF_EXT_LEARNED). Such entries neither count toward the table's limit nor get
+// evicted. The kernel still resolves them, and follows changes of their MAC address.
 type NeighborPinner struct {
-	// Revision, if set, returns a counter that changes whenever a link, route or routing rule does. Keep then looks up
+	// Revision, if set, returns a counter that changes whenever a link, route or routing rule does. Pin then looks up
 	// the next hops only after such a change, or for other IPs.
 	Revision func() uint64
 

@@ -9,7 +9,8 @@ import (
 )
 
 // TestMissingDeviceErrorQuotesWireGuardGoProblemFile checks that the error for a missing device includes the file in
-// which wireguard-go explains its failure, truncated and on one line. Without that file, the error is plain errNotServed.
+// which wireguard-go explains its failure, truncated and on one line. Without that file, the error is plain
+// errNotServed.
 func TestMissingDeviceErrorQuotesWireGuardGoProblemFile(t *testing.T) {
 	dir := t.TempDir()
 	if err := notServedError(dir, "kith0"); err != errNotServed {

@@ -19,8 +19,8 @@ import (
 // resolvConf lists the node's DNS servers. The agent uses the host network, so it gets the node's version of this file.
 const resolvConf = "/etc/resolv.conf"
 
-// ReservedRanges returns the IPs that this node must reach outside the tunnel: its gateways, its DNS servers, and the API
-// server's IP from KUBERNETES_SERVICE_HOST. On error it also returns the IPs that it did find.
+// ReservedRanges returns the IPs that this node must reach outside the tunnel: its gateways, its DNS servers, and the
+// API server's IP from KUBERNETES_SERVICE_HOST. On error it also returns the IPs that it did find.
 func ReservedRanges() ([]overlay.ReservedRange, error) {
 	var out []overlay.ReservedRange
 	add := func(what string, all ...netip.Addr) {

@@ -37,10 +37,10 @@ func UnderlayMTU(addr netip.Addr) (int, error) {
 // minTrustedPathMTU is the IPv6 minimum link MTU. A cached path MTU below it is never used as a limit.
 const minTrustedPathMTU = 1280
 
-// UnderlayMTUFunc returns a function that looks up two underlay MTUs for an endpoint. limit is the MTU of this node's routes
-// and links. cachedMTU is the kernel's cached path MTU, which any host can lower with an ICMP error. If cachedMTU is at
-// least the argument sufficient, it is returned for both, without a route lookup. The function caches link MTUs until
-// Run receives a notification, and is not safe for concurrent use.
+// UnderlayMTUFunc returns a function that looks up two underlay MTUs for an endpoint. limit is the MTU of this node's
+// routes and links. cachedMTU is the kernel's cached path MTU, which any host can lower with an ICMP error. If
+// cachedMTU is at least the argument sufficient, it is returned for both, without a route lookup. The function caches
+// link MTUs until Run receives a notification, and is not safe for concurrent use.
 //
 // In kernel mode, a cachedMTU of 1280 or more also lowers limit. Kernel WireGuard always fragments according to the
 // cached path MTU, and smaller unfragmented packets cost less than fragments.
