@@ -196,7 +196,7 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		}
 		inUse := dropUnusedPodRange(cluster, b.node, nodes.List())
 		changed := b.SetCluster(inUse)
-		isFinal := !cluster.Incomplete || denials >= maxDenials
+		isFinal := denials == 0 || denials >= maxDenials
 		isFirstResult := isFinal && !b.hasRead.Swap(true)
 		if changed || isFirstResult {
 			nodes.Touch()
