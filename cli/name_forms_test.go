@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// The tests in this file list the forms of names that releases accept, with their meaning in each command. The
+// The tests in this file list the forms of names that the CLI accepts, with their meaning in each command. The
 // namespaces svc and deploy have the names of kinds.
 
 // namedPods returns the pods of the tests of names, with the IPs 10.244.1.1 and up.

@@ -67,8 +67,8 @@ func BenchmarkLintSharedConfigMap(b *testing.B) {
 	}
 }
 
-// servicesWithSharedConfigMap returns a directory with the manifests of n services. Their findings are silenced, so that
-// lint exits with 0.
+// servicesWithSharedConfigMap returns a directory with the manifests of n services. Their findings are silenced, so
+// that lint exits with 0.
 func servicesWithSharedConfigMap(b *testing.B, n int, ingress string) (dir string) {
 	b.Helper()
 	template := lintApp("APP", "ports: [{name: web, containerPort: 8080}], envFrom: [{configMapRef: {name: urls}}]") +

@@ -23,7 +23,7 @@ func TestDryRunAcceptsRuleForAnAlias(t *testing.T) {
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", domainSpec("example.com"))+user, exitDifferent)
 }
 
-func TestDryRunDoubtsLossOfDNSWithoutRecordedQuery(t *testing.T) {
+func TestDryRunIsUnsureOfLossOfDNSWithoutRecordedQuery(t *testing.T) {
 	h := shopHistory()
 	h.Entries = h.Entries[2:3]
 	withoutDNS := writeShopPolicies(t, "", strings.Replace(domainSpec("pay.example.com"), dnsRule+", ", "", 1))

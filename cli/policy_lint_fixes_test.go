@@ -43,7 +43,7 @@ func lintCasesThatTemptAWideFix() []lintCase {
 	}
 }
 
-// unrelatedConnections returns the allowed connections between the pods and two strangers that no case names: an outside
+// unrelatedConnections returns the allowed connections between the pods and two peers that no case names: an outside
 // host, and a pod of another namespace.
 func unrelatedConnections(c policy.Cluster) (allowed []string) {
 	host, intruder := netip.MustParseAddr("203.0.113.200"), netip.MustParseAddr("10.244.250.9")
@@ -51,14 +51,14 @@ func unrelatedConnections(c policy.Cluster) (allowed []string) {
 	c.Namespaces = append(c.Namespaces, identity.Namespace{Name: "den"})
 	c.Pods = append(c.Pods, identity.Pod{Namespace: "den", Name: "thief", Addresses: []netip.Addr{intruder}})
 	for _, p := range pods {
-		for _, stranger := range []netip.Addr{host, intruder} {
+		for _, unrelated := range []netip.Addr{host, intruder} {
 			for _, port := range []uint16{53, 80, 81, 443, 514, 5432, 6443, 7777, 8080, 9090} {
 				for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP} {
-					if policy.Decide(c, policy.Flow{Source: stranger, Destination: p.Addresses[0], Protocol: protocol, Port: port}).Allowed {
-						allowed = append(allowed, fmt.Sprintf("%s → %s %d/%s", stranger, p.Key(), port, protocol))
+					if policy.Decide(c, policy.Flow{Source: unrelated, Destination: p.Addresses[0], Protocol: protocol, Port: port}).Allowed {
+						allowed = append(allowed, fmt.Sprintf("%s → %s %d/%s", unrelated, p.Key(), port, protocol))
 					}
-					if policy.Decide(c, policy.Flow{Source: p.Addresses[0], Destination: stranger, Protocol: protocol, Port: port}).Allowed {
-						allowed = append(allowed, fmt.Sprintf("%s → %s %d/%s", p.Key(), stranger, port, protocol))
+					if policy.Decide(c, policy.Flow{Source: p.Addresses[0], Destination: unrelated, Protocol: protocol, Port: port}).Allowed {
+						allowed = append(allowed, fmt.Sprintf("%s → %s %d/%s", p.Key(), unrelated, port, protocol))
 					}
 				}
 			}
@@ -67,7 +67,8 @@ func unrelatedConnections(c policy.Cluster) (allowed []string) {
 	return allowed
 }
 
-// checkLintEdits checks that the edits of a finding admit no stranger, and that they fix the mistake unless advice remains.
+// checkLintEdits checks that the edits of a finding admit no unrelated peer, and that they fix the mistake unless
+// advice remains.
 func checkLintEdits(t *testing.T, input string, f lint.Finding) {
 	t.Helper()
 	if len(f.Edits) == 0 {

@@ -23,10 +23,11 @@ import (
 type mutationSource struct {
 	name      string
 	manifests []string
-	// declared lists what the manifests other than policies declare: addresses and the DNS lookups that they need, routes,
-	// webhooks, scrape targets, and roles on the API server.
+	// declared lists what the manifests other than policies declare: addresses and the DNS lookups that they need,
+	// routes, webhooks, scrape targets, and roles on the API server.
 	declared []string
-	// undeclared lists the other connections that the application uses. Lint need not know them, but no edit may cut them.
+	// undeclared lists the other connections that the application uses. Lint need not know them, but no edit may cut
+	// them.
 	undeclared []string
 }
 
@@ -125,7 +126,7 @@ type mutationApp struct {
 	policies, others []jsonObject
 	othersText       string
 	namespaces       []string
-	cluster          policy.Cluster // with a stranger pod in each namespace, which lint does not see
+	cluster          policy.Cluster // with an unrelated pod ("stranger") in each namespace, which lint does not see
 	addresses        map[string]netip.Addr
 	readCache        map[string][]policy.Policy // by the text of the manifests
 
@@ -227,7 +228,7 @@ func (a *mutationApp) parseFlows(t *testing.T, connections ...string) (all []nam
 }
 
 // allFlows returns the flows from each end to the ports of each other end. A workload has its container ports and the
-// ports of its connections. A stranger and the outside client listen on all of those ports.
+// ports of its connections. An unrelated pod and the outside client listen on all of those ports.
 func (a *mutationApp) allFlows(t *testing.T) (all []namedFlow) {
 	ports := map[string][]string{}
 	add := func(end, port string) {
@@ -316,8 +317,8 @@ func (a *mutationApp) allows(policies policiesByNamespace, f namedFlow) bool {
 	return policy.Decide(c, f.Flow).Allowed
 }
 
-// classify returns a mutant's class, and a flow that shows it. The class is empty if the reader rejects the mutant, or if
-// the mutant neither closes a declared connection nor opens traffic.
+// classify returns a mutant's class, and a flow that shows it. The class is empty if the reader rejects the mutant, or
+// if the mutant neither closes a declared connection nor opens traffic.
 func (a *mutationApp) classify(m mutant) (class, evidence string) {
 	policies, err := a.readPolicies(m.policies)
 	if err != nil {

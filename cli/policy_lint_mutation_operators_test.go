@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// mutationOperator is one slip that people make in a policy. The operators are chosen without regard to what lint finds,
-// so some of them give policies that no tool could tell from intended ones.
+// mutationOperator is one slip that people make in a policy. The operators are chosen without regard to what lint
+// finds, so some of them give policies that no tool could tell from intended ones.
 type mutationOperator struct {
 	name string
 	at   siteKind
@@ -301,7 +301,8 @@ func appendItem(parent jsonObject, key string, item any) {
 	parent[key] = append(list, item)
 }
 
-// deleteItem deletes an item of a list, and the list with its last item. A rule without peers or ports matches all of them.
+// deleteItem deletes an item of a list, and the list with its last item. A rule without peers or ports matches all of
+// them.
 func deleteItem(parent jsonObject, key string, i int) {
 	list := slices.Delete(parent[key].([]any), i, i+1)
 	parent[key] = list

@@ -42,7 +42,8 @@ func TestLintReportsMostMutantsOfWorkingPolicies(t *testing.T) {
 			t.Errorf("%s: got %s on the original, want nothing: %s", app.name, f.Code, f.Message)
 		}
 		for _, operator := range mutationOperators() {
-			// Each pair has its own generator, so that a new application or operator leaves the other mutants as they are.
+			// Each pair has its own generator, so that a new application or operator leaves the other mutants as they
+			// are.
 			pair := fnv.New64a()
 			pair.Write([]byte(app.name + operator.name))
 			mutants := app.mutants(operator, rand.New(rand.NewPCG(uint64(seed), pair.Sum64())))
@@ -121,8 +122,8 @@ func (a *mutationApp) checkEdits(t *testing.T, m mutant, f lint.Finding, found [
 	return nil
 }
 
-// countSameFindings counts the findings with the code, object and connection of f. It ignores the message, the namespace
-// and the side that denies, because an edit can change those without fixing the mistake.
+// countSameFindings counts the findings with the code, object and connection of f. It ignores the message, the
+// namespace and the side that denies, because an edit can change those without fixing the mistake.
 func countSameFindings(all []lint.Finding, f lint.Finding) (count int) {
 	key := func(f lint.Finding) string {
 		text := fmt.Sprint(f.Code, f.Object.Kind, f.Object.Name)

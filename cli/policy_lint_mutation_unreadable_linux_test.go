@@ -14,13 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unreadableFiles is a set of files that lint cannot read or evaluate. A file with the text lockedFile has no permissions, and
-// one that starts with "->" is a link.
+// unreadableFiles is a set of files that lint cannot read or evaluate. A file with the text lockedFile has no
+// permissions, and one that starts with "->" is a link.
 type unreadableFiles map[string]string
 
 const lockedFile = "locked"
 
-// unreadableWithoutRenderers returns the doubts that need neither kubectl nor Helm.
+// unreadableWithoutRenderers returns the sets of files that need neither kubectl nor Helm.
 func unreadableWithoutRenderers() map[string]unreadableFiles {
 	return map[string]unreadableFiles{
 		"a missing file":                 {"settings.yaml": "->settings.local.yaml"},
@@ -53,19 +53,20 @@ func unreadableByRenderers() map[string]unreadableFiles {
 	}
 }
 
-// TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal adds each doubt to mutants that close a declared connection, and that
-// lint finds otherwise. The report's summary must then count something that it does not count for the working policies.
+// TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal adds each set of files to mutants that close a declared
+// connection, and that lint finds otherwise. The report's summary must then count something that it does not count for
+// the working policies.
 //
 // The stage workflows sets KITH_MUTATION_RENDERERS, and puts kubectl and Helm in the PATH. KITH_MUTATION_SEED chooses
-// other mutants, and KITH_MUTATION_DOUBTS sets the number of doubts for each.
+// other mutants, and KITH_MUTATION_DOUBTS sets the number of sets for each.
 //
 //kith:norace
 func TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal(t *testing.T) {
-	doubts := unreadableWithoutRenderers()
+	fileSets := unreadableWithoutRenderers()
 	if os.Getenv("KITH_MUTATION_RENDERERS") != "" {
-		maps.Copy(doubts, unreadableByRenderers())
+		maps.Copy(fileSets, unreadableByRenderers())
 	}
-	names := slices.Sorted(maps.Keys(doubts))
+	names := slices.Sorted(maps.Keys(fileSets))
 	perMutant := min(mutationSetting(t, "KITH_MUTATION_DOUBTS", 1), len(names))
 	random := rand.New(rand.NewPCG(uint64(mutationSetting(t, "KITH_MUTATION_SEED", 1)), 0))
 	checked, withheld := map[string]int{}, 0
@@ -75,9 +76,9 @@ func TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal(t *testing.T) {
 			for _, i := range random.Perm(len(names))[:perMutant] {
 				name := names[i]
 				if originals[name] == "" {
-					originals[name] = app.summaryWith(t, app.policies, doubts[name])
+					originals[name] = app.summaryWith(t, app.policies, fileSets[name])
 				}
-				got := app.summaryWith(t, m.policies, doubts[name])
+				got := app.summaryWith(t, m.policies, fileSets[name])
 				isWithheld := strings.HasPrefix(got, "No findings")
 				if got == originals[name] || isWithheld && !strings.Contains(got, "possible denial") {
 					t.Errorf("%s, with %s: got %q, want more than the original's %q", m.description, name, got, originals[name])
@@ -94,7 +95,8 @@ func TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal(t *testing.T) {
 	}
 }
 
-// reportedClosingMutants returns at most one mutant of each operator that closes a declared connection and has a finding.
+// reportedClosingMutants returns at most one mutant of each operator that closes a declared connection and has a
+// finding.
 func (a *mutationApp) reportedClosingMutants(t *testing.T, random *rand.Rand) (all []mutant) {
 	const maxTries = 3
 	for _, operator := range mutationOperators() {
@@ -111,7 +113,8 @@ func (a *mutationApp) reportedClosingMutants(t *testing.T, random *rand.Rand) (a
 	return all
 }
 
-// summaryWith returns the summary line of lint for a repository with the application, some policies and a doubt.
+// summaryWith returns the summary line of lint for a repository with the application, some policies and unreadable
+// files.
 func (a *mutationApp) summaryWith(t *testing.T, policies []jsonObject, d unreadableFiles) string {
 	files := maps.Clone(d)
 	files["app/others.yaml"], files["app/policies.yaml"] = a.othersText, joinManifests(policies)

@@ -48,12 +48,12 @@ func TestLintNamesAndCountsPossibleDenials(t *testing.T) {
 }
 
 func TestLintListsNoPossibleDenialThatIsAllowedSilencedOrReported(t *testing.T) {
-	closed, doubt := lintPolicy("closed", "podSelector: {}"), lintCiliumPolicy("c")
+	closed, foreignPolicy := lintPolicy("closed", "podSelector: {}"), lintCiliumPolicy("c")
 	silenced := strings.Replace(lintClient("http://api"), "name: web}", "name: web, annotations: {"+lint.IgnoreKey+": AddressDenied}}", 1)
 	for input, code := range map[string]int{
-		lintClient("http://api") + closed + doubt + lintAPIIngress("{}"): 0,
-		silenced + closed + doubt: 0,
-		lintClient("http://api") + closed + lintCiliumPolicy("other/c"): 1,
+		lintClient("http://api") + closed + foreignPolicy + lintAPIIngress("{}"): 0,
+		silenced + closed + foreignPolicy:                                        0,
+		lintClient("http://api") + closed + lintCiliumPolicy("other/c"):          1,
 	} {
 		checkOutput(t, "policy lint -f "+lintFile(t, "all.yaml", lintServer()+input), code, "!possible denial")
 	}

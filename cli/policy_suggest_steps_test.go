@@ -33,7 +33,7 @@ const electionPort = 8008
 
 // stepsCluster has random applications, and the policies that have been applied to them.
 type stepsCluster struct {
-	apps     []*stepsApp // the first three are CoreDNS, an ingress controller and a stranger
+	apps     []*stepsApp // the first three are CoreDNS, an ingress controller and an unrelated app
 	policies map[policy.Name]string
 	isIPv6   bool
 }

@@ -16,7 +16,8 @@ const (
 	balancedServer, balancedBystander = "10.244.1.10", "10.244.1.12"
 )
 
-// balancerManifests returns a cluster whose pods all run on the first node, and a LoadBalancer Service for the pod server.
+// balancerManifests returns a cluster whose pods all run on the first node, and a LoadBalancer Service for the pod
+// server.
 func balancerManifests(nodes int) string {
 	return placedService{kind: "type: LoadBalancer"}.manifests(placement{nodes, map[string]int{"server": 1, "client": 1, "bystander": 1}, 1})
 }

@@ -2,8 +2,8 @@
 // path that a cluster offers, and reports the paths that fail.
 //
 // Input: a Cluster, which consists of typed clients and a few callbacks. Output: a Result for each check as soon as it
-// completes, and a final Report. [checks] returns the connections to test as data, and is the place to see what the
-// command covers.
+// completes, and a final Report. [basicChecks] returns the connections to test as data, and is the place to see what
+// the command covers.
 //
 // Invariants:
 //   - Every object is created in one new namespace. Nothing else is deleted, except for namespaces that killed runs
@@ -56,19 +56,19 @@ func Names() []string {
 	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Nodes, Policy, Tunnel, Throughput, Firewalls, Gateways}
 }
 
-// topology is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open
+// topology holds the nodes with their test pods, and the Services and ports whose backends are the open
 // pods (the pods that no policy selects).
 type topology struct {
 	Namespace string
 	Nodes     []node
-	// ServiceIPs holds the ClusterIPs of the Service whose backends are all open pods. LocalServiceIPs holds the ClusterIPs of a
+	// ServiceIPs are the ClusterIPs of the Service whose backends are all open pods. LocalServiceIPs are those of a
 	// second Service, which forwards only to the open pod on the client's node.
 	ServiceIPs, LocalServiceIPs []netip.Addr
 	NodePort                    int
 	HostPort                    int
-	// ExternalHosts lists external targets, each as HOST:PORT.
+	// ExternalHosts have the form HOST:PORT.
 	ExternalHosts []string
-	// Timeout is the timeout of a check: how long it retries before it fails.
+	// Timeout is how long a check retries before it fails.
 	Timeout time.Duration
 }
 
@@ -96,7 +96,7 @@ type check struct {
 	SkipReason string
 }
 
-// connection is one test connection: a client pod's request and the expected response.
+// connection is a client pod's request and the expected response.
 type connection struct {
 	// From and To are the names of the client's node and of the destination, as shown in the output. Target is the
 	// destination in the syntax of `kith why`.
@@ -136,8 +136,8 @@ const (
 	serviceName = "open"
 )
 
-// checks returns the checks that run before the NetworkPolicy is created.
-func checks(t topology) []check {
+// basicChecks returns the checks that run before the NetworkPolicy is created.
+func basicChecks(t topology) []check {
 	return append(t.unavailableChecks(),
 		t.podToPodCheck(Pods, "pod → pod over TCP", echo.Request{Network: "tcp"}),
 		t.podToPodCheck(Pods, "pod → pod over UDP", echo.Request{Network: "udp"}),
@@ -161,7 +161,7 @@ func (t topology) unavailableChecks() []check {
 	return slices.Concat(all, t.unavailableInFamily(netip.IPv4Unspecified()), t.unavailableInFamily(netip.IPv6Unspecified()))
 }
 
-// newRequest returns q with its address and timeout set. Its kind defaults to echo.ExpectResponse.
+// newRequest returns req with its address and timeout set. Its kind defaults to echo.ExpectResponse.
 func (t topology) newRequest(req echo.Request, host string, port int) echo.Request {
 	req.Kind = cmp.Or(req.Kind, echo.ExpectResponse)
 	req.Address, req.Timeout = net.JoinHostPort(host, strconv.Itoa(port)), t.Timeout

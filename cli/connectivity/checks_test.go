@@ -42,7 +42,7 @@ func TestPlannedConnectionsMatchGolden(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
 			cut, left := establishedChecks(p)
-			for _, c := range slices.Concat(checks(p), []check{throughputCheck(p)}, policyChecks(p), []check{cut, left}) {
+			for _, c := range slices.Concat(basicChecks(p), []check{throughputCheck(p)}, policyChecks(p), []check{cut, left}) {
 				fmt.Fprintf(&out, "%s: %s\n", c.Name, c.Title)
 				if len(c.Connections) == 0 {
 					fmt.Fprintf(&out, "  not run: %s\n", c.SkipReason)

@@ -42,7 +42,8 @@ func (t topology) unavailableInFamily(like netip.Addr) (all []check) {
 }
 
 // unusedPodCIDRs returns a failure for each pod CIDR in whose IP family the node's test pods have no IP, although other
-// pods or the Service have one. That is a fault, such as a CIDR that the agent rejects, and not a stage of a conversion.
+// pods or the Service have one. That is a fault, such as a CIDR that the agent rejects, and not a stage of a
+// conversion.
 func (t topology) unusedPodCIDRs() (all []Failure) {
 	inUse := slices.Clone(t.ServiceIPs)
 	for _, n := range t.Nodes {

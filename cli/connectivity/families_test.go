@@ -14,7 +14,7 @@ import (
 func plannedPairs(p topology, prefix string) map[string]string {
 	cut, kept := establishedChecks(p)
 	pairs := map[string][]string{}
-	for _, c := range slices.Concat(checks(p), policyChecks(p), []check{cut, kept}) {
+	for _, c := range slices.Concat(basicChecks(p), policyChecks(p), []check{cut, kept}) {
 		for _, w := range c.Connections {
 			if to, err := netip.ParseAddrPort(w.Request.Address); err == nil && strings.HasPrefix(to.Addr().String(), prefix) {
 				pairs[c.Name] = append(pairs[c.Name], w.From+">"+strings.TrimPrefix(w.To, "Service "))

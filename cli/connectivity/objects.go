@@ -94,8 +94,8 @@ func (t *Test) newPod(node, name, role string) *corev1.Pod {
 }
 
 // allPodsReadyOrFailed reports whether every test pod is either ready or has failed permanently.
-func (p topology) allPodsReadyOrFailed(podsByName map[string]*corev1.Pod) bool {
-	for _, n := range p.Nodes {
+func (t topology) allPodsReadyOrFailed(podsByName map[string]*corev1.Pod) bool {
+	for _, n := range t.Nodes {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
 			if pod := podsByName[name]; notReadyReason(pod) != "" && !cannotStart(pod) {
 				return false
@@ -149,9 +149,9 @@ func (t *Test) lastWarningEvent(ctx context.Context, pod string) string {
 }
 
 // setPodIPs copies the test pods' IPs from their status into the topology.
-func (p topology) setPodIPs(podsByName map[string]*corev1.Pod) {
-	for i := range p.Nodes {
-		for _, pod := range []*pod{&p.Nodes[i].Open, &p.Nodes[i].Closed} {
+func (t topology) setPodIPs(podsByName map[string]*corev1.Pod) {
+	for i := range t.Nodes {
+		for _, pod := range []*pod{&t.Nodes[i].Open, &t.Nodes[i].Closed} {
 			for _, ip := range podsByName[pod.Name].Status.PodIPs {
 				pod.Addresses = append(pod.Addresses, parseIPs([]string{ip.IP})...)
 			}

@@ -64,8 +64,8 @@ func policyChecks(t topology) []check {
 	}
 }
 
-// establishedChecks returns two checks of connections that are established before the test policy is created. The policy must break
-// the connections of mustBreak, and must not affect those of mustSurvive.
+// establishedChecks returns two checks of connections that are established before the test policy is created. The
+// policy must break the connections of mustBreak, and must not affect those of mustSurvive.
 func establishedChecks(t topology) (mustBreak, mustSurvive check) {
 	both := func(port int) []connection {
 		return slices.Concat(t.ringConnections(port, echo.HoldOpen, ingressClientAndServer), t.ringConnections(port, echo.HoldOpen, egressClientAndServer))

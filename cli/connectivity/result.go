@@ -24,10 +24,10 @@ type Result struct {
 	Check   string  `json:"check"`
 	Title   string  `json:"title"`
 	Outcome Outcome `json:"outcome"`
-	// Summary is a one-line summary of what was observed.
+	// Summary says in one line what was observed.
 	Summary  string    `json:"says"`
 	Failures []Failure `json:"failures,omitempty"`
-	// Explanation is the explanation that `kith why` gives for the first failure. NextCommand is a command to run for further
+	// Explanation is what `kith why` says about the first failure. NextCommand is a command to run for further
 	// diagnosis.
 	Explanation string `json:"because,omitempty"`
 	NextCommand string `json:"next,omitempty"`

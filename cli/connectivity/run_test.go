@@ -95,7 +95,7 @@ func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 		return err
 	}
 	cut, left := establishedChecks(f.test.topology)
-	wanted := slices.Concat(checks(f.test.topology), []check{throughputCheck(f.test.topology)}, policyChecks(f.test.topology), []check{cut, left})
+	wanted := slices.Concat(basicChecks(f.test.topology), []check{throughputCheck(f.test.topology)}, policyChecks(f.test.topology), []check{cut, left})
 	lines := json.NewEncoder(out)
 	for i, req := range requests {
 		r := echo.Reply{Index: i, Unresponsive: req.Kind == echo.ExpectBlocked, Duration: time.Second, Bytes: 1e6}

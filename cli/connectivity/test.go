@@ -29,12 +29,14 @@ type Cluster struct {
 	Agents func(context.Context) ([]Agent, error)
 	// Reports returns the status reports of the given nodes' agents. If it is nil, the reports come from Agents.
 	Reports func(ctx context.Context, nodes []string) ([]Agent, error)
-	// ExplainFailure returns a one-line explanation of what blocks a connection, as `kith why` does, or "" if it finds no cause.
+	// ExplainFailure returns a one-line explanation of what blocks a connection, as `kith why` does, or "" if it finds
+	// no cause.
 	ExplainFailure func(ctx context.Context, from, to string) string
-	// CheckNodePaths runs the Nodes check, which connects the given nodes to each other. If it is nil, the check is omitted.
+	// CheckNodePaths runs the Nodes check, which connects the given nodes to each other. If it is nil, the check is
+	// omitted.
 	CheckNodePaths func(ctx context.Context, nodes []string) (Result, error)
-	// CheckObjects runs the check Firewalls or Gateways on the given nodes. It returns no result if the cluster has no such
-	// object. If it is nil, both checks are omitted.
+	// CheckObjects runs the check Firewalls or Gateways on the given nodes. It returns no result if the cluster has no
+	// such object. If it is nil, both checks are omitted.
 	CheckObjects func(ctx context.Context, check string, nodes []string) ([]Result, error)
 }
 
@@ -100,7 +102,7 @@ func (t *Test) Run(ctx context.Context) (Report, error) {
 
 func (t *Test) runAll(ctx context.Context) error {
 	var first, others []check
-	for _, c := range checks(t.topology) {
+	for _, c := range basicChecks(t.topology) {
 		switch {
 		case c.Name == Start:
 			first = append(first, c)
@@ -169,9 +171,9 @@ func (t *Test) noPodConnectivity() bool {
 	return fails > 0
 }
 
-func (p topology) nodeNames() []string {
+func (t topology) nodeNames() []string {
 	var all []string
-	for _, n := range p.Nodes {
+	for _, n := range t.Nodes {
 		all = append(all, n.Name)
 	}
 	return all

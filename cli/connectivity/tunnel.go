@@ -106,8 +106,8 @@ func tunnelShortfallFailures(before, after *agentapi.Report, nodes []string, wan
 }
 
 // checkPodsToNodes checks that each agent has routed its pods' connections to the other nodes' IPs into the tunnel.
-// A pair encrypts only if both agents are configured to, and only in the IP families that both nodes have. Any other pair
-// makes the result NotRun instead of Failed.
+// A pair encrypts only if both agents are configured to, and only in the IP families that both nodes have. Any other
+// pair makes the result NotRun instead of Failed.
 func checkPodsToNodes(agents []Agent, nodes []string, haveSameFamilies func(a, b string) bool) Result {
 	r := Result{Check: PodsToNodes, Title: "pod traffic to node IPs is encrypted", Outcome: Passed}
 	agents = slices.DeleteFunc(slices.Clone(agents), func(a Agent) bool { return a.Report == nil || !slices.Contains(nodes, a.Node) })

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// endpointMatcher matches one end of a flow with a name. It compares the names and labels in a record instead of listing the
-// current pods, so it also matches deleted and future pods.
+// endpointMatcher matches one end of a flow with a name. It compares the names and labels in a record instead of
+// listing the current pods, so it also matches deleted and future pods.
 type endpointMatcher struct {
 	names.Name
 	services []names.ServiceSpec
@@ -75,7 +75,7 @@ func (n endpointMatcher) matchesEndpoint(p flow.Endpoint) bool {
 	return isPod && n.Matches(pod)
 }
 
-// agentSelectors returns selectors that the agents of all releases accept (see flow.parseSelector), and that match at
+// agentSelectors returns selectors that the agents accept in a flow.Filter, and that match at
 // least the ends that n matches. It returns nil if there are none.
 func (n endpointMatcher) agentSelectors() (all []string) {
 	namespace := cmp.Or(n.Namespace, "*")

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// filter selects flow records by name. Agents know only the selectors of flow.parseSelector and reject unknown fields in
+// filter selects flow records by name. Agents know only the selectors of flow.Filter and reject unknown fields in
 // a query, so the CLI sends them a wider query, and filters their response.
 type filter struct {
 	// agentQuery matches at least the selected records. If isExact, it matches no others and has the user's limit.

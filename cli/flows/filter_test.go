@@ -75,8 +75,9 @@ func shopRecords() (all []flow.Record) {
 	return all
 }
 
-// releasedAgent answers a query as every release does: it rejects unknown fields and the newer forms of names.
-func releasedAgent(q flow.Query, onRecord func(flow.Record) error) error {
+// strictAgent answers a query as an agent does: it rejects unknown fields, and the forms of names that only the CLI
+// knows.
+func strictAgent(q flow.Query, onRecord func(flow.Record) error) error {
 	var fields map[string]any
 	text, _ := json.Marshal(q)
 	_ = json.Unmarshal(text, &fields)
@@ -101,7 +102,7 @@ func from(names ...string) View { return View{Query: flow.Query{Filter: flow.Fil
 func to(names ...string) View   { return View{Query: flow.Query{Filter: flow.Filter{To: names}}} }
 func with(f flow.Filter) View   { return View{Query: flow.Query{Filter: f}} }
 
-func TestNamesSelectRecordsOfReleasedAgents(t *testing.T) {
+func TestNamesSelectRecordsWithTheAgentsSelectors(t *testing.T) {
 	r := shopResolver(t, http.StatusNotFound)
 	for _, tt := range []struct {
 		view View
@@ -132,7 +133,7 @@ func TestNamesSelectRecordsOfReleasedAgents(t *testing.T) {
 		var got []string
 		err := tt.view.Resolve(t.Context(), r)
 		if err == nil {
-			err = tt.view.streamSelected(releasedAgent, func(r flow.Record) error { got = append(got, r.Node); return nil })
+			err = tt.view.streamSelected(strictAgent, func(r flow.Record) error { got = append(got, r.Node); return nil })
 		}
 		if err != nil || strings.Join(got, " ") != tt.want {
 			t.Errorf("%+v %s: got %q and error %v, want %q", tt.view.Query, tt.view.Labels, got, err, tt.want)
@@ -168,7 +169,7 @@ func TestOnlyNamesThatAreNowhereAreMissing(t *testing.T) {
 			t.Fatal(err)
 		}
 		tt.view.filter.confirmBySearch(func(q flow.Query) (all []flow.Record) {
-			if err := releasedAgent(q, func(r flow.Record) error { all = append(all, r); return nil }); err != nil {
+			if err := strictAgent(q, func(r flow.Record) error { all = append(all, r); return nil }); err != nil {
 				t.Error(err)
 			}
 			return all

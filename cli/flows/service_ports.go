@@ -55,8 +55,8 @@ func (v View) restoreServicePorts(ctx context.Context, k *cluster.Client, record
 	return slices.Compact(unread)
 }
 
-// standardPort returns the Service port that leads to targetPort, for the Services of the API server and of cluster DNS.
-// Most namespaces use these Services, but a namespace's users may not read them.
+// standardPort returns the Service port that leads to targetPort, for the Services of the API server and of cluster
+// DNS. Most namespaces use these Services, but a namespace's users may not read them.
 func standardPort(service string, targetPort uint16) (port uint16, known bool) {
 	const kubeDNS = "kube-system/kube-dns"
 	const dnsPort, httpsPort, metricsPort = 53, 443, 9153

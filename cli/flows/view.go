@@ -74,8 +74,8 @@ func HasLocalRecord(ctx context.Context, socket, namespace string) (found bool) 
 	return found
 }
 
-// streamSelected passes the selected records to take. If agents cannot evaluate the filter, they cannot apply --last
-// either, so it then requests the past records separately.
+// streamSelected passes the selected records to onRecord. If agents cannot evaluate the filter, they cannot apply
+// --last either, so it then requests the past records separately.
 func (v View) streamSelected(read func(flow.Query, func(flow.Record) error) error, onRecord func(flow.Record) error) error {
 	q := v.filter.agentQuery
 	if !v.filter.isExact && v.Query.Last > 0 {

@@ -156,8 +156,8 @@ func (i Installer) apply(ctx context.Context, current Installation, u *unstructu
 // shouldKeepCRD reports whether the live CRD must be left unchanged, because it is newer than the shipped one or was
 // installed by other software. The Helm chart applies the same rule.
 //
-// A CRD that Kith installed is recognized by an Argo CD annotation that the upstream CRD lacks. Release v0.1.0 did not
-// set that annotation, so with that release the CRD is assumed to be Kith's.
+// A CRD that Kith installed is recognized by an Argo CD annotation that the upstream CRD lacks. An installation
+// without a version label predates that annotation, so its CRD is assumed to be Kith's.
 func (c Installation) shouldKeepCRD(live, shipped *unstructured.Unstructured) bool {
 	const bundle, marker = "policy.networking.k8s.io/bundle-version", "argocd.argoproj.io/sync-options"
 	have, want := live.GetAnnotations(), shipped.GetAnnotations()

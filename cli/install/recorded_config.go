@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/internal/nodetask"
 )
 
-// RecordedConfig returns the configuration of a lost installation from the nodes' records. It returns "" if there
-// is none, because the agents were of an earlier release.
+// RecordedConfig returns the configuration of a lost installation from the nodes' records. It returns "" if no node
+// has a record.
 func (i Installer) RecordedConfig(ctx context.Context, image nodepod.Image) (string, error) {
 	nodes, err := i.LinuxNodes(ctx)
 	if err != nil {

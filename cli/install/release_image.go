@@ -1,6 +1,6 @@
 package install
 
-// formerRepository is the default image repository of releases up to v0.2.0. No release is pushed to it.
+// formerRepository is an earlier default, which a stored DaemonSet may still name. No release is pushed to it.
 const formerRepository = "docker.io/kithnet/kith"
 
 // UpgradesTo reports whether the image of a CLI's release replaces the installed image by default. It does if both are

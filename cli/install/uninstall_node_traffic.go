@@ -24,10 +24,10 @@ import (
 //
 // Two nodes tunnel this traffic only while both have overlay.NodeTrafficAnnotation, and a configured agent accepts it
 // from the tunnel regardless. Removing the annotations therefore switches all nodes without loss and without a rollout,
-// which a dead node would hold up. It works with the agents of every release.
+// which a dead node would hold up.
 //
-// The pods' connections to nodes (overlay.FromPods) need none of this. No node depends on them, and they last as long as
-// the tunnels between pods.
+// The pods' connections to nodes (overlay.FromPods) need none of this. No node depends on them, and they last as long
+// as the tunnels between pods.
 
 // confirmTimeout is how long the agents get to confirm that node traffic has left the mesh. They need milliseconds.
 const confirmTimeout = 45 * time.Second

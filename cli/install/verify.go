@@ -30,7 +30,7 @@ type observation struct {
 	reachable, unreachable []string
 	// ready lists the reachable nodes whose Node and agent pod are ready.
 	ready []string
-	// undecided has a gap for each pod that may turn out to have no network.
+	// undecided has a pending check for each pod that may turn out to have no network.
 	undecided []status.PendingCheck
 	// unrelated has the errors of kith status that do not fail the verification.
 	unrelated []status.Problem
@@ -58,7 +58,7 @@ func notReadyReason(n *corev1.Node) string {
 	return "the kubelet has not reported the Node's status"
 }
 
-// observe returns the gaps and problems of the given nodes, or of all reachable ones if only is nil.
+// observe returns the pending checks and problems of the given nodes, or of all reachable ones if only is nil.
 func (i Installer) observe(ctx context.Context, only []string) (o observation, err error) {
 	all, err := i.LinuxNodes(ctx)
 	if err != nil {
@@ -100,8 +100,8 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 	return o, i.addReports(ctx, &o, query)
 }
 
-// kubeletCheck returns what a node's kubelet reports as missing, except for the errors that status.PendingChecks covers.
-// noPod describes a missing agent pod.
+// kubeletCheck returns what a node's kubelet reports as missing, except for the errors that status.PendingChecks
+// covers. noPod describes a missing agent pod.
 func kubeletCheck(a cluster.Agent, n *corev1.Node, noPod func() string) (status.PendingCheck, bool) {
 	switch {
 	case a.Pod == nil:

@@ -24,7 +24,7 @@ const minSettleTime = 90 * time.Second
 // waitState is what a wait is still waiting for.
 type waitState struct {
 	checks []status.PendingCheck
-	// problems are the errors of kith status, which may explain the gaps.
+	// problems are the errors of kith status, which may explain the pending checks.
 	problems []status.Problem
 	// queriedAgents is the number of agents that the poll asked for a report.
 	queriedAgents int
@@ -36,7 +36,7 @@ func (i Installer) settleTime() time.Duration {
 	return min(i.StepTimeout, max(minSettleTime, i.StepTimeout/4))
 }
 
-// await polls until there are no gaps. Its timeout restarts whenever there are fewer gaps than ever before.
+// await polls until no check is pending. Its timeout restarts whenever fewer are pending than ever before.
 func (i Installer) await(ctx context.Context, poll func() (waitState, error)) error {
 	progress, progressed, fewest := output.NewProgress(i.Out, i.settleTime()), time.Now(), math.MaxInt
 	return cluster.Poll(ctx, math.MaxInt64/2, func() error {

@@ -7,7 +7,7 @@ import (
 )
 
 func TestOnlyKithsOwnCordonIsRemoved(t *testing.T) {
-	other, earlier := corev1.Taint{Key: "dedicated"}, corev1.Taint{Key: taint, Effect: corev1.TaintEffectNoSchedule}
+	other, earlier := corev1.Taint{Key: "dedicated"}, corev1.Taint{Key: taintKey, Effect: corev1.TaintEffectNoSchedule}
 	for name, spec := range map[string]corev1.NodeSpec{
 		"schedulable":                    {Taints: []corev1.Taint{other}},
 		"cordoned":                       {Taints: []corev1.Taint{other}, Unschedulable: true},

@@ -145,7 +145,7 @@ func (m Migrator) drain(ctx context.Context, node string, remove podRemover) err
 
 // removePods calls remove for the given pods of a node, and waits until they are deleted.
 //
-// A pod cannot terminate if its CSI node plugin is gone, for example after an interrupted drain of release v0.2.0. If
+// A pod cannot terminate if its CSI node plugin is gone, for example after an interrupted drain. If
 // one seems to be stuck in this way, removePods weakens the node's taint until it returns, so that DaemonSets recreate
 // their pods. The cordon still keeps other pods away.
 func (m Migrator) removePods(ctx context.Context, node string, pods []*corev1.Pod, remove podRemover) error {

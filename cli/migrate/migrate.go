@@ -5,7 +5,7 @@
 //
 // Invariants:
 //   - All state is stored in the cluster.
-//   - A node is cordoned and carries taint from before its first change until it has been verified.
+//   - A node is cordoned and tainted from before its first change until it has been verified.
 //   - Every step is idempotent, so running a command again resumes it. An interrupted migration can be rolled back, and
 //     an interrupted rollback can be migrated again.
 package migrate

@@ -17,7 +17,7 @@ func TestInterruptedNodeIsProcessedFirst(t *testing.T) {
 	}
 	nodes := []corev1.Node{
 		node("control", "node-role.kubernetes.io/control-plane"), node("done", install.MigratedLabel), node("old", ""),
-		node("interrupted", install.MigratedLabel, corev1.Taint{Key: taint}),
+		node("interrupted", install.MigratedLabel, corev1.Taint{Key: taintKey}),
 	}
 	for _, tt := range []struct {
 		only string

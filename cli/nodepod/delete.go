@@ -17,8 +17,8 @@ import (
 // stopTimeout is how long DeletePods waits for a kubelet to stop a pod, before it deletes the pod without the kubelet.
 const stopTimeout = time.Minute
 
-// DeletePods deletes all temporary pods and waits until they are gone, even if ctx is canceled. It does not wait for the
-// kubelet of an unreachable node, which stops the pod when it returns.
+// DeletePods deletes all temporary pods and waits until they are gone, even if ctx is canceled. It does not wait for
+// the kubelet of an unreachable node, which stops the pod when it returns.
 func (r *Runner) DeletePods(ctx context.Context) error {
 	ctx, start := context.WithoutCancel(ctx), time.Now()
 	err := cluster.Poll(ctx, stopTimeout+time.Minute, func() error {

@@ -2,8 +2,9 @@
 // `uninstall`.
 //
 // The pods need neither the scheduler nor an installation of Kith. They run in an existing namespace instead of a
-// temporary one, because deleting a namespace can hang while the pod network is down. Runner.DeletePods deletes the pods,
-// including any left over from a killed command. An unreachable node delays neither the other nodes nor DeletePods.
+// temporary one, because deleting a namespace can hang while the pod network is down. Runner.DeletePods deletes the
+// pods, including any left over from a killed command. An unreachable node delays neither the other nodes nor
+// DeletePods.
 package nodepod
 
 import (

@@ -39,8 +39,8 @@ func (c *Cluster) CheckSettings(want config.Config, set *appsv1.DaemonSet) {
 	check("bootProtection: true", func(r *agentapi.Report) bool { return want.BootProtection && r.Boot == "" })
 }
 
-// AddMissingAdmissionPolicies reports that the named policies or their bindings do not exist. That is an error for those
-// that confine a node or a tenant. The others guard against mistakes, and may have been removed on purpose.
+// AddMissingAdmissionPolicies reports that the named policies or their bindings do not exist. That is an error for
+// those that confine a node or a tenant. The others guard against mistakes, and may have been removed on purpose.
 func (c *Cluster) AddMissingAdmissionPolicies(names []string) {
 	p := agentapi.Problem{
 		Code: agentapi.CodeAdmissionPolicyIneffective, Detail: "these admission policies or their bindings are missing: " + strings.Join(names, ", "),

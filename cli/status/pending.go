@@ -15,7 +15,7 @@ import (
 // CheckKind is the part of a node that a PendingCheck concerns.
 type CheckKind int
 
-// The kinds of gaps.
+// The kinds of checks.
 const (
 	AgentCheck CheckKind = iota
 	NodeCheck
@@ -23,19 +23,20 @@ const (
 	GossipCheck
 )
 
-// PendingCheck is something that has not been seen to work on a node. Unlike a Problem, it has no grace period and needs no
-// known cause, so a command can wait until there is none.
+// PendingCheck is something that has not been seen to work on a node. Unlike a Problem, it has no grace period and
+// needs no known cause, so a command can wait until there is none.
 type PendingCheck struct {
 	Kind CheckKind
 	Node string
 	// Peer is the other end of a tunnel or of gossip. It is empty if a summary does not name that node.
 	Peer   string
 	Detail string
-	// Advice is for a gap that has outlasted a wait. A healthy installation has the same gaps for a moment.
+	// Advice is for a check that has outlasted a wait. In a healthy installation, checks are pending for a moment too.
 	Advice string
 }
 
-// PendingChecks returns what is missing until the nodes are ready, and each has a confirmed tunnel and gossip with all of peers.
+// PendingChecks returns what is missing until the nodes are ready, and each has a confirmed tunnel and gossip with all
+// of peers.
 func PendingChecks(nodes []cluster.NodeStatus, peers []string) (pending []PendingCheck) {
 	for _, n := range nodes {
 		switch {
@@ -88,7 +89,7 @@ func pendingMeshChecks(r agentapi.Report, peers []string) (pending []PendingChec
 	return pending
 }
 
-// DescribePending returns a few lines that summarize the gaps. Nodes with the same gaps share a line.
+// DescribePending returns a few lines that summarize the checks. Nodes with the same pending checks share a line.
 func DescribePending(pending []PendingCheck) []string {
 	const maxLines = 5
 	type nodeDetail struct{ node, detail string }

@@ -216,8 +216,8 @@ func peerProblems(r *agentapi.Report, joined map[string]bool) (all []agentapi.Pr
 // maxPrintedPerCode keeps a problem that concerns hundreds of nodes from hiding the others.
 const maxPrintedPerCode = 10
 
-// PrintProblems writes each problem with its nodes, effect and remedy. The problems must be sorted by severity and code.
-// Beyond maxPrintedPerCode of one kind, it only counts them.
+// PrintProblems writes each problem with its nodes, effect and remedy. The problems must be sorted by severity and
+// code. Beyond maxPrintedPerCode of one kind, it only counts them.
 func PrintProblems(w io.Writer, all []Problem) {
 	for len(all) > 0 {
 		first, n := all[0], 1

@@ -26,7 +26,7 @@ type resourceDump struct {
 	keptFields []string
 	// namePattern selects objects by name, in the syntax of flow.Glob. If it is empty, all objects are collected.
 	namePattern string
-	optional    bool // the resource is a CRD that older releases lack
+	optional    bool // the resource is a CRD, which may be missing
 }
 
 func resourcesToDump(k *cluster.Client) []resourceDump {

@@ -279,8 +279,8 @@ func (t *trial) removeAbandonedBridges(ctx context.Context) error {
 }
 
 // abandonedBridges returns the deletions of the bridges that an interrupted command has left for the trial's policies,
-// and warns of all others. The policies are enforced until the given time, which is zero if they are permanent. A bridge
-// that outlasts them is still needed.
+// and warns of all others. The policies are enforced until the given time, which is zero if they are permanent. A
+// bridge that outlasts them is still needed.
 func (t *trial) abandonedBridges(ctx context.Context, until time.Time) (writes []write, err error) {
 	for _, r := range t.additiveResources() {
 		isForeign := func(name string) bool {

@@ -117,6 +117,7 @@ func (f *firewallTrial) awaitPermanent(ctx context.Context, expiry time.Time) er
 func (f *firewallTrial) awaitUndone(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
-	// Use a new check, because the trial's own check expects its management lists to be in force, and may still be running.
+	// Use a new check, because the trial's own check expects its management lists to be in force, and may still be
+	// running.
 	return (&accessCheck{Client: f.access.Client, out: f.access.out}).awaitRules(ctx)
 }

@@ -138,8 +138,8 @@ func (t *trial) deletion(r cluster.Resource, u *unstructured.Unstructured) write
 	}}
 }
 
-// orderWrites returns the writes in a safe order, with the bridges that they need. The writes change no verdict before the
-// time from.
+// orderWrites returns the writes in a safe order, with the bridges that they need. The writes change no verdict before
+// the time from.
 func (t *trial) orderWrites(ctx context.Context, from time.Time, writes []write) ([]write, error) {
 	slices.SortStableFunc(writes, compareWrites)
 	bridges, err := t.planBridges(ctx, writes, from)

@@ -337,7 +337,7 @@ func checkUnmodified(current, expected *unstructured.Unstructured) error {
 	return nil
 }
 
-// trialWrite returns the write that stores o.tried in place of before, which may be nil.
+// trialWrite returns the write that stores o.trialObject in place of before, which may be nil.
 func (t *trial) trialWrite(o *trialPolicy, before *unstructured.Unstructured) write {
 	return write{resource: o.resource, before: before, after: o.trialObject, send: func(ctx context.Context) error {
 		u := withAnnotation(*o.trialObject, trialAnnotation, "lapses")
@@ -501,7 +501,7 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 	}
 }
 
-// hasEnforcementWindow reports whether any of the named policies appears in terms, a node's list of the policies that
+// hasEnforcementWindow reports whether any of the named policies appears in windows, a node's list of the policies that
 // it enforces only from or until a given time.
 func hasEnforcementWindow(windows []agentapi.EnforcementWindow, names []string) bool {
 	return slices.ContainsFunc(windows, func(window agentapi.EnforcementWindow) bool { return slices.Contains(names, window.Policy) })

@@ -97,11 +97,11 @@ func (b *browser) readMessages(from io.Reader) {
 			continue
 		}
 		b.mu.Lock()
-		answer := b.pendingReplies[m.ID]
+		response := b.pendingReplies[m.ID]
 		delete(b.pendingReplies, m.ID)
 		b.mu.Unlock()
-		if answer != nil {
-			answer <- m
+		if response != nil {
+			response <- m
 		} else {
 			b.checkEvent(m)
 		}
@@ -142,11 +142,11 @@ func (b *browser) call(method string, params, result any) {
 	}
 	b.mu.Lock()
 	b.lastID++
-	m, answer := devToolsMessage{ID: b.lastID, Method: method, Params: text}, make(chan devToolsMessage, 1)
+	m, response := devToolsMessage{ID: b.lastID, Method: method, Params: text}, make(chan devToolsMessage, 1)
 	if !strings.HasPrefix(method, "Target.") && !strings.HasPrefix(method, "Browser.") && !strings.HasPrefix(method, "SystemInfo.") {
 		m.Session = b.session
 	}
-	b.pendingReplies[m.ID] = answer
+	b.pendingReplies[m.ID] = response
 	text, _ = json.Marshal(m)
 	_, err = b.commandPipe.Write(append(text, 0))
 	b.mu.Unlock()
@@ -154,7 +154,7 @@ func (b *browser) call(method string, params, result any) {
 		b.t.Fatalf("%s: %v", method, err)
 	}
 	select {
-	case m = <-answer:
+	case m = <-response:
 	case <-time.After(browserTimeout):
 		b.t.Fatalf("%s: timed out after %s", method, browserTimeout)
 	}

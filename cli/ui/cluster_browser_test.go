@@ -34,16 +34,16 @@ func (c *fakeCluster) History(_ context.Context, namespace string) (History, err
 
 func (c *fakeCluster) Inventory(context.Context) (Inventory, error) { return c.inventory, nil }
 
-func (c *fakeCluster) Follow(ctx context.Context, take func(flow.Record), _ func(string)) error {
+func (c *fakeCluster) Follow(ctx context.Context, onRecord func(flow.Record), _ func(string)) error {
 	for _, r := range c.pastFlows {
-		take(r)
+		onRecord(r)
 	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case r := <-c.liveFlows:
-			take(r)
+			onRecord(r)
 		}
 	}
 }

@@ -13,7 +13,7 @@ const maxLogEntries = 10_000
 // maxBatchEntries is the maximum number of entries in one server-sent event.
 const maxBatchEntries = 500
 
-// logEntry is a flow record or, if Message is set, a text message, such as a warning that a node does not respond.
+// logEntry is a flow record or, if Message is set, a text, such as a warning that a node does not respond.
 type logEntry struct {
 	flow.Record
 	Message string `json:"says,omitempty"`

@@ -121,8 +121,8 @@ func TestDryRunEndpointRequiresSameOriginAndLimitsBodySize(t *testing.T) {
 	}
 }
 
-// TestSlowBrowserIsNotifiedOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls behind
-// is told how many records it missed.
+// TestSlowBrowserIsNotifiedOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls
+// behind is told how many records it missed.
 func TestSlowBrowserIsNotifiedOfDroppedRecords(t *testing.T) {
 	s := New(idleCluster{})
 	for range 3 * maxLogEntries {
@@ -157,12 +157,12 @@ func readEvents(t *testing.T, s *Server, lastEventID string, eventCount int) (al
 		t.Fatal(err)
 	}
 	r.Header.Set("Last-Event-ID", lastEventID)
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	lines := bufio.NewScanner(answer.Body)
+	defer func() { _ = response.Body.Close() }()
+	lines := bufio.NewScanner(response.Body)
 	lines.Buffer(nil, 1<<20)
 	for eventCount > 0 && lines.Scan() {
 		if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
@@ -188,11 +188,11 @@ func TestServeReturnsOnCancelWithOpenStream(t *testing.T) {
 	s, ended := New(idleCluster{}), make(chan error)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { ended <- s.Serve(ctx, l) }()
-	answer, err := http.Get(s.URL(l.Addr()) + "events")
+	response, err := http.Get(s.URL(l.Addr()) + "events")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = answer.Body.Close() }()
+	defer func() { _ = response.Body.Close() }()
 	cancel()
 	select {
 	case err := <-ended:

@@ -9,7 +9,7 @@
 //   - The page loads resources only from this server.
 //   - Only a bounded number of recent flow records is retained. A slow reader is told how many it missed.
 //
-// Out of scope: how the cluster is accessed, and with which credentials (cmd/kith).
+// Out of scope: how the cluster is accessed, and with which credentials (package uibackend).
 package ui
 
 import (
@@ -110,7 +110,7 @@ type Mesh struct {
 	Nodes []Node `json:"nodes"`
 	// ProblemTexts lists the problems that `kith status` reports, as text.
 	ProblemTexts []string `json:"trouble"`
-	// Problems is Trouble in structured form.
+	// Problems is ProblemTexts in structured form.
 	Problems []Problem `json:"problems,omitempty"`
 	// Unavailable explains why the user cannot see the mesh. If it is set, the other fields are empty.
 	Unavailable string `json:"unavailable,omitempty"`
@@ -137,7 +137,7 @@ type Denials struct {
 	Unavailable string `json:"unavailable,omitempty"`
 }
 
-// Trace is the trace of a connection: its verdict and the hops on its path.
+// Trace holds a connection's verdict and the hops on its path.
 type Trace struct {
 	From    string      `json:"from"`
 	To      string      `json:"to"`
@@ -151,27 +151,27 @@ type Trace struct {
 	Suggested string `json:"suggested,omitempty"`
 }
 
-// Hop is one hop in the trace of a connection.
+// Hop is one step of a Trace.
 type Hop struct {
 	Kind why.HopKind `json:"kind"`
 	Line
 }
 
-// Line is one line of a result: a verdict, its text (Text), and the details shown below it.
+// Line is one line of a result: a verdict, its text, and the details shown below it.
 type Line struct {
 	Verdict why.Verdict `json:"verdict"`
 	Text    string      `json:"says"`
 	Details []string    `json:"below,omitempty"`
 }
 
-// DryRunResult is the result of a dry run: the effect that applying some policies would have.
+// DryRunResult is the effect that applying some policies would have.
 type DryRunResult struct {
 	Summary  string    `json:"says"`
 	Sections []Section `json:"parts"`
 	Notes    []string  `json:"notes,omitempty"` // warnings, such as incomplete flow records
 }
 
-// Section is a titled section of a dry run's result.
+// Section is a titled part of a DryRunResult.
 type Section struct {
 	Title string `json:"title"`
 	Lines []Line `json:"lines"`

@@ -29,8 +29,8 @@ func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
 	return agentClient{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
 }
 
-// runLocalWhy runs `kith why --local` for ask.Flow in the agent's container on ask.Node, and decodes the output into
-// response.
+// runLocalWhy runs `kith why --local` for request.Flow in the agent's container on request.Node, and decodes the output
+// into response.
 func (a agentClient) runLocalWhy(ctx context.Context, request why.Request, response any, flags ...string) error {
 	f, port := request.Flow, "icmp"
 	if f.Port != 0 {
@@ -81,10 +81,10 @@ func LocalLookup(ctx context.Context, socket, request string) (agentapi.LookupRe
 	return client.Lookup(ctx, socket, l)
 }
 
-// checkPath asks the agents on a connection's planned path j, in parallel, how their kernels handle the connection, and
+// checkPath asks the agents on a connection's planned path, in parallel, how their kernels handle the connection, and
 // combines the responses. An agent that does not respond appears in the result with its error.
 //
-// It also returns j as corrected by the responses.
+// It also returns the trace as corrected by the responses.
 func (a agentClient) checkPath(ctx context.Context, trace why.Trace) (why.Result, why.Trace) {
 	responses := a.queryAll(ctx, trace.Requests())
 	if len(responses) > 0 {

@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// throughKonnectivity replaces the trace of a direct connection from the API server with one from Konnectivity's agents,
-// if the cluster has any. No API object shows whether the API server uses the agents, so a failure is certain only if
-// the direct connection does not get through either.
+// throughKonnectivity replaces the trace of a direct connection from the API server with one from Konnectivity's
+// agents, if the cluster has any. No API object shows whether the API server uses the agents, so a failure is certain
+// only if the direct connection does not get through either.
 func throughKonnectivity(ctx context.Context, q why.Query, direct Report) (Report, error) {
 	isAgent := func(p why.Pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }
 	pods, err := (&objectSelection{client: direct.agents.client}).searchPodMetadata(ctx, metav1.NamespaceSystem, metav1.ListOptions{}, isAgent)

@@ -221,8 +221,8 @@ func (r *Report) Suggest() (err error) {
 	return nil
 }
 
-// PoliciesAllowing returns NetworkPolicies that would allow the connection j. As a safety check, it adds them to the
-// snapshot, parses it again, and verifies that the connection is then allowed.
+// PoliciesAllowing returns NetworkPolicies that would allow the traced connection. As a safety check, it adds them to
+// the snapshot, parses it again, and verifies that the connection is then allowed.
 func PoliciesAllowing(with cluster.Snapshot, trace why.Trace) ([]networkingv1.NetworkPolicy, error) {
 	suggestions, err := trace.Suggest()
 	if err != nil || len(suggestions) == 0 {

@@ -1,7 +1,7 @@
 // Package agentapi defines the HTTP API on the agent's Unix socket. GET StatusPath returns the node's status (Report),
-// GET NodeTracePath a trace of one flow (Passage), and GET InventoryPath a state dump (Inventory). POST RotatePath starts
-// a key rotation (Rotation). The package also defines the form in which an agent publishes its status in the Kubernetes
-// API (Report.Publication).
+// GET NodeTracePath a trace of one flow (NodeTrace), and GET InventoryPath a state dump (Inventory). POST RotatePath
+// starts a key rotation (Rotation). The package also defines the form in which an agent publishes its status in the
+// Kubernetes API (Report.Publication).
 //
 // The agent fills in the types. Their JSON form is stable: fields may be added, but are never renamed or given another
 // meaning.
@@ -52,8 +52,8 @@ type Report struct {
 
 	Claim  Claim  `json:"claim"`
 	Gossip Gossip `json:"gossip"`
-	// RejectedClaims counts the claims (signed key advertisements) that the agent has rejected since it started, by node and
-	// cause.
+	// RejectedClaims counts the claims (signed key advertisements) that the agent has rejected since it started, by
+	// node and cause.
 	RejectedClaims []RejectedClaim `json:"refused,omitempty"`
 
 	Device      Device       `json:"device"`
@@ -61,7 +61,7 @@ type Report struct {
 	Peers       []Peer       `json:"peers"`
 	TunnelPaths []TunnelPath `json:"ways"`
 	Keys        Keys         `json:"keys"`
-	// Summary is set only by Summarize. Members, Peers and TunnelPaths (tunnel paths) then omit healthy peers.
+	// Summary is set only by Summarize. Members, Peers and TunnelPaths then omit healthy peers.
 	Summary *Summary `json:"summary,omitempty"`
 	// EncryptNodes is the value of encryptNodes in the agent's configuration.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
@@ -94,7 +94,8 @@ type Report struct {
 	// SetElements counts the elements of all sets in the nftables table, except those learned from DNS responses.
 	SetElements int        `json:"elements"`
 	Apply       ApplyStats `json:"apply"`
-	// GuardDrops counts, by cause, the packets dropped regardless of policy (spoofed or misrouted) since the agent started.
+	// GuardDrops counts, by cause, the packets dropped regardless of policy (spoofed or misrouted) since the agent
+	// started.
 	GuardDrops []DropCount `json:"guard,omitempty"`
 	// SelfCheck lists the kernel verdicts that contradicted the policies.
 	SelfCheck SelfCheck `json:"selfCheck"`
@@ -151,8 +152,8 @@ func Fingerprint(key []byte) string {
 	return hex.EncodeToString(sum[:6])
 }
 
-// RejectedClaim counts the claims (signed key advertisements) of one node that were rejected for one cause. Node is empty for
-// claims whose node name matches no Node object.
+// RejectedClaim counts the claims (signed key advertisements) of one node that were rejected for one cause. Node is
+// empty for claims whose node name matches no Node object.
 type RejectedClaim struct {
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause"`
@@ -236,7 +237,7 @@ type ByteCounts struct {
 	TxBytes int64 `json:"txBytes"`
 }
 
-// TunnelPath describes the tunnel path to another node, as measured by probes.
+// TunnelPath describes the path to another node, as measured by probes.
 type TunnelPath struct {
 	Node string `json:"node"`
 	// RoundTrip is the smoothed round-trip time. It is zero until the first probe reply.
@@ -263,7 +264,8 @@ type ApplyStats struct {
 	Error string `json:"error,omitempty"`
 }
 
-// EnforcementWindow is the time window during which a policy is enforced. A zero From or Until means no limit on that side.
+// EnforcementWindow is the time window during which a policy is enforced. A zero From or Until means no limit on that
+// side.
 type EnforcementWindow struct {
 	Policy string    `json:"policy"`
 	From   time.Time `json:"from,omitzero"`
@@ -301,9 +303,9 @@ type Disagreement struct {
 	Source      string `json:"source"`
 	Destination string `json:"destination"`
 	Protocol    string `json:"protocol"`
-	// Direction is the direction in which the verdicts differ: "egress" or "ingress".
+	// Direction is where the verdicts differ: "egress" or "ingress".
 	Direction string `json:"end"`
-	// KernelVerdict and PolicyVerdict are the verdicts of the kernel and of the policies: "allowed" or "denied".
+	// KernelVerdict and PolicyVerdict are "allowed" or "denied".
 	KernelVerdict string `json:"kernel"`
 	PolicyVerdict string `json:"specified"`
 	// Rule names the hook, chain and rule that drop the connection.

@@ -15,7 +15,8 @@ const (
 	CodeEgressGatewayNodeUnknown Code = "EgressGatewayNodeUnknown"
 	// CodeEgressGatewayBypassed means that a pod which an EgressGateway selects has a secondary interface.
 	CodeEgressGatewayBypassed Code = "EgressGatewayBypassed"
-	// CodeEgressGatewayMisrouted means that a gateway routes a destination through an interface that lacks the source IP.
+	// CodeEgressGatewayMisrouted means that a gateway routes a destination through an interface that lacks the source
+	// IP.
 	CodeEgressGatewayMisrouted Code = "EgressGatewayMisrouted"
 	// CodeEgressGatewayOrderedByAge means that only their age decides which of two EgressGateways applies to a pod.
 	CodeEgressGatewayOrderedByAge Code = "EgressGatewayOrderedByAge"

@@ -17,8 +17,8 @@ type Input struct {
 	// Resource is the plural name of the resource, such as "networkpolicies". A watch of only some objects adds a
 	// suffix, as in "pods/local".
 	Resource string `json:"resource"`
-	// AgeSeconds is how long ago the objects were last known to equal those of the API server. Before the first list, it
-	// counts from the start of the watch.
+	// AgeSeconds is how long ago the objects were last known to equal those of the API server. Before the first list,
+	// it counts from the start of the watch.
 	AgeSeconds float64 `json:"ageSeconds"`
 	// Digest identifies the objects and their resource versions. It is empty before the first list.
 	Digest string `json:"digest,omitempty"`

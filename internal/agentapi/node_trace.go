@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// NodeTracePath serves the node's trace (a NodeTrace) of the Flow that is encoded in the URL query.
+// NodeTracePath serves the NodeTrace of the Flow that is encoded in the URL query.
 const NodeTracePath = "/v1/passage"
 
 // Flow is a hypothetical connection. Destination and Port are those of the backend, after Service DNAT.
@@ -100,7 +100,8 @@ type NodeTrace struct {
 	ListensOn []netip.Addr `json:"listensOn,omitempty"`
 	// IsLinkLocalOfNode is true if the destination is a link-local IP that the node itself has, such as a DNS cache's.
 	IsLinkLocalOfNode bool `json:"isLinkLocalOfNode,omitempty"`
-	// HasDialedIP is true if the flow's destination before DNAT is on one of the node's interfaces, even one that is down.
+	// HasDialedIP is true if the flow's destination before DNAT is on one of the node's interfaces, even one that is
+	// down.
 	HasDialedIP bool `json:"hasDialedIP,omitempty"`
 	// Checks are the results of the agent's checks of routes, NAT, firewalls and interfaces for this flow, in path
 	// order. Unlike Obstacles, they are specific to this flow.

@@ -52,8 +52,8 @@ const (
 	// CodeMeshUpdateFailed means that the agent cannot read the state of its WireGuard devices, or cannot save its keys
 	// to disk.
 	CodeMeshUpdateFailed Code = "MeshUpdateFailed"
-	// CodeLaneStalled means that one of the two WireGuard devices delivers no data to or from a node, while the other does.
-	// It is a warning if traffic has moved to the other device, and otherwise an error.
+	// CodeLaneStalled means that one of the two WireGuard devices delivers no data to or from a node, while the other
+	// does. It is a warning if traffic has moved to the other device, and otherwise an error.
 	CodeLaneStalled Code = "LaneStalled"
 	// CodePresharedKeyMissing means that traffic to a node has no preshared key, although neither node is known to have
 	// preshared keys disabled.

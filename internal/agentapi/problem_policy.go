@@ -10,7 +10,7 @@ const (
 	// CodePodIPUntrusted means that a pod's status lists an IP outside its node's pod CIDRs.
 	CodePodIPUntrusted Code = "PodIPUntrusted"
 	// CodePolicyOrderUnconfirmed means that label changes are waiting, because the agent cannot confirm that it has all
-	// earlier policies. Agents up to v0.4.0 have applied the changes without that confirmation.
+	// earlier policies.
 	CodePolicyOrderUnconfirmed Code = "PolicyOrderUnconfirmed"
 	// CodeDirectDigestsRecommended means that a large cluster reports policy digests in Node annotations.
 	CodeDirectDigestsRecommended Code = "DirectDigestsRecommended"
@@ -34,8 +34,8 @@ const (
 	CodeFlowExportStalled Code = "FlowExportStalled"
 	// CodeHistoryWriteFailed means that the agent cannot write the traffic history of a namespace.
 	CodeHistoryWriteFailed Code = "HistoryWriteFailed"
-	// CodeAuditIgnored means that policy.tenantAudit is false, and that a NetworkPolicy or a Namespace asks for audit mode
-	// or an enforcement period.
+	// CodeAuditIgnored means that policy.tenantAudit is false, and that a NetworkPolicy or a Namespace asks for audit
+	// mode or an enforcement period.
 	CodeAuditIgnored Code = "AuditIgnored"
 )
 

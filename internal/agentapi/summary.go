@@ -20,12 +20,12 @@ type Summary struct {
 	Handshakes           int            `json:"handshakes"`
 	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
 	Relayed              map[string]int `json:"relayed,omitempty"`
-	// PodsToNodesEncrypted counts the peers to whose IPs at least the pods' connections are encrypted. Agents up to
+	// PodsToNodesEncrypted counts the peers to whose IPs at least the pods' connections are encrypted. Agents of
 	// 0.8.0 do not send it.
 	PodsToNodesEncrypted int `json:"podsToNodesEncrypted,omitempty"`
 	// Confirmed counts the peers that have responded to a probe through the tunnel since the agent started, and are not
 	// unresponsive now. Unconfirmed names up to MaxSummaryPeers of the other nodes, starting with those that have a
-	// tunnel. Agents of older releases send neither field in a summary.
+	// tunnel.
 	Confirmed   int      `json:"confirmed"`
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
 	// Unhealthy counts the other nodes that are not alive in gossip, have no tunnel, or do not respond through it.
@@ -99,7 +99,7 @@ func (r Report) confirmedPeers() (count int, unconfirmed []string) {
 }
 
 // Summarize returns the report with Summary set, and with every list that grows with the number of nodes shortened.
-// Members, Peers and TunnelPaths (tunnel paths) then contain only unhealthy peers.
+// Members, Peers and TunnelPaths then contain only unhealthy peers.
 func (r Report) Summarize() Report {
 	if r.Summary != nil {
 		return r

@@ -54,7 +54,8 @@ type Config struct {
 	NodeTraffic  NodeTraffic
 	Migration    Migration
 	CNI          CNI
-	// BootProtection makes the agent save nftables rules, which protect the node from its next boot until the agent runs.
+	// BootProtection makes the agent save nftables rules, which protect the node from its next boot until the agent
+	// runs.
 	BootProtection bool
 	// HonorForwardRules makes the drop rules of iptables' FORWARD chain apply to pod traffic.
 	HonorForwardRules bool
@@ -149,8 +150,8 @@ type Connections struct {
 	// NewPerSecond limits the new connections per second of one pod. Zero means that pods are not limited unless the
 	// conntrack table runs short of space.
 	NewPerSecond uint32
-	// ResetAfter is how long policies must deny an open TCP connection before its ends are reset. Zero turns that off, and
-	// also the resets for deleted pods.
+	// ResetAfter is how long policies must deny an open TCP connection before its ends are reset. Zero turns that off,
+	// and also the resets for deleted pods.
 	ResetAfter time.Duration
 }
 

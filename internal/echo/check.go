@@ -14,8 +14,8 @@ const ExitNoConnection = 3
 // ErrNoConnection means that a server did not respond.
 var ErrNoConnection = errors.New("no response")
 
-// Check runs ExpectResponse concurrently for each request in a JSON list, and returns an error for each request that fails. Unlike
-// Client, it uses no streams, so a pod can report the result in its exit code and termination message.
+// Check runs each request in a JSON list as ExpectResponse, concurrently, and returns an error for each request that
+// fails. Unlike Client, it uses no streams, so a pod can report the result in its exit code and termination message.
 func Check(ctx context.Context, requests string) error {
 	var decoded []Request
 	if err := json.Unmarshal([]byte(requests), &decoded); err != nil {

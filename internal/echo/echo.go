@@ -1,7 +1,7 @@
 // Package echo is the server and the client that run in the pods of `kith test`. The server responds with its own name
 // and the client address that it sees.
 //
-// Input: a JSON list of requests ([Question]) on the client's standard input. Output: one line of JSON per [Reply], as
+// Input: a JSON list of [Request] values on the client's standard input. Output: one line of JSON per [Reply], as
 // soon as it is known.
 //
 // Invariants:
@@ -47,7 +47,7 @@ const (
 	MeasureThroughput Kind = "measure"
 )
 
-// Request is a request to the client to test one connection.
+// Request makes the client test one connection.
 type Request struct {
 	Kind Kind `json:"kind"`
 	// Network is tcp or udp.
@@ -58,7 +58,7 @@ type Request struct {
 	Bytes int64 `json:"bytes,omitempty"`
 	// Timeout is how long the client keeps retrying.
 	Timeout time.Duration `json:"within"`
-	// Once makes the client try only once, with Timeout as the timeout. Clients up to v0.3.0 ignore it.
+	// Once makes the client try only once, for up to Timeout.
 	Once bool `json:"once,omitempty"`
 }
 
@@ -72,14 +72,15 @@ func (req Request) String() string {
 
 // Reply is the result of a request.
 type Reply struct {
-	// Index is the index of the request in the input list.
+	// Index is the position of the request in the input list.
 	Index int `json:"question"`
-	// Server is the name of the pod that responded. ClientAddress is the client's address and port, as seen by that pod.
+	// Server is the name of the pod that responded. ClientAddress is the client's address and port, as seen by that
+	// pod.
 	Server        string `json:"server,omitempty"`
 	ClientAddress string `json:"saw,omitempty"`
 	// Unresponsive is true if the server does not respond, or has stopped responding.
 	Unresponsive bool `json:"silent,omitempty"`
-	// Refused is true if the server refused the last connection attempt. Older clients do not set it.
+	// Refused is true if the server refused the last connection attempt.
 	Refused bool `json:"refused,omitempty"`
 	// Bytes is the number of bytes that a MeasureThroughput request received during Duration.
 	Bytes    int64         `json:"bytes,omitempty"`

@@ -124,8 +124,8 @@ type Facts struct {
 	// KubeRouterChains is true if iptables has the chains of kube-router's network policy controller.
 	KubeRouterChains bool   `json:"kubeRouterChains,omitempty"`
 	KubeRouterError  string `json:"kubeRouterError,omitempty"`
-	// ReversePathConflict4 and ReversePathConflict6 name a rule of another firewall whose reverse path check would break
-	// node encryption in that IP family.
+	// ReversePathConflict4 and ReversePathConflict6 name a rule of another firewall whose reverse path check would
+	// break node encryption in that IP family.
 	ReversePathConflict4 string `json:"reversePathConflict4,omitempty"`
 	ReversePathConflict6 string `json:"reversePathConflict6,omitempty"`
 	// PodsToNodesProblems describes what the node's kernel and firewalls would do to the connections of another node's

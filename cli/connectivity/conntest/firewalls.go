@@ -76,7 +76,7 @@ func firewallProblem(n cluster.NodeStatus, selected []nodefirewall.Object) strin
 }
 
 // connectToListeners connects to the nodes' TCP listeners, and adds a failure for each connection that a node accepted
-// against its rules. The node judges the open connections, because only it knows this machine's address after NAT.
+// against its rules. The node evaluates the open connections, because only it knows this machine's address after NAT.
 func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster.Agent, r *connectivity.Result) (tried int, accepted []string) {
 	before, failed := k.Exposures(ctx, agents)
 	var mu sync.Mutex

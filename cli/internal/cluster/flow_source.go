@@ -31,7 +31,7 @@ type FlowSource struct {
 	SinceTime time.Time
 	// Namespaces limits the connections to those with an end in one of these namespaces, unless it is empty.
 	Namespaces []string
-	// Pods are the current pods whose connections matter. Coverage is judged for their nodes.
+	// Pods are the current pods whose connections matter. Coverage is evaluated for their nodes.
 	Pods []identity.Pod
 	// Frontends and Backends, the cluster's pods, show where the connections to NodePorts lead. They are optional.
 	Frontends []frontend.Port
@@ -61,7 +61,8 @@ func (f FlowSource) Read(ctx context.Context, k *Client) (t Traffic, err error) 
 	return t, err
 }
 
-// involvesTestPod reports whether one end of r is a temporary pod of the CLI, such as those of kith install and kith test.
+// involvesTestPod reports whether one end of r is a temporary pod of the CLI, such as those of kith install and kith
+// test.
 func involvesTestPod(r flow.Record) bool {
 	return slices.ContainsFunc([]*flow.Owner{r.Source.Owner, r.Destination.Owner}, func(owner *flow.Owner) bool {
 		return owner != nil && owner.Labels[NodeTaskLabel]+owner.Labels[testRoleLabel] != ""

@@ -39,8 +39,8 @@ func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 	return all, failed
 }
 
-// isDuplicate reports whether r should be dropped as a duplicate. Agents forward some flow records to other nodes
-// (r.Heard). Such a copy is redundant if the node that made the record was also queried successfully.
+// isDuplicate reports whether r should be dropped as a duplicate. Agents forward some flow records to other nodes.
+// Such a copy is redundant if the node that made the record was also queried successfully.
 func isDuplicate(r flow.Record, queried []Agent, failed []error) bool {
 	i := slices.IndexFunc(queried, func(a Agent) bool { return a.Node == r.Node })
 	return r.FromNotice && i >= 0 && (i >= len(failed) || failed[i] == nil)
@@ -133,8 +133,8 @@ func (c *Client) followNode(ctx context.Context, a Agent, q flow.Query, records 
 	}
 }
 
-// StreamRecords queries one agent and calls do for each flow record, until the stream ends or the agent's heartbeat times
-// out.
+// StreamRecords queries one agent and calls onRecord for each flow record, until the stream ends or the agent's
+// heartbeat times out.
 func (c *Client) StreamRecords(ctx context.Context, a Agent, q flow.Query, onRecord func(flow.Record) error) error {
 	if reason := c.unavailableReason(a); reason != "" {
 		return errors.New(reason)
@@ -231,5 +231,5 @@ func (b *reorderBuffer) popReady(now time.Time) []flow.Record {
 	return out
 }
 
-// HeartbeatInterval is the interval at which an agent writes an empty line to a flow stream, to show that it is alive.
+// HeartbeatInterval is how often an agent writes an empty line to a flow stream, to show that it is alive.
 const HeartbeatInterval = 3 * time.Second

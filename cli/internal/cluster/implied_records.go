@@ -59,8 +59,8 @@ func withOtherDomains(records []flow.Record) []flow.Record {
 	return records
 }
 
-// withDistinctTimes marks the copies of a record as implied. It delays each slightly, because flow.Deduplicate drops records
-// with equal times and IPs.
+// withDistinctTimes marks the copies of a record as implied. It delays each slightly, because flow.Deduplicate drops
+// records with equal times and IPs.
 func withDistinctTimes(copies []flow.Record) []flow.Record {
 	for i := range copies {
 		copies[i].Time, copies[i].Derived = copies[i].Time.Add(time.Duration(i+1)*time.Millisecond), true
@@ -103,8 +103,8 @@ func viaAnotherNode(r flow.Record) []flow.Record {
 	return []flow.Record{toNode, fromNode(r, r.Service.Addr())}
 }
 
-// viaOwnNode converts the pods' connections to node ports of other nodes. Once a client moves to the node that it dials,
-// that node translates the address, and the client connects to the Service's pods directly.
+// viaOwnNode converts the pods' connections to node ports of other nodes. Once a client moves to the node that it
+// dials, that node translates the address, and the client connects to the Service's pods directly.
 func (f FlowSource) viaOwnNode(records []flow.Record) (implied []flow.Record) {
 	for _, r := range records {
 		isToNode := r.Destination.Owner != nil && r.Destination.Pod == ""

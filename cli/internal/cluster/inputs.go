@@ -115,8 +115,8 @@ func (c untimedWatchClient) Watch(ctx context.Context, o metav1.ListOptions) (wa
 	return c.untimed.Watch(ctx, o)
 }
 
-// awaitInputs compares the nodes with the histories. While a node is behind, it replaces the node's report in nodes with
-// a newer one, for up to catchUpTimeout.
+// awaitInputs compares the nodes with the histories. While a node is behind, it replaces the node's report in nodes
+// with a newer one, for up to catchUpTimeout.
 func awaitInputs(ctx context.Context, histories map[string]digestHistory, nodes []NodeStatus, query func(behind []string) ([]NodeStatus, error)) Comparison {
 	result := compareInputs(histories, nodes)
 	for start, delay := time.Now(), firstCatchUpDelay; len(result.Behind) > 0; delay *= 2 {

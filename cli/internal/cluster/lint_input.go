@@ -43,7 +43,7 @@ func lintResources() map[string][]string {
 	return all
 }
 
-// LintInput is the input of lint.
+// LintInput is what lint reads from a cluster.
 type LintInput struct {
 	Lists                io.Reader // for manifest.LiveSource
 	Unread               []string  // describes what the user may not list, and what is unavailable
@@ -158,9 +158,9 @@ func isUnavailable(group string, err error) bool {
 	return isServerError && !scheme.Scheme.IsGroupRegistered(group)
 }
 
-// servedResources returns the preferred version of each wanted resource that the API server has. A list cannot tell, because
-// RBAC also forbids listing a resource that does not exist. unavailable has the wanted resources that may be in a
-// version whose server is down.
+// servedResources returns the preferred version of each wanted resource that the API server has. A list cannot tell,
+// because RBAC also forbids listing a resource that does not exist. unavailable has the wanted resources that may be in
+// a version whose server is down.
 func (c *Client) servedResources(ctx context.Context, wanted map[string][]string) (all, unavailable []Resource, err error) {
 	var groups metav1.APIGroupList
 	if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis").Do(ctx).Into(&groups); err != nil {
@@ -174,7 +174,8 @@ func (c *Client) servedResources(ctx context.Context, wanted map[string][]string
 			}
 			var list metav1.APIResourceList
 			err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list)
-			// Any error counts, because the request can time out before the API server gives up on an unreachable server.
+			// Any error counts, because the request can time out before the API server gives up on an unreachable
+			// server.
 			if err != nil && ctx.Err() == nil && !scheme.Scheme.IsGroupRegistered(group.Name) {
 				isDown = true
 			} else if err != nil {

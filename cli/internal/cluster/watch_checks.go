@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// checkRequestMargin delays the request for a check. A report dates a check too early by the time that the query took
-	// to reach the agent, and the check must count nevertheless.
+	// checkRequestMargin delays the request for a check. A report dates a check too early by the time that the query
+	// took to reach the agent, and the check must count nevertheless.
 	checkRequestMargin = 300 * time.Millisecond
 	// checkRequestTimeout limits the exec that requests a check.
 	checkRequestTimeout = 10 * time.Second

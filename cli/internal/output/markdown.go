@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/internal/phrase"
 )
 
-// EscapeMarkdown keeps text from a user's file from becoming emphasis, a link, an image, HTML, an entity, a formula or a
-// table cell in GitHub Flavored Markdown. The text must not start a line, where more characters are markup.
+// EscapeMarkdown keeps text from a user's file from becoming emphasis, a link, an image, HTML, an entity, a formula or
+// a table cell in GitHub Flavored Markdown. The text must not start a line, where more characters are markup.
 func EscapeMarkdown(text string) string {
 	pairs := []string{"://", `\://`, "www.", `www\.`}
 	for _, c := range "\\`*_~[<|&$" {

@@ -197,8 +197,8 @@ func (b *Backend) Follow(ctx context.Context, onRecord func(flow.Record), warn f
 	return nil
 }
 
-// pollOpenConnections passes one record for each pair of workloads, port and direction with an open connection to take,
-// until ctx is done. It ignores errors, because the flow streams report the agents that do not respond.
+// pollOpenConnections passes one record for each pair of workloads, port and direction with an open connection to
+// onRecord, until ctx is done. It ignores errors, because the flow streams report the agents that do not respond.
 func (b *Backend) pollOpenConnections(ctx context.Context, onRecord func(flow.Record)) {
 	for running := true; running; running = task.Sleep(ctx, openPollInterval) {
 		traffic, _ := cluster.FlowSource{Only: cluster.FromAgents, SinceTime: time.Now()}.Read(ctx, b.Client)

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/internal/task"
 )
 
-// retryTimeout is the time after which a refusal is final. It ends the retries within the CLI's default request timeout.
+// retryTimeout is the time after which a refusal is final. It ends the retries within the CLI's default request
+// timeout.
 const retryTimeout = 8 * time.Second
 
 // Retry calls attempt until isBusy rejects its result, patience has passed, or ctx is canceled. It returns the last

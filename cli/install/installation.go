@@ -26,15 +26,15 @@ type Installation struct {
 	Migrating bool
 	// Unfinished is true if a change was stopped before it reached all nodes.
 	Unfinished bool
-	// ConfigLost is true if agents have run on the Nodes, but their DaemonSet and configuration are gone, as after the deletion
-	// of the namespace. RecordedConfig then finds the configuration.
+	// ConfigLost is true if agents have run on the Nodes, but their DaemonSet and configuration are gone, as after the
+	// deletion of the namespace. RecordedConfig then finds the configuration.
 	ConfigLost bool
 	// InferredConfig is the part of a missing configuration that the Nodes' annotations reveal.
 	InferredConfig string
 	// helmRelease describes the Helm release that owns the DaemonSet. It is empty if Helm does not manage it.
 	helmRelease string
-	// version is the version label of the agent pods, which release v0.1.0 does not set. A rollback with kubectl apply
-	// leaves the newer release's label in place.
+	// version is the version label of the agent pods. A DaemonSet that v0.1.0 stored has none. A rollback with kubectl
+	// apply leaves the newer release's label in place.
 	version string
 	// configFile is the ConfigMap's file with its comments, or nil if there is no ConfigMap.
 	configFile *string
