@@ -125,10 +125,10 @@ func TestPolicyCommandsReportUsageErrors(t *testing.T) {
 		{"matrices", `unknown command "matrices"`, 2},
 		{"matrix", "set --kubeconfig FILE or $KUBECONFIG, or name manifests with -f", 2},
 		{"matrix -f /nowhere", "no such file", 2},
-		{"matrix -f ../../examples/policies.yaml", "the matrix is empty; valid policies: ", 0},
-		{"matrix -f ../../examples/policies.yaml -o json", "the matrix is empty", 0},
-		{"matrix -f ../../examples/policies.yaml --from shop", "no pods or workloads", 2},
-		{"matrix -f ../../examples/policies.yaml --expect ../../examples/expected.txt", "no pods or workloads", 2},
+		{"matrix -f ../examples/policies.yaml", "the matrix is empty; valid policies: ", 0},
+		{"matrix -f ../examples/policies.yaml -o json", "the matrix is empty", 0},
+		{"matrix -f ../examples/policies.yaml --from shop", "no pods or workloads", 2},
+		{"matrix -f ../examples/policies.yaml --expect ../examples/expected.txt", "no pods or workloads", 2},
 		{"matrix -f testdata/offline/dual.yaml --from 10.0.0.1 --to default/six --expect testdata/offline/expected.txt", "there is no cell to compare", 2},
 		{"matrix -f testdata/offline/dual.yaml --from 10.0.0.1 --to default/six -o json --expect testdata/offline/expected.txt", "there is no cell to compare", 2},
 		{"matrix -f testdata/offline/shop.yaml --from shop,,den", "has an empty part", 2},
@@ -158,7 +158,7 @@ func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 func TestCommandFailsIfOutputCannotBeWritten(t *testing.T) {
 	for _, args := range []string{
 		"matrix -f testdata/offline/shop.yaml", "matrix -f testdata/offline/shop.yaml -o list", "matrix -f testdata/offline/shop.yaml -o json",
-		"matrix -f testdata/offline/shop.yaml --expect testdata/offline/expected.txt", "matrix -f ../../examples/policies.yaml -o json",
+		"matrix -f testdata/offline/shop.yaml --expect testdata/offline/expected.txt", "matrix -f ../examples/policies.yaml -o json",
 		"check -f testdata/offline/shop.yaml --from shop/api --to den/thief --port 80", "check -f testdata/offline/shop.yaml --from shop/api --to den/thief --port 80 -o json",
 	} {
 		var stderr strings.Builder
