@@ -80,7 +80,7 @@ func icmpErrorMutants() []mutant {
 		},
 		{
 			name: "ICMP errors are not matched by their connection's port", file: "policy/compile/policy_rules.go", tags: kernelTag,
-			right: "{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},", wrong: "{ruleset.Protocol{Number: 1}, ruleset.L4Proto, ruleset.SourcePort, true, false},",
+			right: "{match: ruleset.Protocol{Number: 1}, protocol: ruleset.ConnProtocol, port: ruleset.ServerPort, ipv4: true},", wrong: "{match: ruleset.Protocol{Number: 1}, protocol: ruleset.L4Proto, port: ruleset.SourcePort, ipv4: true},",
 			pkg: pkg, test: "TestICMPErrorsOfAllowedConnectionsPass/IPv4",
 		},
 		{
