@@ -62,7 +62,7 @@ var packagesByRole = map[role][]string{
 		"internal/linux/netwalk", "internal/linux/nfnetlink", "internal/linux/nldump", "internal/linux/sockdiag",
 		"internal/linux/tcpprobe", "internal/render",
 	},
-	wiring: {"cni/plugin", "overlay/wireguard/daemon", "policy/history/simulate", "policy/why/hosttrace"},
+	wiring: {"cni/conflist/conflisttest", "cni/plugin", "overlay/wireguard/daemon", "policy/history/simulate", "policy/why/hosttrace"},
 }
 
 // roleOf returns a package's role. By default, the top two levels are wiring, and the other packages are edges.
