@@ -67,7 +67,7 @@ func newTestNode(t *testing.T, version string) *testNode {
 	runCommand(t, "ip", "addr", "replace", "192.0.2.1/32", "dev", "lo")
 	runCommand(t, "ip", "addr", "replace", "2001:db8::1/128", "dev", "lo")
 	dir, bin := t.TempDir(), t.TempDir()
-	runCommand(t, "go", "build", "-o", bin+"/kith-cni", ".")
+	runCommand(t, "go", "build", "-o", bin+"/kith-cni", "github.com/kithnet/kith/cmd/kith-cni")
 	n := &testNode{
 		dir:      dir,
 		runtime:  libcni.NewCNIConfigWithCacheDir([]string{bin}, t.TempDir(), nil),
