@@ -14,7 +14,6 @@ import (
 	"regexp"
 
 	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // Limit is a maximum size in bytes.
@@ -56,15 +55,24 @@ func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
 			}
 		}
 	}
-	raw := &io.LimitedReader{R: from, N: int64(limit) + 1}
-	data, err := io.ReadAll(transform.NewReader(raw, unicode.BOMOverride(transform.Nop)))
+	data, err := io.ReadAll(io.LimitReader(from, int64(limit)+1))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
-	case raw.N == 0:
+	case len(data) > int(limit):
 		return nil, fmt.Errorf("%s exceeds the limit of %d MiB", name, limit>>20)
 	}
-	return normalizeLineBreaks(data), nil
+	return normalizeLineBreaks(toUTF8(data)), nil
+}
+
+// toUTF8 decodes UTF-16, and removes the byte order mark. UTF-16 with an odd number of bytes is truncated, and is left
+// undecoded so that the caller's parser rejects it.
+func toUTF8(data []byte) []byte {
+	if len(data)%2 == 0 && (bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))) {
+		text, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Bytes(data) // it replaces invalid code units
+		return text
+	}
+	return bytes.TrimPrefix(data, []byte("\ufeff"))
 }
 
 // normalizeLineBreaks replaces CRLF with LF. It also removes a byte order mark at the start of a line, because

@@ -30,6 +30,15 @@ func TestReadNormalizesWindowsEncodings(t *testing.T) {
 	}
 }
 
+// A file that ends in the middle of a comment would otherwise be valid YAML, without the rules after the comment.
+func TestReadDoesNotRepairTruncatedUTF16(t *testing.T) {
+	for _, text := range []string{"\xff\xfe#\x00a", "\xfe\xff\x00#\x00"} {
+		if got, err := Read("f", strings.NewReader(text), MaxFlows); err != nil || string(got) != text {
+			t.Errorf("%q: got %q, %v, want the same bytes", text, got, err)
+		}
+	}
+}
+
 func TestReadFileStopsAtSizeLimit(t *testing.T) {
 	if _, err := ReadFile("/dev/zero", 1<<20); err == nil || err.Error() != "/dev/zero exceeds the limit of 1 MiB" {
 		t.Errorf("got %v, want a size limit error", err)
