@@ -209,7 +209,7 @@ func TestEveryPageIsReachableFromReadme(t *testing.T) {
 }
 
 func TestDocumentedFilesExist(t *testing.T) {
-	file := regexp.MustCompile(`(?m)(?:^| )((?:cmd|cni|deploy|docs|e2e|examples|identity|overlay|policy|tools)/[\w/.-]+\.(?:go|yaml|json|md|txt))\b`)
+	file := regexp.MustCompile(`(?m)(?:^| )((?:agent|cli|cmd|cni|deploy|docs|e2e|examples|identity|internal|overlay|policy|tools)/[\w/.-]+\.(?:go|yaml|json|md|txt))\b`)
 	for page, text := range markdownPages(t) {
 		for _, m := range file.FindAllStringSubmatch(codeSnippets(text), -1) {
 			if _, err := os.Stat(m[1]); err != nil {
