@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/cli/connectivity"
-	"github.com/kithnet/kith/cli/connectivity/conntest"
+	"github.com/kithnet/kith/cli/connectivity/testcmd"
 )
 
 type testFlags struct {
@@ -86,13 +86,13 @@ func (c console) runConnectivityTest(ctx context.Context, f *testFlags) error {
 	options.OnProgress = func(text string) { fmt.Fprintln(c.err, text) }
 	options.OnResult = func(connectivity.Result) {}
 	if f.output.Format == "table" {
-		options.OnResult = func(r connectivity.Result) { conntest.PrintResult(c.out, r) }
+		options.OnResult = func(r connectivity.Result) { testcmd.PrintResult(c.out, r) }
 	}
-	report, err := conntest.Run(ctx, k, options)
+	report, err := testcmd.Run(ctx, k, options)
 	if err != nil {
 		return err
 	}
-	if err := conntest.WriteReport(c.out, f.output.Format, report); err != nil {
+	if err := testcmd.WriteReport(c.out, f.output.Format, report); err != nil {
 		return err
 	}
 	if !report.Passed {

@@ -10,7 +10,7 @@
 //     left behind.
 //   - A check that could not run is never reported as passed.
 //
-// Out of scope: printing the results (cli/connectivity/conntest), and the program that runs in the pods (echo).
+// Out of scope: printing the results (cli/connectivity/testcmd), and the program that runs in the pods (echo).
 package connectivity
 
 import (

@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -34,7 +34,7 @@ func (a *tierAssigner) withNetworkPolicyPeers(r parsedRule, namespace string) pa
 	for _, peer := range r.filterPeers(hasDomains).Peers {
 		switch domain := peer.Domains[0]; {
 		case slices.Contains(domains, domain):
-		case peerkeys.CheckName(strings.TrimPrefix(string(domain), "*.")) != nil:
+		case reservedkeys.CheckName(strings.TrimPrefix(string(domain), "*.")) != nil:
 			r.origin.addFinding(Narrower, fmt.Sprintf("%q is too long for a NetworkPolicy, and is allowed only with --admin-accept", domain))
 		case a.domainCounts[namespace] >= policy.MaxNamespaceDomains:
 			r.origin.addFinding(Narrower, fmt.Sprintf("%q exceeds the limit of %d domain names in the namespace %s, and is allowed only with --admin-accept", domain, policy.MaxNamespaceDomains, namespace))

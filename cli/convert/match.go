@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -64,7 +64,7 @@ func (f field) buildSelector(terms []labelTerm) labels.Selector {
 	return labels.NewSelector().Add(all...)
 }
 
-func usesReservedKey(r labels.Requirement) bool { return peerkeys.IsReserved(r.Key()) }
+func usesReservedKey(r labels.Requirement) bool { return reservedkeys.IsReserved(r.Key()) }
 
 func requirements(s labels.Selector) labels.Requirements {
 	all, _ := s.Requirements()

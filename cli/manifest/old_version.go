@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/kinds"
 	"github.com/kithnet/kith/deploy"
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/egress"
 	policykube "github.com/kithnet/kith/policy/kube"
@@ -236,13 +236,13 @@ func renameReservedKeys(s *metav1.LabelSelector) {
 		return
 	}
 	for key, value := range s.MatchLabels {
-		if peerkeys.IsReserved(key) {
+		if reservedkeys.IsReserved(key) {
 			delete(s.MatchLabels, key)
 			s.MatchLabels[key+"-label"] = value
 		}
 	}
 	for i, e := range s.MatchExpressions {
-		if peerkeys.IsReserved(e.Key) {
+		if reservedkeys.IsReserved(e.Key) {
 			s.MatchExpressions[i].Key += "-label"
 		}
 	}

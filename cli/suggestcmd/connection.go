@@ -7,7 +7,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/suggest"
 	"github.com/kithnet/kith/policy/why"
@@ -23,11 +23,11 @@ func PolicyForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	}
 	switch {
 	case s.APIServer:
-		name, peer = peerkeys.APIServer, policy.Peer{APIServer: true}
+		name, peer = reservedkeys.APIServer, policy.Peer{APIServer: true}
 		if s.Direction == policy.Egress {
 			s.Port = policy.APIServicePort
 		}
-	case peerkeys.CheckName(string(s.Domain)) == nil:
+	case reservedkeys.CheckName(string(s.Domain)) == nil:
 		name, peer = strings.NewReplacer(".", "-", "_", "-").Replace(string(s.Domain)), policy.Peer{Domains: []policy.Domain{s.Domain}}
 	case s.Block.IsValid():
 		name = strings.Trim(strings.ReplaceAll(s.Block.Addr().String(), ":", "-"), "-")

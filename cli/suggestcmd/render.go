@@ -18,7 +18,7 @@ import (
 
 	"github.com/kithnet/kith/cli/internal/kinds"
 	"github.com/kithnet/kith/cli/internal/output"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/suggest"
 )
@@ -180,7 +180,7 @@ func toAPIPeers(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 			all = append(all, toDomainPeers(p.Domains)...)
 			continue
 		case p.APIServer:
-			peer.PodSelector = peerkeys.APIServerSelector()
+			peer.PodSelector = reservedkeys.APIServerSelector()
 		case p.Block != nil:
 			peer.IPBlock = &networkingv1.IPBlock{CIDR: p.Block.CIDR.String()}
 			for _, e := range p.Block.Except {
@@ -210,10 +210,10 @@ func toDomainPeers(domains []policy.Domain) (all []networkingv1.NetworkPolicyPee
 		}
 	}
 	if len(exact) > 0 {
-		all = append(all, networkingv1.NetworkPolicyPeer{PodSelector: peerkeys.DomainSelector(exact...)})
+		all = append(all, networkingv1.NetworkPolicyPeer{PodSelector: reservedkeys.DomainSelector(exact...)})
 	}
 	if len(parents) > 0 {
-		all = append(all, networkingv1.NetworkPolicyPeer{PodSelector: peerkeys.SubdomainsSelector(parents...)})
+		all = append(all, networkingv1.NetworkPolicyPeer{PodSelector: reservedkeys.SubdomainsSelector(parents...)})
 	}
 	return all
 }

@@ -11,7 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/kithnet/kith/cli/internal/cluster"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy/why"
 )
 
@@ -25,7 +25,7 @@ func planPath(ctx context.Context, k *cluster.Client, q why.Query) (cluster.Snap
 		s, trace, err = planFromPermittedObjects(ctx, k, q)
 	}
 	for _, t := range []*why.Target{&q.From, &q.To} {
-		if errors.Is(err, why.ErrNotFound) && t.Kind == "" && t.Name == peerkeys.APIServer {
+		if errors.Is(err, why.ErrNotFound) && t.Kind == "" && t.Name == reservedkeys.APIServer {
 			*t = t.AsAPIServer()
 			return planPath(ctx, k, q)
 		}

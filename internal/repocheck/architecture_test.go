@@ -43,7 +43,7 @@ var packagesByRole = map[role][]string{
 		"cni",
 		"identity",
 		"internal/agentapi", "internal/config/configvalues", "internal/linux/checksum", "internal/names",
-		"internal/nodetask", "internal/peerkeys", "internal/peermessage", "internal/phrase", "internal/podlabels",
+		"internal/nodetask", "internal/reservedkeys", "internal/peermessage", "internal/phrase", "internal/podlabels",
 		"internal/problems", "internal/supernet",
 	},
 	controller: {

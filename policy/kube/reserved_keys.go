@@ -9,11 +9,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
-// reservedRequirement is a selector's requirement on one of the keys of package peerkeys.
+// reservedRequirement is a selector's requirement on one of the keys of package reservedkeys.
 type reservedRequirement struct {
 	metav1.LabelSelectorRequirement
 	path string // field path within the selector
@@ -25,13 +25,13 @@ func findReservedKey(s *metav1.LabelSelector) (r reservedRequirement, found bool
 		return r, false
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
-		if peerkeys.IsReserved(key) {
+		if reservedkeys.IsReserved(key) {
 			equality := metav1.LabelSelectorRequirement{Key: key, Operator: metav1.LabelSelectorOpIn, Values: []string{s.MatchLabels[key]}}
 			return reservedRequirement{equality, ".matchLabels." + key}, true
 		}
 	}
 	for i, e := range s.MatchExpressions {
-		if peerkeys.IsReserved(e.Key) {
+		if reservedkeys.IsReserved(e.Key) {
 			return reservedRequirement{e, fmt.Sprintf(".matchExpressions[%d]", i)}, true
 		}
 	}
@@ -65,10 +65,10 @@ func (t *translator) translateReservedPeer(field string, d policy.Direction, p n
 		t.addProblem(keyField+".operator", "use In or matchLabels", "%s does not support the operator %q", r.Key, r.Operator)
 	case len(r.Values) == 0:
 		t.addProblem(keyField+".values", "add a value", "%s has no value", r.Key)
-	case r.Key == peerkeys.Peer:
+	case r.Key == reservedkeys.Peer:
 		for _, value := range r.Values {
-			if value != peerkeys.APIServer {
-				t.addProblem(keyField, "use "+peerkeys.APIServer, "%q is not a value of %s", value, r.Key)
+			if value != reservedkeys.APIServer {
+				t.addProblem(keyField, "use "+reservedkeys.APIServer, "%q is not a value of %s", value, r.Key)
 				break
 			}
 		}
@@ -85,13 +85,13 @@ func (t *translator) translateReservedPeer(field string, d policy.Direction, p n
 // list does not produce a long Event.
 func (t *translator) parseReservedDomains(field string, r reservedRequirement) []policy.Domain {
 	wildcard := ""
-	if r.Key == peerkeys.SubdomainsOf {
+	if r.Key == reservedkeys.SubdomainsOf {
 		wildcard = "*."
 	}
 	domains := make([]policy.Domain, len(r.Values))
 	for i, name := range r.Values {
-		if err := peerkeys.CheckName(name); err != nil {
-			t.addProblem(field, fmt.Sprintf("use a name such as example.com, %s for a wildcard or a longer name, or an ipBlock for an IP", peerkeys.SubdomainsOf), "%v", err)
+		if err := reservedkeys.CheckName(name); err != nil {
+			t.addProblem(field, fmt.Sprintf("use a name such as example.com, %s for a wildcard or a longer name, or an ipBlock for an IP", reservedkeys.SubdomainsOf), "%v", err)
 			return nil
 		}
 		domains[i] = policy.NormalizeDomain(wildcard + name)

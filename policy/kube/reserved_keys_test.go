@@ -11,7 +11,7 @@ import (
 	policyv1alpha2 "sigs.k8s.io/network-policy-api/apis/v1alpha2"
 	"sigs.k8s.io/yaml"
 
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -59,7 +59,7 @@ func TestMisusedReservedKeyAllowsNothingAndNamesFieldAndFix(t *testing.T) {
 		{expression("domain", "In"), first + ".values", "add a value"},
 		{expression("peer", "In, values: [api-server, apiserver]"), first, "use api-server"},
 		{expression("domain", "In, values: [example.org, 192.0.2.1]"), first, "ipBlock"},
-		{expression("domain", `In, values: ["*.example.org"]`), first, peerkeys.SubdomainsOf},
+		{expression("domain", `In, values: ["*.example.org"]`), first, reservedkeys.SubdomainsOf},
 		{expression("subdomains-of", "In, values: [com]"), first, "example.com"},
 		{"ingress: [{from: [{podSelector: {" + domain + "}}]}]", "spec.ingress[0].from[0].podSelector.matchLabels.kith.network/domain", "ipBlock"},
 		{"egress: [{to: [{podSelector: {" + apiServer + "}}], ports: [{port: https}, {port: 443, protocol: UDP}]}]", "spec.egress[0].ports", "443"},

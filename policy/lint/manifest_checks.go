@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
-const reservedKeys = peerkeys.Peer + ", " + peerkeys.Domain + " and " + peerkeys.SubdomainsOf
+const reservedKeys = reservedkeys.Peer + ", " + reservedkeys.Domain + " and " + reservedkeys.SubdomainsOf
 
 // checkManifest finds the mistakes that show in a policy's manifest alone.
 func (l *linter) checkManifest(p policy.Policy) {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/peercidrs"
 )
@@ -59,12 +59,12 @@ func (l *linter) adviceForOpenRule(p policy.Policy, e Edit) string {
 
 // adviceForUnknownPeer says which rule a side needs, if the input does not show its peer.
 func (s connectionSide) adviceForUnknownPeer() string {
-	const apiServerLabel = peerkeys.Peer + "=api-server"
+	const apiServerLabel = reservedkeys.Peer + "=api-server"
 	switch {
 	case s.peer.isUnknownAPIServer():
 		return "allow egress to the IPs and the port in the EndpointSlice default/kubernetes or, with Kith, to the pod label " + apiServerLabel
 	case s.peer.host != nil:
-		return "allow egress to the server's IPs with an ipBlock or, with Kith, to the pod label " + peerkeys.Domain + "=" + s.peer.host.name
+		return "allow egress to the server's IPs with an ipBlock or, with Kith, to the pod label " + reservedkeys.Domain + "=" + s.peer.host.name
 	case s.peer.callsWebhook:
 		return "admit the API server to this port with an ipBlock or, with Kith, by the pod label " + apiServerLabel + "; if it connects through konnectivity-agent, admit that"
 	}

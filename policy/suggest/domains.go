@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -18,7 +18,7 @@ import (
 // Otherwise it is the endpoint to.
 func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
 	names := r.Destination.Domains()
-	i := slices.IndexFunc(names, func(name string) bool { return peerkeys.CheckName(name) == nil })
+	i := slices.IndexFunc(names, func(name string) bool { return reservedkeys.CheckName(name) == nil })
 	if i < 0 || r.Destination.DomainExpired || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) {
 		return to
 	}
@@ -62,9 +62,9 @@ func (r *Result) noteExternalDestinations(req Request, subjects []*workload) {
 		}
 		switch {
 		case t.to.domain != "":
-		case t.recordedDomain != "" && peerkeys.CheckName(t.recordedDomain) != nil:
+		case t.recordedDomain != "" && reservedkeys.CheckName(t.recordedDomain) != nil:
 			r.addUndecided("%s gets a rule for IPs that may change, because %v; allow a parent domain with %s, or pass --addresses",
-				t.from.workload, peerkeys.CheckName(t.recordedDomain), peerkeys.SubdomainsOf)
+				t.from.workload, reservedkeys.CheckName(t.recordedDomain), reservedkeys.SubdomainsOf)
 		case t.recordedDomain != "":
 			reason := "a Baseline policy denies some of its egress, which a domain rule could override"
 			if t.domainExpired {
@@ -120,7 +120,7 @@ func checkDomainLimit(existing, added []policy.Policy) error {
 	for _, p := range policy.LimitDomains(slices.Concat(existing, added))[len(existing):] {
 		if p.Egress != nil && slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.OverDomainLimit != nil }) {
 			return fmt.Errorf("with %s, the namespace's NetworkPolicies would exceed their limit of %d domain names: "+
-				"replace names in existing policies with %s, or use --addresses", p.Key(), policy.MaxNamespaceDomains, peerkeys.SubdomainsOf)
+				"replace names in existing policies with %s, or use --addresses", p.Key(), policy.MaxNamespaceDomains, reservedkeys.SubdomainsOf)
 		}
 	}
 	return nil

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -55,7 +55,7 @@ func (c *connectionPath) serviceIPMismatch(tier policy.Tier, f policy.Flow) stri
 	remedy := "allow the endpoint"
 	switch {
 	case c.cluster.IsToAPIServer(f) && tier == policy.NetworkPolicy:
-		remedy = fmt.Sprintf("select %s=%s", peerkeys.Peer, peerkeys.APIServer)
+		remedy = fmt.Sprintf("select %s=%s", reservedkeys.Peer, reservedkeys.APIServer)
 	case c.to.pod != nil:
 		remedy = "select the Service's pods"
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/names"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 )
 
 // Target is an endpoint as the user specified it: an IP, or a name with a kind. A name without a kind may be a pod, a
@@ -43,7 +43,7 @@ func ParseTarget(text, namespace string) (Target, error) {
 		return t, fmt.Errorf("invalid endpoint %q: %w", text, err)
 	case n.Kind == names.CIDR:
 		return t, fmt.Errorf("invalid endpoint %q: a trace needs one IP address, not a CIDR", text)
-	case text == peerkeys.Peer+"="+peerkeys.APIServer:
+	case text == reservedkeys.Peer+"="+reservedkeys.APIServer:
 		return t.AsAPIServer(), nil
 	case n.Kind == names.Labels || n.HasWildcard():
 		return t, fmt.Errorf("invalid endpoint %q: a trace needs the name of one pod, workload or Service, not a pattern", text)

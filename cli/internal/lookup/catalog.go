@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/internal/names"
-	"github.com/kithnet/kith/internal/peerkeys"
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -49,9 +49,9 @@ func MeansAPIServer(n names.Name) bool {
 	case names.Service:
 		return n.Namespace == "default" && n.Name == "kubernetes"
 	case names.Labels:
-		return n.Selector.String() == peerkeys.Peer+"="+peerkeys.APIServer
+		return n.Selector.String() == reservedkeys.Peer+"="+reservedkeys.APIServer
 	case names.Host, names.Namespace, names.Domain:
-		return n.Text == peerkeys.APIServer || n.Text == "kubernetes.default"
+		return n.Text == reservedkeys.APIServer || n.Text == "kubernetes.default"
 	}
 	return false
 }

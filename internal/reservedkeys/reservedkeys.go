@@ -1,10 +1,10 @@
-// Package peerkeys defines the reserved selector keys with which a NetworkPolicy names the API server or a domain, and
+// Package reservedkeys defines the reserved selector keys with which a NetworkPolicy names the API server or a domain, and
 // builds the selectors that use them. Each selector is the podSelector of a NetworkPolicyPeer that has no other field:
 //
-//	networkingv1.NetworkPolicyPeer{PodSelector: peerkeys.APIServerSelector()}
+//	networkingv1.NetworkPolicyPeer{PodSelector: reservedkeys.APIServerSelector()}
 //
 // Out of scope: translating these selectors to the policy model (policy/kube).
-package peerkeys
+package reservedkeys
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package peerkeys
+package reservedkeys
 
 import (
 	"strings"

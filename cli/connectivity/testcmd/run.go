@@ -1,5 +1,5 @@
-// Package conntest runs the checks of package connectivity on a cluster and prints their results, for `kith test`.
-package conntest
+// Package testcmd runs the checks of package connectivity on a cluster and prints their results, for `kith test`.
+package testcmd
 
 import (
 	"context"
