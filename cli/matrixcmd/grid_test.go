@@ -52,11 +52,15 @@ func TestGroupedTableAgreesWithPerPodVerdicts(t *testing.T) {
 // matrixAndEndpoints returns a cluster's matrix and its endpoints: the pods whose IPs no other pod shares, and one
 // external IP.
 func matrixAndEndpoints(c policy.Cluster) (*matrix.Matrix, []matrix.Endpoint) {
-	m := matrix.New(c)
+	m, podsByIP := matrix.New(c), map[netip.Addr]int{}
+	for _, p := range c.Pods {
+		for _, a := range p.Addresses {
+			podsByIP[a]++
+		}
+	}
 	var all []matrix.Endpoint
 	for _, p := range c.Pods {
-		own := func(a netip.Addr) bool { key, _ := m.Owner(a); return key == p.Key() }
-		if !slices.ContainsFunc(p.Addresses, func(a netip.Addr) bool { return !own(a) }) {
+		if !slices.ContainsFunc(p.Addresses, func(a netip.Addr) bool { return podsByIP[a] > 1 }) {
 			all = append(all, matrix.Endpoint{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses})
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cli/nodepod"
-	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/nodetask"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
@@ -133,12 +132,6 @@ func (c *clusterFacts) checkPorts(f findings, n *node) {
 		f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the port probes could not run: "+joinErrorLines(n.probeErr), firewallRemedy)
 	}
 	c.checkProbeResults(f, n)
-}
-
-// changesProbedPorts reports whether the WireGuard or gossip port may differ from the installed one.
-func (c *clusterFacts) changesProbedPorts() bool {
-	installed, err := config.Parse("kith.yaml", []byte(c.installedConfig))
-	return err != nil || installed.WireGuard.Port != c.cfg.WireGuard.Port || installed.Gossip.Port != c.cfg.Gossip.Port
 }
 
 func (c *clusterFacts) checkProbeResults(f findings, n *node) {

@@ -176,8 +176,8 @@ func unreachableReason(o *corev1.Pod) string {
 // status shows none.
 func containerFailure(o *corev1.Pod) string {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
-		if model := c.State.Waiting; model != nil && model.Reason != "" && model.Reason != "PodInitializing" {
-			return fmt.Sprintf("its container %s is waiting: %s", c.Name, model.Reason)
+		if waiting := c.State.Waiting; waiting != nil && waiting.Reason != "" && waiting.Reason != "PodInitializing" {
+			return fmt.Sprintf("its container %s is waiting: %s", c.Name, waiting.Reason)
 		}
 		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
 			return fmt.Sprintf("its container %s exited with code %d", c.Name, t.ExitCode)

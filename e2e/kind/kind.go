@@ -141,14 +141,6 @@ func listClusters(ctx context.Context, e dockerEngine, program string) ([]string
 	return strings.Fields(out), err
 }
 
-// nodes returns the sorted names of the cluster's nodes.
-func (c *Cluster) nodes(ctx context.Context) ([]string, error) {
-	out, err := c.engine.runKind(ctx, c.kindPath, "get", "nodes", "-q", "--name", c.Name)
-	names := strings.Fields(out)
-	slices.Sort(names)
-	return names, err
-}
-
 // Exec runs a command in a node's container, and returns its standard output.
 func (c *Cluster) Exec(ctx context.Context, node string, args ...string) (string, error) {
 	return c.engine.runDocker(ctx, append([]string{"exec", node}, args...)...)

@@ -30,6 +30,3 @@ func Golden(t testing.TB, file, got string) {
 		t.Errorf("%s (-want +got), -update rewrites it:\n%s", file, diff)
 	}
 }
-
-// updating reports whether the test runs with -update.
-func updating() bool { return *updateGolden }

@@ -89,11 +89,11 @@ type candidateHeap[T any] struct {
 }
 
 func (h *candidateHeap[T]) Len() int { return len(h.candidates) }
-func (h *candidateHeap[T]) Less(i, result int) bool {
-	return h.candidates[i].rank.less(h.candidates[result].rank)
+func (h *candidateHeap[T]) Less(i, j int) bool {
+	return h.candidates[i].rank.less(h.candidates[j].rank)
 }
-func (h *candidateHeap[T]) Swap(i, result int) {
-	h.candidates[i], h.candidates[result] = h.candidates[result], h.candidates[i]
+func (h *candidateHeap[T]) Swap(i, j int) {
+	h.candidates[i], h.candidates[j] = h.candidates[j], h.candidates[i]
 }
 func (h *candidateHeap[T]) Push(x any) { h.candidates = append(h.candidates, x.(evictionCandidate[T])) }
 

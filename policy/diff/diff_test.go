@@ -2,6 +2,7 @@ package diff
 
 import (
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -221,4 +222,34 @@ func checkRandomChange(t *testing.T, seed uint64) (flowsChecked, changes int) {
 		}
 	}
 	return flowsChecked, changes
+}
+
+// pairs iterates over the source and destination pairs that the line covers.
+func (l Line) pairs() iter.Seq2[*Endpoint, *Endpoint] {
+	return func(yield func(*Endpoint, *Endpoint) bool) {
+		for _, subjects := range l.Subjects {
+			for _, subject := range subjects {
+				if l.PeerRelation == SamePod {
+					if !yield(subject, subject) {
+						return
+					}
+					continue
+				}
+				for _, others := range l.Peers {
+					for _, other := range others {
+						if subject == other || !l.matchesRelation(subject, other) {
+							continue
+						}
+						from, to := other, subject
+						if l.Direction == policy.Egress {
+							from, to = subject, other
+						}
+						if !yield(from, to) {
+							return
+						}
+					}
+				}
+			}
+		}
+	}
 }

@@ -3,7 +3,6 @@ package diff
 import (
 	"cmp"
 	"fmt"
-	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -81,36 +80,6 @@ func (r Result) externalEndpoint(a netip.Addr) *Endpoint {
 		}
 	}
 	return found
-}
-
-// pairs iterates over the source and destination pairs that the line covers.
-func (l Line) pairs() iter.Seq2[*Endpoint, *Endpoint] {
-	return func(yield func(*Endpoint, *Endpoint) bool) {
-		for _, subjects := range l.Subjects {
-			for _, subject := range subjects {
-				if l.PeerRelation == SamePod {
-					if !yield(subject, subject) {
-						return
-					}
-					continue
-				}
-				for _, others := range l.Peers {
-					for _, other := range others {
-						if subject == other || !l.matchesRelation(subject, other) {
-							continue
-						}
-						from, to := other, subject
-						if l.Direction == policy.Egress {
-							from, to = subject, other
-						}
-						if !yield(from, to) {
-							return
-						}
-					}
-				}
-			}
-		}
-	}
 }
 
 // matchesRelation reports whether the pod subject has the relation to other that l.PeerRelation requires, for example

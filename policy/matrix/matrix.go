@@ -99,15 +99,6 @@ func New(c policy.Cluster) *Matrix {
 	return m
 }
 
-// Owner returns the newest pod with IP a, or false if there is none.
-func (m *Matrix) Owner(a netip.Addr) (identity.PodKey, bool) {
-	p := m.podByAddr[a]
-	if p == nil {
-		return identity.PodKey{}, false
-	}
-	return p.Key(), true
-}
-
 // Cells iterates over the cells for every source, destination and port, in the given order. It skips pairs without a
 // common IP family.
 func (m *Matrix) Cells(from, to []Endpoint, ports []Port) iter.Seq[Cell] {

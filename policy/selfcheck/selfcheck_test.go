@@ -288,9 +288,9 @@ func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	if len(want) == 0 && got != "" {
 		t.Errorf("got problems %q, want none", got)
 	}
-	for _, subset := range want {
-		if !strings.Contains(got, subset) {
-			t.Errorf("problems\n%s\nwant\n%s", got, subset)
+	for _, part := range want {
+		if !strings.Contains(got, part) {
+			t.Errorf("problems\n%s\nwant\n%s", got, part)
 		}
 	}
 }

@@ -104,12 +104,12 @@ func repairScanMutants() []mutant {
 	return []mutant{
 		{
 			name: "a table repair causes no scan", file: file,
-			right: "revocations.RulesChanged, revocations.OnlyAffected, revocations.Affected = true, false, nil", wrong: "",
+			right: revokeAll, wrong: "",
 			pkg: pkg, test: test + "/deleted_table",
 		},
 		{
 			name: "a table repair scans only the pods of a simultaneous change", file: file,
-			right: "revocations.RulesChanged, revocations.OnlyAffected, revocations.Affected = true, false, nil", wrong: "revocations.RulesChanged = true",
+			right: revokeAll, wrong: "revocations.RulesChanged = true",
 			pkg: pkg, test: test + "/new_policy_in_the_write_that_repairs",
 		},
 	}
