@@ -14,6 +14,7 @@ import (
 	"regexp"
 
 	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Limit is a maximum size in bytes.
@@ -62,17 +63,11 @@ func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
 	case len(data) > int(limit):
 		return nil, fmt.Errorf("%s exceeds the limit of %d MiB", name, limit>>20)
 	}
-	return normalizeLineBreaks(toUTF8(data)), nil
-}
-
-// toUTF8 decodes UTF-16, and removes the byte order mark. UTF-16 with an odd number of bytes is truncated, and is left
-// undecoded so that the caller's parser rejects it.
-func toUTF8(data []byte) []byte {
-	if len(data)%2 == 0 && (bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))) {
-		text, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Bytes(data) // it replaces invalid code units
-		return text
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil || bytes.HasSuffix(text, []byte("\ufffd")) { // the decoder replaces an incomplete character
+		return nil, fmt.Errorf("%s ends in an incomplete character: check that the file is whole, and save it as UTF-8", name)
 	}
-	return bytes.TrimPrefix(data, []byte("\ufeff"))
+	return normalizeLineBreaks(text), nil
 }
 
 // normalizeLineBreaks replaces CRLF with LF. It also removes a byte order mark at the start of a line, because

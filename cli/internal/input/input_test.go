@@ -31,10 +31,10 @@ func TestReadNormalizesWindowsEncodings(t *testing.T) {
 }
 
 // A file that ends in the middle of a comment would otherwise be valid YAML, without the rules after the comment.
-func TestReadDoesNotRepairTruncatedUTF16(t *testing.T) {
+func TestReadRefusesTruncatedUTF16(t *testing.T) {
 	for _, text := range []string{"\xff\xfe#\x00a", "\xfe\xff\x00#\x00"} {
-		if got, err := Read("f", strings.NewReader(text), MaxFlows); err != nil || string(got) != text {
-			t.Errorf("%q: got %q, %v, want the same bytes", text, got, err)
+		if got, err := Read("f", strings.NewReader(text), MaxFlows); err == nil || !strings.HasPrefix(err.Error(), "f ends in") {
+			t.Errorf("%q: got %q, %v, want an error that names the file", text, got, err)
 		}
 	}
 }
