@@ -4,7 +4,7 @@
 //	policyComponent    policy*.go   policy and identity watches, the nftables table, conntrack limits, flow records
 //	podComponent       pods*.go     IPAM, pod interfaces, host ports, the CNI configuration
 //	egressComponent    egress.go    EgressGateways: their watch, the selection of gateways, conditions
-//	firewallComponent  firewall.go  NodeFirewalls: their watch, their own table, flow records, conditions
+//	nodeFirewallComponent  node_firewall.go  NodeFirewalls: their watch, their own table, flow records, conditions
 //
 // Components do not refer to each other. Each declares what it needs in a struct (such as meshDeps), which
 // agent.wireComponents fills in. The agent type handles the work that involves several components: propagating the list
@@ -66,13 +66,13 @@ type environment struct {
 // agent wires the components together, and runs the tasks that span several of them.
 type agent struct {
 	*environment
-	mesh     *meshComponent
-	policy   *policyComponent
-	pods     *podComponent
-	egress   *egressComponent
-	firewall *firewallComponent
-	boot     *bootrules.Reconciler
-	podRange podRangeState
+	mesh         *meshComponent
+	policy       *policyComponent
+	pods         *podComponent
+	egress       *egressComponent
+	nodeFirewall *nodeFirewallComponent
+	boot         *bootrules.Reconciler
+	podRange     podRangeState
 
 	client       kubernetes.Interface
 	apiState     apiReachability
@@ -109,7 +109,7 @@ func Run(ctx context.Context, o Options) error {
 	maps.Copy(tasks, a.policy.flowOutputTasks())
 	maps.Copy(tasks, a.pods.tasks())
 	maps.Copy(tasks, a.egress.tasks())
-	maps.Copy(tasks, a.firewall.tasks())
+	maps.Copy(tasks, a.nodeFirewall.tasks())
 	maps.Copy(tasks, a.interfaceTasks())
 	maps.Copy(tasks, a.podRangeTasks())
 	maps.Copy(tasks, a.bootTasks(a.boot))
@@ -149,7 +149,7 @@ func newAgent(o Options) (*agent, error) {
 	a.wireComponents()
 	a.boot = a.wireBootRules()
 	a.inputs = inputTracker{
-		monitor:   apiwatch.Monitor{Log: a.log, Nodes: a.mesh.nodeWatch.Count},
+		monitor:   apiwatch.Monitor{Log: a.log, NodeCount: a.mesh.nodeWatch.Count},
 		isWriting: a.policy.enforcer.HasSynced, awaitWritten: a.policy.awaitApplied,
 	}
 	return a, nil
@@ -175,12 +175,12 @@ func (a *agent) prepareWatches(api apiClients) (err error) {
 	if err := a.mesh.prepareWatches(api.typed); err != nil {
 		return err
 	}
-	a.podRange.sources, a.mesh.diskCache.PodRange = a.mesh.cached.PodRangeSources, a.podRange.currentSources
+	a.podRange.sources, a.mesh.diskCache.PodRange = a.mesh.savedCache.PodRangeSources, a.podRange.currentSources
 	a.pods.prepareWatch(api.typed)
 	if a.egress, err = newEgressComponent(a.environment, api); err != nil {
 		return err
 	}
-	a.firewall = newFirewallComponent(a.environment, api)
+	a.nodeFirewall = newNodeFirewallComponent(a.environment, api)
 	return a.policy.prepareWatches(api)
 }
 
@@ -189,8 +189,8 @@ func (a *agent) wireComponents() {
 	conntrack := kernel.New("/proc/sys")
 	a.metrics = metrics.New(metrics.Options{
 		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report, AwaitStartup: a.awaitStartup,
-		PodIPUsage: a.pods.ipam.Usage, ConntrackUsage: conntrack.Usage, Drops: nft.NewCounterReader().Read, FlowOutputs: a.policy.flowOutputs.counts,
-		Resets: func() map[string]uint64 { return a.policy.resets.Counts() },
+		PodIPUsage: a.pods.ipam.Usage, ConntrackUsage: conntrack.Usage, ReadDropCounters: nft.NewCounterReader().Read, FlowOutputs: a.policy.flowOutputs.counts,
+		ResetCounts: func() map[string]uint64 { return a.policy.resets.Counts() },
 	})
 	a.policy.wire(policyDeps{
 		metrics:         a.metrics,
@@ -210,7 +210,7 @@ func (a *agent) wireComponents() {
 		egress:          a.egress.controller,
 		egressWatch:     a.egress.watch,
 		onEgressMessage: a.egress.onPeerMessage,
-		addressProofs:   &a.firewall.controller.Proofs,
+		addressProofs:   &a.nodeFirewall.controller.Proofs,
 		traceFlows:      func(flows []policy.Flow) ([]agentapi.NodeTrace, error) { return a.flowTracer().Simulate(flows) },
 	})
 	a.mesh.wire(meshDeps{
@@ -219,13 +219,13 @@ func (a *agent) wireComponents() {
 		watches:              &a.inputs.monitor,
 		onPeerMessage:        a.policy.onPeerMessage,
 		egress:               a.egress.controller,
-		strictFamilies:       a.policy.firewalls.reversePath.Families,
+		strictFamilies:       a.policy.hostFirewalls.reversePath.Families,
 		propagateNodes:       a.propagateNodes,
 		localNotReadyReasons: a.localNotReadyReasons,
 	})
 	a.pods.podDeps = podDeps{
 		enforcer:        a.policy.enforcer,
-		firewalls:       a.policy.firewalls.reconciler,
+		hostFirewalls:   a.policy.hostFirewalls.reconciler,
 		validatedNodes:  a.mesh.validatedNodes,
 		notReadyReasons: a.notReadyReasons,
 		runtime:         a.mesh.nodeWatch.Runtime,
@@ -251,13 +251,13 @@ func (a *agent) wireOptionalComponents(conntrack kernel.Table) {
 		propagateNodes: a.propagateNodes,
 		reportChanged:  a.policy.appliedPolicies.Republish,
 	}
-	a.firewall.wire(firewallDeps{
+	a.nodeFirewall.wire(nodeFirewallDeps{
 		nodeWatch:      a.mesh.nodeWatch,
 		validatedNodes: a.mesh.validatedNodes,
 		apiServerWatch: a.policy.apiServerWatch,
 		liveNodes:      a.mesh.liveNodes,
 		meshChanged:    a.mesh.changed.Subscribe(),
-		flowRecorder:   a.policy.flowRecorder,
+		flowObserver:   a.policy.flowObserver,
 		serviceName:    a.policy.flowOutputs.serviceNames.Lookup,
 		reportChanged:  a.policy.appliedPolicies.Republish,
 		sendToNode:     a.mesh.sendToNode,
@@ -275,7 +275,7 @@ func (a *agent) tasks() map[string]task.Func {
 			return a.metrics.ServeLocal(ctx, a.cfg.Health.Port, a.notReadyReasons)
 		},
 		"serve metrics":    func(ctx context.Context) error { return a.metrics.Serve(ctx, a.cfg.Metrics.Address) },
-		"write events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Current: a.currentEvents}.Run,
+		"write events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, CurrentEvents: a.currentEvents}.Run,
 		"publish status":   a.publishStatus,
 		"publish enforced": a.publishEnforcedVersions,
 		"write conditions": a.writeConditions,

@@ -61,10 +61,10 @@ func newTestAgent() *agent {
 	}
 	a.egress.watch = egresskube.NewWatch(nil, nil, nil) // is not run
 	a.egress.controller = egresscontroller.New(egresscontroller.Options{
-		Objects: func() ([]egress.Object, bool) { return nil, true },
+		ListEgressGateways: func() ([]egress.EgressGateway, bool) { return nil, true },
 	})
-	a.firewall = &firewallComponent{controller: &firewallcontroller.Controller{Options: firewallcontroller.Options{
-		Forbidden: func() error { return errors.New("the test agent may not list NodeFirewalls") },
+	a.nodeFirewall = &nodeFirewallComponent{controller: &firewallcontroller.Controller{Options: firewallcontroller.Options{
+		ForbiddenError: func() error { return errors.New("the test agent may not list NodeFirewalls") },
 	}}}
 	a.policy.egress = a.egress.controller
 	a.policy.propagateNodes = a.propagateNodes

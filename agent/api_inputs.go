@@ -84,7 +84,7 @@ func (t *inputTracker) recordOnceWritten(ctx context.Context, states map[string]
 	}
 }
 
-func (t *inputTracker) diagnostics() []agentapi.Problem {
+func (t *inputTracker) problems() []agentapi.Problem {
 	return inputProblems(t.monitor.States(), t.monitor.IsStale)
 }
 

@@ -49,7 +49,7 @@ func TestInputProblemsDependOnWhatIsLost(t *testing.T) {
 func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
 	write := make(chan struct{})
 	tracker := inputTracker{
-		monitor:      apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1 }},
+		monitor:      apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), NodeCount: func() int { return 1 }},
 		awaitWritten: func(context.Context) error { <-write; return nil },
 		isWriting:    func() bool { return true },
 	}
@@ -66,7 +66,7 @@ func TestInputDigestIsReportedOnlyOnceItIsInTheKernel(t *testing.T) {
 // A creation and a deletion leave the digest as it was, while the kernel may have only the creation.
 func TestInputAgeIgnoresChecksThatTheKernelHasNotFollowed(t *testing.T) {
 	simulateAPI(t, "1m", func(s *apiSimulation) {
-		tracker := inputTracker{monitor: apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1 }}, isWriting: func() bool { return true }}
+		tracker := inputTracker{monitor: apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), NodeCount: func() int { return 1 }}, isWriting: func() bool { return true }}
 		written := make(chan struct{}, 1)
 		tracker.awaitWritten = func(context.Context) error {
 			select {

@@ -47,7 +47,7 @@ func (t observedTransport) RoundTrip(request *http.Request) (*http.Response, err
 // WrappedRoundTripper lets client-go reach the transport, for example to close its idle connections.
 func (t observedTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
 
-func (a *apiReachability) diagnostics() []agentapi.Problem {
+func (a *apiReachability) problems() []agentapi.Problem {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.failingSince.IsZero() {

@@ -21,14 +21,14 @@ func TestFailingAPIConnectionsAreReportedUntilAResponseArrives(t *testing.T) {
 			_ = response.Body.Close()
 		}
 	}
-	if get(down.URL); len(api.diagnostics()) != 0 {
-		t.Errorf("after one failure: got %v, want no problem", api.diagnostics())
+	if get(down.URL); len(api.problems()) != 0 {
+		t.Errorf("after one failure: got %v, want no problem", api.problems())
 	}
 	api.failingSince = api.failingSince.Add(-problems.Of(agentapi.CodeAPIServerUnreachable).Grace - time.Second)
-	if get(down.URL); len(api.diagnostics()) != 1 {
-		t.Errorf("after lasting failures: got %v since %s, want one problem", api.diagnostics(), api.failingSince)
+	if get(down.URL); len(api.problems()) != 1 {
+		t.Errorf("after lasting failures: got %v since %s, want one problem", api.problems(), api.failingSince)
 	}
-	if get(up.URL); len(api.diagnostics()) != 0 {
-		t.Errorf("after a response: got %v, want no problem", api.diagnostics())
+	if get(up.URL); len(api.problems()) != 0 {
+		t.Errorf("after a response: got %v, want no problem", api.problems())
 	}
 }

@@ -16,37 +16,37 @@ import (
 
 // wireBootRules connects the rules for the next boot to the firewall and the mesh, which must be wired already.
 func (a *agent) wireBootRules() *bootrules.Reconciler {
-	firewall := a.firewall.controller
+	firewall := a.nodeFirewall.controller
 	reconciler := &bootrules.Reconciler{
 		Log: a.log, Enabled: a.cfg.BootProtection, Dir: installrecord.Dir, RunDir: a.cfg.RunDir,
-		Firewall: firewall.BootScript, Guard: a.bootGuard, IsTranslated: isTranslated,
+		NodeFirewallScript: firewall.BootScript, TunnelTraffic: a.tunnelTraffic, IsTranslated: isDNATed,
 	}
-	firewall.CompileBootScript, firewall.WasInUse = reconciler.Enabled, reconciler.FirewallWasInUse
+	firewall.CompileBootScript, firewall.WasInUse = reconciler.Enabled, reconciler.NodeFirewallWasInUse
 	reconciler.FinishBootLoad()
 	return reconciler
 }
 
-func isTranslated(client, dialed netip.AddrPort) bool {
+func isDNATed(client, dialed netip.AddrPort) bool {
 	entry, _, err := kernel.Table{}.FindTCP(client, dialed)
 	return err == nil && entry.RedirectedFrom.IsValid()
 }
 
-// bootGuard returns the traffic that must use the tunnel. It returns false while the agent's table may still lack
+// tunnelTraffic returns the traffic that must use the tunnel. It returns false while the agent's table may still lack
 // the pod CIDRs, or the mesh its routes to node IPs, as they do after a reboot.
-func (a *agent) bootGuard() (bootrules.Guard, bool) {
+func (a *agent) tunnelTraffic() (bootrules.TunnelTraffic, bool) {
 	m := a.mesh.joined.Get()
 	if m == nil || !a.policy.enforcer.Status().Enforcing {
-		return bootrules.Guard{}, false
+		return bootrules.TunnelTraffic{}, false
 	}
 	if s := m.engine.State(); !s.Up || s.Mesh.NodeRoutesDeferred {
-		return bootrules.Guard{}, false
+		return bootrules.TunnelTraffic{}, false
 	}
 	nodes, routing := a.mesh.validatedNodes.List(), a.mesh.routingConfig()
-	podRange := a.podRangeGuard(nodes)
+	podRange := a.guardedPodAddresses(nodes)
 	routing.Bounds.PodRanges = podRange.Ranges
-	pods := bootrules.NewPodGuard(nodes, routing.Bounds, routing.Migration)
-	pods.NextBlocks = podRange.NextBlocks
-	return bootrules.Guard{Nodes: a.mesh.guardExceptions(nodes).NodeGuard, Pods: pods, LacksPodRange: podRange.Ranges == nil}, true
+	pods := bootrules.NewPodTraffic(nodes, routing.Bounds, routing.Migration)
+	pods.NextPodCIDRs = podRange.NextPodCIDRs
+	return bootrules.TunnelTraffic{Nodes: a.mesh.antiSpoofingExceptions(nodes).NodeTraffic, Pods: pods, LacksPodRange: podRange.Ranges == nil}, true
 }
 
 // watchBootRoutes reports route changes to the reconciler, because a routing daemon may start after the agent.
@@ -61,16 +61,16 @@ func (a *agent) watchBootRoutes(ctx context.Context, reconciler *bootrules.Recon
 // bootTasks returns the long-lived tasks of boot protection, by name.
 func (a *agent) bootTasks(reconciler *bootrules.Reconciler) map[string]task.Func {
 	follow := func(changed <-chan struct{}) task.Func {
-		return func(ctx context.Context) error { return onEach(ctx, changed, reconciler.Changed.Notify) }
+		return func(ctx context.Context) error { return task.OnEach(ctx, changed, reconciler.Changed.Notify) }
 	}
 	return map[string]task.Func{
 		"follow the mesh for the next boot":      follow(a.mesh.changed.Subscribe()),
 		"follow the pod range for the next boot": follow(a.podRange.Changed.Subscribe()),
-		"follow the firewall for the next boot":  follow(a.firewall.controller.StatusChanged.Subscribe()),
+		"follow the firewall for the next boot":  follow(a.nodeFirewall.controller.StatusChanged.Subscribe()),
 		"follow the routes for the next boot":    func(ctx context.Context) error { return a.watchBootRoutes(ctx, reconciler) },
 		"save rules for the next boot": func(ctx context.Context) error {
 			pod := types.NamespacedName{Namespace: agentNamespace(), Name: os.Getenv("POD_NAME")}
-			return reconciler.RunInPod(ctx, a.client, pod)
+			return reconciler.RunAndRemoveOnUninstall(ctx, a.client, pod)
 		},
 	}
 }

@@ -71,7 +71,7 @@ type churnCluster struct {
 func startChurnCluster(t *testing.T, release string) *churnCluster {
 	api := newPromptAPIServer(release)
 	// A large cluster checks its watches rarely.
-	monitor := &apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 1000 }}
+	monitor := &apiwatch.Monitor{Log: slog.New(slog.DiscardHandler), NodeCount: func() int { return 1000 }}
 	a := newAgentWatching(monitor.WithContext(t.Context()), t, api, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	c := &churnCluster{T: t, agent: a, api: api, monitor: monitor}
 	c.write(watch.Added, churnObject{"namespaces", `{metadata: {name: permanent}}`})

@@ -23,7 +23,7 @@ func (a *agent) publishEnforcedVersions(ctx context.Context) error {
 		if !known {
 			return nil
 		}
-		return a.policy.digestExchange.Publish(ctx, conditions.Report{Policies: digest, Gateways: gateways, Firewall: a.firewall.controller.Report()})
+		return a.policy.digestExchange.Publish(ctx, conditions.Report{Policies: digest, Gateways: gateways, Firewall: a.nodeFirewall.controller.Report()})
 	}))
 }
 
@@ -54,21 +54,21 @@ func (a *agent) writeConditions(ctx context.Context) error {
 	for _, kind := range []writer.Kind{
 		a.policy.appliedPolicies.Conditions(a.policy.clusterPolicyWatch.SetStatus),
 		a.egress.controller.Conditions(a.egress.watch.SetStatus),
-		a.firewall.controller.Conditions(a.firewall.watch.SetConditions),
+		a.nodeFirewall.controller.Conditions(a.nodeFirewall.watch.SetConditions),
 	} {
 		loop := writer.Loop{Log: a.log, Kind: kind, Nodes: nodes, ReportsChanged: reports.Changed.Subscribe()}
 		loops.Go(func() { loop.Run(ctx) })
 	}
-	return onEach(ctx, a.mesh.nodeWatch.PolicyDigestsChanged(), reports.Changed.Notify)
+	return task.OnEach(ctx, a.mesh.nodeWatch.PolicyDigestsChanged(), reports.Changed.Notify)
 }
 
 func (a *agent) membership() exchange.Membership {
-	m := exchange.Membership{Live: a.mesh.liveNodes()}
+	m := exchange.Membership{LiveNodes: a.mesh.liveNodes()}
 	migration := overlay.Migration{Interfaces: a.cfg.Migration.Interfaces, Nodes: a.cfg.Migration.Nodes}
 	for _, n := range a.mesh.validatedNodes.List() {
 		m.All = append(m.All, n.Name)
 		if migration.Pending(n) {
-			m.Unmigrated = append(m.Unmigrated, n.Name)
+			m.UnmigratedNodes = append(m.UnmigratedNodes, n.Name)
 		}
 	}
 	return m

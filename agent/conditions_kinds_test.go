@@ -30,8 +30,8 @@ func TestEnforcedConditionOfEveryKindFollowsTheNodes(t *testing.T) {
 	var policies policykube.AppliedPolicies
 	policies.Record(policykube.Change{Name: policy.Name{Name: "o"}, ClusterPolicy: &policykube.ClusterPolicyState{Name: "o", UID: "1"}})
 	policies.MarkCommitted()
-	gateways := []egress.Object{{Name: "o", UID: "2", Destinations: kithtest.Prefixes("192.0.2.0/24")}}
-	firewalls := []nodefirewall.Object{firewalltest.Object(t, "o", "ingress: []")}
+	gateways := []egress.EgressGateway{{Name: "o", UID: "2", Destinations: kithtest.Prefixes("192.0.2.0/24")}}
+	firewalls := []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "o", "ingress: []")}
 	current := policies.Digest() + "+" + egress.Report(gateways, nil) + "~" + nodefirewall.NodeReport(&agentapi.NodeFirewall{Version: nodefirewall.Version(firewalls)})
 
 	kinds := []struct {
@@ -72,12 +72,12 @@ func TestEnforcedConditionOfEveryKindFollowsTheNodes(t *testing.T) {
 			if tt.annotation != "" {
 				annotations["n2"] = tt.annotation
 			}
-			e := exchange.Exchange{Node: "n1", Nodes: annotations, Writer: func() string { return "n1" }}
+			e := exchange.Exchange{Node: "n1", Nodes: annotations, WriterName: func() string { return "n1" }}
 			if tt.sent != "" {
 				e.Receive("n2", []byte(tt.sent))
 			}
 			membership := func() exchange.Membership {
-				return exchange.Membership{All: []string{"n1", "n2"}, Live: strings.Fields("n1 " + tt.live), Unmigrated: strings.Fields(tt.unmigrated)}
+				return exchange.Membership{All: []string{"n1", "n2"}, LiveNodes: strings.Fields("n1 " + tt.live), UnmigratedNodes: strings.Fields(tt.unmigrated)}
 			}
 			e.Collect(membership)
 			time.Sleep(time.Minute) // a new writer waits for the other agents

@@ -32,7 +32,8 @@ import (
 	"github.com/kithnet/kith/policy/nft"
 )
 
-// The peer has no policy. The policies of the victim and of its successor each allow one UDP port, to and from the peer.
+// The peer has no policy. The policies of the victim and of its successor each allow one UDP port, to and from the
+// peer.
 const (
 	peerPod, victimPod, successorPod       = "peer", "victim", "successor"
 	victimPort, changedPort, successorPort = 80, 81, 82
@@ -83,8 +84,8 @@ func startCrashAgent(t *testing.T, stateDir string, killer *agentKiller) crashAg
 	}
 	a := crashAgent{t: t, enforcer: pods.enforcer, deps: cni.Deps{
 		IPAM: pods.ipam, Records: pods.ipam, Links: pods.links, Gate: enforce.NewGate(input, cluster),
-		Conntrack: limiter.New(env.log, kernel.New("/proc/sys"), conntrackLimitRules{pods.enforcer}, pods.ipam.List),
-		Ready:     func(context.Context) error { return nil }, MTU: func() int { return 1420 },
+		Conntrack:  limiter.New(env.log, kernel.New("/proc/sys"), conntrackLimitRules{pods.enforcer}, pods.ipam.List),
+		CheckReady: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 
 		EndsConnectionsFirst: pods.enforcer.HasSynced,
 	}}

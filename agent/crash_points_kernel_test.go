@@ -110,7 +110,8 @@ func checkCrash(t *testing.T, c crashCase, fate sandboxFate) {
 
 const crashPointPrefix = "crash point: "
 
-// runAgentProcess prepares the node for a case, runs the case in another process, and returns the points that it passed.
+// runAgentProcess prepares the node for a case, runs the case in another process, and returns the points that it
+// passed.
 func (l *crashLab) runAgentProcess(c crashCase) (points []string) {
 	first := l.startAgent()
 	first.syncWatches(victimPort)
@@ -205,8 +206,8 @@ func (k *agentKiller) wrap(d cni.Deps) cni.Deps {
 	w := killingDeps{k, d}
 	return cni.Deps{
 		IPAM: w, Records: w, Gate: w, Conntrack: w, Links: killingLinks(w),
-		Ready: func(ctx context.Context) error { defer k.around("Ready")(); return d.Ready(ctx) },
-		MTU:   func() int { defer k.around("MTU")(); return d.MTU() },
+		CheckReady: func(ctx context.Context) error { defer k.around("Ready")(); return d.CheckReady(ctx) },
+		MTU:        func() int { defer k.around("MTU")(); return d.MTU() },
 
 		EndsConnectionsFirst: d.EndsConnectionsFirst, // changes nothing, so it needs no crash points
 	}

@@ -33,9 +33,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// BenchmarkCrossNode measures the CPU time of traffic between pods on two nodes, as a multiple of the time with the same
-// tunnel and only kube-proxy's table. Policies isolate both pods, and both nodes record flows. The underlay and the pods
-// use the same IP family.
+// BenchmarkCrossNode measures the CPU time of traffic between pods on two nodes, as a multiple of the time with the
+// same tunnel and only kube-proxy's table. Policies isolate both pods, and both nodes record flows. The underlay and
+// the pods use the same IP family.
 //
 // `make bench-instructions` runs it in a guest whose clock counts instructions. On any other machine, the result
 // includes the CPU time of unrelated processes.
@@ -140,8 +140,8 @@ func (l crossNodeLab) enforceWithDefaults(objects crossNodeObjects, underlayMTU 
 	l.enforce(objects, func(n *tunnelNode, network *compile.Network) {
 		x := &network.Exceptions
 		addNodeTrafficExceptions(x, settings(n), l.apiNodes(), nil)
-		x.NodeGuard.HasConntrackLabels = true
-		if len(x.NodeGuard.PodTargets) == 0 {
+		x.NodeTraffic.HasConntrackLabels = true
+		if len(x.NodeTraffic.PodTargets) == 0 {
 			l.Fatalf("%s tunnels the connections of its pods to no node", n.apiNode.Name)
 		}
 		adjust(network)
@@ -162,8 +162,8 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 		l.applyMesh(n, settings(n), nil)
 		network := nodefirewall.NewNetwork(n.apiNode, l.apiNodes(), nil, nil)
 		network.WireGuardPort = settings(n).ListenPort
-		object := firewalltest.Object(l, "web", "ingress: [{ports: [{port: 443}]}]")
-		rules := nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{object}, Network: network, Now: time.Now()})
+		object := firewalltest.NodeFirewall(l, "web", "ingress: [{ports: [{port: 443}]}]")
+		rules := nodefirewall.Compile(nodefirewall.Input{Firewalls: []nodefirewall.NodeFirewall{object}, Network: network, Now: time.Now()})
 		table, err := nft.Open(nft.Option{NamespaceFD: n.fd}, nft.WithTableName(nodefirewall.Table))
 		mustDo(l, "open the firewall's table", err)
 		l.Cleanup(func() { table.Close() })
@@ -173,7 +173,7 @@ func (l crossNodeLab) encryptNodesBehindFirewall() {
 	}
 	l.enforce(l.isolatedPods(), func(n *tunnelNode, network *compile.Network) {
 		addNodeTrafficExceptions(&network.Exceptions, settings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-		network.Exceptions.NodeGuard.HasConntrackLabels = true
+		network.Exceptions.NodeTraffic.HasConntrackLabels = true
 	})
 }
 
@@ -196,8 +196,8 @@ func (l crossNodeLab) separateSites() {
 	l.enforce(l.isolatedPods(), func(n *tunnelNode, network *compile.Network) {
 		x := &network.Exceptions
 		addNodeTrafficExceptions(x, settings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-		x.NodeGuard.HasConntrackLabels, x.Relay = true, overlay.RelayRange()
-		if len(x.NodeGuard.Addresses) == 0 || len(overlay.NewSites(n.apiNode.Name, l.apiNodes()).Hubs) == 0 {
+		x.NodeTraffic.HasConntrackLabels, x.Relay = true, overlay.RelayRange()
+		if len(x.NodeTraffic.Addresses) == 0 || len(overlay.NewSites(n.apiNode.Name, l.apiNodes()).Hubs) == 0 {
 			l.Fatalf("%s has no hub, or routes no node IP into the tunnel", n.apiNode.Name)
 		}
 	})
@@ -278,7 +278,7 @@ func (l crossNodeLab) connectToOtherPort() error {
 func (l crossNodeLab) enforceOn(n *tunnelNode, input func(*compile.Compiler)) {
 	enforcer := enforce.New(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})), n.table, enforce.Options{FastPath: enforce.FastPath{
 		Mask: config.Default().Policy.ConntrackMarkMask, Drain: nft.Drain,
-		Clear: func(uint32) ([]uint32, error) { return nil, nil }, // no connection has a stamp yet
+		ClearStamps: func(uint32) ([]uint32, error) { return nil, nil }, // no connection has a stamp yet
 	}})
 	ctx, stop := context.WithCancel(l.Context())
 	stopped := make(chan error)

@@ -116,7 +116,7 @@ func runRecorder(requests *json.Decoder, reports *json.Encoder) error {
 		return err
 	}
 	tasks, ctx := errgroup.WithContext(context.Background())
-	for _, run := range []func(context.Context) error{limitHeapGrowth, pc.enforcer.Run, pc.flowRecorder.Run, pc.flowOutputs.events.Run} {
+	for _, run := range []func(context.Context) error{limitHeapGrowth, pc.enforcer.Run, pc.flowObserver.Run, pc.flowOutputs.events.Run} {
 		tasks.Go(func() error { return run(ctx) })
 	}
 	pc.enforcer.MarkSynced()
@@ -164,18 +164,18 @@ func (in recorderInput) newComponent() (*policyComponent, error) {
 	pc.enforcer = enforce.New(log, &fakeTable{}, enforce.Options{})
 	pc.enforcer.Update(func(c *compile.Compiler) { loadCompiler(c, in.Network, in.Pods, policies, in.Attachments) })
 	pc.prepareFlowOutputs(fake.NewSimpleClientset())
-	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
-	pc.flowRecorder.SetNetwork(in.Network)
+	pc.flowObserver, pc.selfCheck = pc.newFlowRecorder()
+	pc.flowObserver.SetNetwork(in.Network)
 	pc.wireFlowOutputs()
 	pc.flowOutputs.events.NodeCount = func() int { return len(in.Network.Nodes) }
 	return pc, nil
 }
 
 func countRecordedConnections(ctx context.Context, pc *policyComponent) (n uint64, err error) {
-	if problems := pc.flowRecorder.Diagnostics(); len(problems) > 0 {
+	if problems := pc.flowObserver.Problems(); len(problems) > 0 {
 		return 0, fmt.Errorf("cannot record: %v", problems)
 	}
-	err = pc.flowRecorder.Read(ctx, flow.Query{}, func(all []flow.Record) error {
+	err = pc.flowObserver.Read(ctx, flow.Query{}, func(all []flow.Record) error {
 		for _, r := range all {
 			isLoad := r.Verdict == flow.Allowed && r.Protocol == "TCP" && r.Destination.Port == loadPort
 			isAttributed := r.Source.Owner != nil && r.Destination.Owner != nil && r.Decision != nil && r.Decision.Policy != ""

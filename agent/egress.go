@@ -73,16 +73,16 @@ func newEgressComponent(env *environment, api apiClients) (ec *egressComponent, 
 		return inherited != nil || !ec.nodeWatch.HasSynced() || slices.ContainsFunc(ec.nodeWatch.List(), func(n overlay.Node) bool { return n.EgressAddresses != "" })
 	}
 	ec.controller = egresscontroller.New(egresscontroller.Options{
-		Log: env.log, Node: env.node, InheritedPods: inherited, NoMasquerade: env.noMasquerade(), Interfaces: interfaceAddresses,
-		Objects:       func() ([]egress.Object, bool) { return ec.watch.List(), ec.enforcer.HasSynced() },
-		Nodes:         func() []overlay.Node { return ec.validatedNodes.List() },
-		ClusterRanges: func() []netip.Prefix { return ec.clusterRanges() },
-		Reconcile:     func() { ec.nodeWatch.Touch() },
+		Log: env.log, Node: env.node, InheritedPods: inherited, NoMasquerade: env.noMasquerade(), InterfaceIPs: interfaceAddresses,
+		ListEgressGateways: func() ([]egress.EgressGateway, bool) { return ec.watch.List(), ec.enforcer.HasSynced() },
+		Nodes:              func() []overlay.Node { return ec.validatedNodes.List() },
+		ClusterRanges:      func() []netip.Prefix { return ec.clusterRanges() },
+		RequestReconcile:   func() { ec.nodeWatch.Touch() },
 		// The process ID serves as a constant ICMP ID, so that all pings of a gateway share one conntrack entry.
-		Ping:      func(ctx context.Context, to netip.Addr) error { return hosttrace.Ping(ctx, to, uint16(os.Getpid())) },
-		Probes:    func() []path.Path { return ec.probes() },
-		Committed: ec.committedState, DeleteConnections: ec.deleteConnections,
-		Connect: connectFrom, Misrouted: misroutedFrom,
+		Ping:           func(ctx context.Context, to netip.Addr) error { return hosttrace.Ping(ctx, to, uint16(os.Getpid())) },
+		Probes:         func() []path.Path { return ec.probes() },
+		CommittedState: ec.committedState, DeleteConnections: ec.deleteConnections,
+		Connect: connectFrom, FindMisroutedDestinations: misroutedFrom,
 		QueryFailures: func(gateway string) { ec.sendToNode(gateway, peermessage.EgressQuery.Encode(nil)) },
 	})
 	return ec, nil
@@ -187,7 +187,7 @@ func (ec *egressComponent) watchRoutes(ctx context.Context) error {
 
 // gatewayUse returns how traffic from a pod to a destination leaves, or nil if no EgressGateway applies to it.
 func (ec *egressComponent) gatewayUse(ctx context.Context, pod, destination netip.Addr) (*agentapi.EgressPath, error) {
-	var o egress.Object
+	var o egress.EgressGateway
 	var selected bool
 	if err := ec.enforcer.Query(ctx, func(c *compile.Compiler) { o, selected = c.EgressObjectFor(pod, destination) }); err != nil || !selected {
 		return nil, err
@@ -202,23 +202,11 @@ func (ec *egressComponent) tasks() map[string]task.Func {
 		"watch egress routes":      ec.watchRoutes,
 		"publish egress addresses": ec.publishAddresses,
 		"report egress gateways": func(ctx context.Context) error {
-			return onEach(ctx, ec.controller.StatusChanged.Subscribe(), ec.reportChanged)
+			return task.OnEach(ctx, ec.controller.StatusChanged.Subscribe(), ec.reportChanged)
 		},
 	}
 	maps.Copy(all, ec.controller.Tasks())
 	return all
-}
-
-// onEach calls do whenever signal receives, until ctx is canceled.
-func onEach(ctx context.Context, signal <-chan struct{}, do func()) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-signal:
-			do()
-		}
-	}
 }
 
 // publishAddresses keeps the gateway's annotations current on the local Node, even if the Node is recreated.
@@ -241,8 +229,8 @@ func (ec *egressComponent) publishAddresses(ctx context.Context) error {
 	}
 }
 
-func (ec *egressComponent) diagnostics() []agentapi.Problem {
-	all := ec.controller.Diagnostics()
+func (ec *egressComponent) problems() []agentapi.Problem {
+	all := ec.controller.Problems()
 	if err := ec.watch.Forbidden(); err != nil {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeEgressGatewaysUnreadable, Detail: err.Error()}))
 	}

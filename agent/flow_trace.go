@@ -29,21 +29,21 @@ func (a *agent) flowTracer() ruletrace.Node {
 			}
 			return all
 		},
-		WithTable:       withKernelTable,
-		Firewalls:       a.policy.firewalls.Problems,
-		ConntrackFull:   a.policy.conntrackLimiter.FullTableMessages,
-		Listening:       a.pods.links.IsListening,
-		ListenAddresses: a.pods.links.ListenAddresses,
-		HasAddress:      netwalk.HasAddress,
-		Inspect:         a.inspectFlow,
-		Log:             a.log,
+		WithTable:         withKernelTable,
+		HostFirewallDrops: a.policy.hostFirewalls.Problems,
+		ConntrackFull:     a.policy.conntrackLimiter.FullTableMessages,
+		IsListening:       a.pods.links.IsListening,
+		ListenAddresses:   a.pods.links.ListenAddresses,
+		HasAddress:        netwalk.HasAddress,
+		Inspect:           a.inspectFlow,
+		Log:               a.log,
 	}
 }
 
 // inspectFlow adds the node's checks of a flow to its trace.
 func (a *agent) inspectFlow(ctx context.Context, f agentapi.Flow, p *agentapi.NodeTrace) {
 	a.flowInspector().Inspect(ctx, f, p)
-	if check, applies := a.firewall.controller.Check(f); applies {
+	if check, applies := a.nodeFirewall.controller.Check(f); applies {
 		p.Checks = slices.Insert(p.Checks, 0, check)
 	}
 }
@@ -65,7 +65,7 @@ func (a *agent) nameResolver() hosttrace.Resolver {
 func (a *agent) currentNetwork() compile.Network {
 	nodes := a.mesh.validatedNodes.List()
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
-	n.Exceptions, n.PodRanges = a.mesh.guardExceptions(nodes), a.podRangeGuard(nodes).Ranges
+	n.Exceptions, n.PodRanges = a.mesh.antiSpoofingExceptions(nodes), a.guardedPodAddresses(nodes).Ranges
 	return n
 }
 

@@ -35,8 +35,8 @@ func (a *agent) interfaceTasks() map[string]task.Func {
 }
 
 // interfaceAddresses lists the IPs of the node's interfaces. It skips Kith's own interfaces, and any interface that is
-// down or has no carrier. The first IPs of all interfaces come first, so that many load balancer IPs on one interface do
-// not push those of another beyond a limit.
+// down or has no carrier. The first IPs of all interfaces come first, so that many load balancer IPs on one interface
+// do not push those of another beyond a limit.
 func interfaceAddresses() ([]netip.Addr, error) {
 	links, err := nldump.Links()
 	if err != nil {
@@ -89,7 +89,7 @@ func watchRtnetlink(ctx context.Context, groups []uint, relevant func(linkwatch.
 	onChange()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return watcher.Run(ctx, relevant) })
-	g.Go(func() error { return onEach(ctx, watcher.Changed(), onChange) })
+	g.Go(func() error { return task.OnEach(ctx, watcher.Changed(), onChange) })
 	return g.Wait()
 }
 

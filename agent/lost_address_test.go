@@ -27,7 +27,7 @@ status:
 		t.Fatal(err)
 	}
 	self := overlay.Node{Name: "n1", NodeTraffic: overlay.FromAllNodes}
-	nodes := overlay.Grant(overlay.Bounds{}, []overlay.Node{self, overlaykube.ToMeshNode(&peer)}, nil).Nodes
+	nodes := overlay.Grant(overlay.PodCIDRBounds{}, []overlay.Node{self, overlaykube.ToMeshNode(&peer)}, nil).Nodes
 	inPolicies := compilerNetwork("n1", nodes, nil).Nodes[1]
 
 	type treatment struct{ guarded, deniedAsNode, acceptedAsNode, passesFirewall, verified bool }
@@ -40,7 +40,7 @@ status:
 		var x compile.Exceptions
 		addNodeTrafficExceptions(&x, overlay.Local{Name: "n1", Routing: &overlay.Routing{}}, nodes, map[netip.Addr]bool{ip: true})
 		got := treatment{
-			guarded:        slices.Contains(x.NodeGuard.Addresses, ip),
+			guarded:        slices.Contains(x.NodeTraffic.Addresses, ip),
 			deniedAsNode:   slices.Contains(inPolicies.IPsForAction(policy.Deny), ip),
 			acceptedAsNode: slices.Contains(inPolicies.IPsForAction(policy.Accept), ip),
 			passesFirewall: nodefirewall.NewNetwork(self, nodes, nil, nil).Contains(ip),

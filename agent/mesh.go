@@ -45,8 +45,8 @@ type meshComponent struct {
 	// Set by prepareWatches.
 	client         kubernetes.Interface
 	nodeWatch      *overlaykube.Nodes
-	cached         overlay.Cache  // as the previous agent saved it
-	reservedRanges *engine.Bounds // IP ranges that no pod CIDR may overlap
+	savedCache     overlay.Cache                // as the previous agent saved it
+	reservedRanges *engine.PodCIDRBoundsTracker // IP ranges that no pod CIDR may overlap
 	// the cluster's Nodes after validation, which removes conflicting pod CIDRs and addresses
 	validatedNodes *engine.Nodes
 	// localNode selects the local node's underlay address and publishes its claim.
@@ -130,7 +130,7 @@ func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error)
 		mc.claims.DisablePinning()
 	}
 	cached := engine.LoadCache(mc.log, mc.stateDir, mc.claims)
-	mc.cached = cached
+	mc.savedCache = cached
 	mc.joinedUID.Store(new(mc.previousUID()))
 	mc.reservedRanges = engine.NewBounds(mc.log, mc.node, mc.cfg.PodCIDRs, wireguard.ReservedRanges)
 	mc.reservedRanges.SetCluster(overlay.ClusterAddresses{APIServerPorts: cached.APIServerPorts})
@@ -152,10 +152,10 @@ func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error)
 
 // previousUID returns the UID with which the local Node could start pods under the previous agent, or "".
 func (mc *meshComponent) previousUID() string {
-	if mc.cached.JoinedUID != nil {
-		return *mc.cached.JoinedUID
+	if mc.savedCache.JoinedUID != nil {
+		return *mc.savedCache.JoinedUID
 	}
-	for _, n := range mc.cached.Nodes {
+	for _, n := range mc.savedCache.Nodes {
 		if n.Name == mc.node {
 			return n.UID
 		}

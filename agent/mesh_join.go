@@ -84,7 +84,7 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	mc.awaitAPIServerPorts(ctx)
 	m := mc.newJoinedMesh(local, members, storedClaim)
 	mc.joined.Set(m)
-	mc.announcer.Skip = m.nodesWithoutSession
+	mc.announcer.NodesToSkip = m.nodesWithoutSession
 	tracker := &engine.PathTracker{
 		Log: mc.log, Mesh: func() overlay.Mesh { return m.engine.State().Mesh }, Members: members.Members, Peers: mc.device,
 		UnderlayMTU: mc.device.UnderlayMTUFunc(local.UnderlayMTU), Prober: m.prober, Rules: pathMTURules{mc.enforcer}, Changed: mc.changed.Subscribe(),
@@ -121,8 +121,8 @@ func (mc *meshComponent) joinPendingReason() string {
 	return ""
 }
 
-// awaitGossipKeys returns the gossip keys once they are known. Every new node waits for them, so it logs no warning. The
-// watch of the Secret logs its own failures.
+// awaitGossipKeys returns the gossip keys once they are known. Every new node waits for them, so it logs no warning.
+// The watch of the Secret logs its own failures.
 func (mc *meshComponent) awaitGossipKeys(ctx context.Context) ([][]byte, error) {
 	changed := mc.gossipKeys.Changed()
 	for {
@@ -156,17 +156,17 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 	})
 	m.engine = &engine.Engine{
 		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.validatedNodes, Members: members, Claims: mc.claims, Device: mc.device,
-		Paths: m.prober, Lanes: m.lanes, Guard: mc.awaitGuardRules, Egress: mc.egress.Routes,
+		Paths: m.prober, Lanes: m.lanes, AwaitGuardRules: mc.awaitGuardRules, EgressRoutes: mc.egress.Routes,
 		Routing: mc.routingWithKernelState, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: mc.nodeWatch.Touch,
 	}
-	m.engine.Changed = func() {
+	m.engine.OnReconciled = func() {
 		if m.engine.State().Up {
 			mc.egress.RoutesInstalled()
 		}
 		mc.readyChanged.Notify()
 		mc.changed.Notify()
 	}
-	m.routeMonitor = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe(), Misrouted: watchMisroutedPackets()}
+	m.routeMonitor = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe(), HasMisroutedPackets: watchMisroutedPackets()}
 	return m
 }
 

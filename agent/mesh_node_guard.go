@@ -30,13 +30,13 @@ func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes 
 	x.FirstPort, x.LastPort = routing.SourcePorts(local.ListenPort)
 	x.FirstPrivilegedPort, x.LastPrivilegedPort = routing.PrivilegedSourcePorts(local.ListenPort)
 	always, withinSite := routing.BypassPorts(local.ListenPort)
-	x.NodeGuard = compile.NodeGuard{
+	x.NodeTraffic = compile.TunneledNodeTraffic{
 		ExemptPorts: protocolPorts(always), SiteExemptPorts: protocolPorts(withinSite),
 		ExemptSources: routing.ExemptSources(x.NodeAddresses), UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark,
 		PodTargets: targets.All(), Resolvers: targets.Resolvers, Gateways: targets.Gateways,
 		PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
 	}
-	x.NodeGuard.Addresses, x.NodeGuard.SameSite = overlay.GuardedAddresses(nodes[i], nodes, routed)
+	x.NodeTraffic.Addresses, x.NodeTraffic.SameSite = overlay.GuardedAddresses(nodes[i], nodes, routed)
 }
 
 func protocolPorts(ports []overlay.Port) (out []compile.ProtocolPort) {
@@ -122,10 +122,10 @@ func (mc *meshComponent) watchNodeRoutes(ctx context.Context, m *joinedMesh) err
 	}
 }
 
-// nodeTrafficDiagnostics reads routes and nftables sets to report node-to-node traffic that bypasses the tunnel, in
+// nodeTrafficProblems reads routes and nftables sets to report node-to-node traffic that bypasses the tunnel, in
 // either direction.
-func (mc *meshComponent) nodeTrafficDiagnostics(state engine.State, nodes []overlay.Node) []agentapi.Problem {
-	out := mc.podsToNodesDiagnostics()
+func (mc *meshComponent) nodeTrafficProblems(state engine.State, nodes []overlay.Node) []agentapi.Problem {
+	out := mc.podsToNodesProblems()
 	if !state.Up || len(state.Mesh.NodeAddresses)+len(state.Mesh.Fallbacks) == 0 {
 		return out
 	}

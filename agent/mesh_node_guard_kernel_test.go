@@ -179,7 +179,7 @@ func TestRebootedNodeReachesPeerWithoutRulesForPods(t *testing.T) {
 	l := newNodeLab(t)
 	network := compilerNetwork(l.server.apiNode.Name, l.apiNodes(), nil)
 	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(l.server), l.apiNodes(), l.server.mesh.RoutedNodeAddresses())
-	network.Exceptions.NodeGuard.HasConntrackLabels, network.Exceptions.NodeGuard.PodTargets = true, nil
+	network.Exceptions.NodeTraffic.HasConntrackLabels, network.Exceptions.NodeTraffic.PodTargets = true, nil
 	l.loadTable(l.server, network)
 	checkRebootedClient(t, l)
 }

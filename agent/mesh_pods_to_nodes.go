@@ -42,7 +42,7 @@ func (mc *meshComponent) checkPodsToNodesSupport(self overlay.Node) error {
 	return mc.kernel.conntrackLabelsErr
 }
 
-func (mc *meshComponent) podsToNodesDiagnostics() []agentapi.Problem {
+func (mc *meshComponent) podsToNodesProblems() []agentapi.Problem {
 	self, _ := mc.validatedNodes.Get(mc.node)
 	err := mc.checkPodsToNodesSupport(self)
 	if err == nil || !mc.cfg.EncryptPodsToNodes && !mc.cfg.EncryptNodes {
@@ -69,8 +69,8 @@ func (mc *meshComponent) vpnIPs(self overlay.Node) []netip.Addr {
 }
 
 // awaitsPodsAdvertisement reports whether a new Node must not start pods yet. Their connections to other nodes' IPs are
-// tunneled only once the mesh has been applied for a Node that advertises that. Any other Node has pods already, and may
-// need to start a webhook's pod before it can be annotated.
+// tunneled only once the mesh has been applied for a Node that advertises that. Any other Node has pods already, and
+// may need to start a webhook's pod before it can be annotated.
 func (mc *meshComponent) awaitsPodsAdvertisement(state engine.State) bool {
 	self, found := mc.validatedNodes.Get(mc.node)
 	if !found || *mc.joinedUID.Load() == self.UID {

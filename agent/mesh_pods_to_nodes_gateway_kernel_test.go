@@ -18,7 +18,7 @@ func (l nodeLab) withServerAsGatewayInOtherSite() nodeLab {
 	for _, n := range l.nodes {
 		local := l.sitesSettings(n, true)
 		if n == l.client {
-			local.Routing.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(l.server.apiNode.InterfaceIPs[0], overlay.Gateway)}
+			local.Routing.Bounds.ReservedRanges = []overlay.ReservedRange{overlay.Reserve(l.server.apiNode.InterfaceIPs[0], overlay.Gateway)}
 		}
 		l.applyMesh(n, local, nil)
 		l.loadSitesTable(n, local)
@@ -48,7 +48,7 @@ func TestPodsReachGatewayWhoseIPANodeInOtherSiteHas(t *testing.T) {
 			for _, n := range l.nodes {
 				local := l.sitesSettings(n, mode == overlay.FromPods)
 				if n == l.client {
-					local.Routing.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(gatewayIP, overlay.Gateway)}
+					local.Routing.Bounds.ReservedRanges = []overlay.ReservedRange{overlay.Reserve(gatewayIP, overlay.Gateway)}
 				}
 				l.applyMesh(n, local, nil)
 				l.loadSitesTable(n, local)

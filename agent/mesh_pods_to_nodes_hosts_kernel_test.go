@@ -95,7 +95,7 @@ func (l nodeLab) withDetectedVPNs() {
 		local.Routing.EncryptNodes, local.Routing.VPNIPs = false, vpnIPs[n]
 		l.applyMesh(n, local, nil)
 		addNodeTrafficExceptions(&network.Exceptions, local, l.apiNodes(), nil)
-		network.Exceptions.NodeGuard.HasConntrackLabels = true
+		network.Exceptions.NodeTraffic.HasConntrackLabels = true
 		l.loadTable(n, network)
 	}
 }

@@ -65,7 +65,7 @@ func (l nodeLab) sitesSettings(n *tunnelNode, encryptPods bool) overlay.Local {
 func (l nodeLab) loadSitesTable(n *tunnelNode, local overlay.Local) {
 	network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
 	addNodeTrafficExceptions(&network.Exceptions, local, l.apiNodes(), n.mesh.RoutedNodeAddresses())
-	network.Exceptions.NodeGuard.HasConntrackLabels = true
+	network.Exceptions.NodeTraffic.HasConntrackLabels = true
 	l.loadTable(n, network)
 }
 
@@ -80,7 +80,7 @@ func TestDNSServerInOtherSiteReachesNode(t *testing.T) {
 			for _, n := range l.nodes {
 				local := l.sitesSettings(n, mode == overlay.FromPods)
 				if n == l.server {
-					local.Routing.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(l.client.apiNode.InterfaceIPs[0], overlay.DNSServer)}
+					local.Routing.Bounds.ReservedRanges = []overlay.ReservedRange{overlay.Reserve(l.client.apiNode.InterfaceIPs[0], overlay.DNSServer)}
 				}
 				l.applyMesh(n, local, nil)
 				l.loadSitesTable(n, local)

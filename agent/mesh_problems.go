@@ -11,9 +11,9 @@ import (
 	"github.com/kithnet/kith/overlay/engine"
 )
 
-// diagnostics returns the problems of the mesh, including failures to authenticate other nodes.
-func (mc *meshComponent) diagnostics() []agentapi.Problem {
-	out := mc.claims.Diagnostics()
+// problems returns the problems of the mesh, including failures to authenticate other nodes.
+func (mc *meshComponent) problems() []agentapi.Problem {
+	out := mc.claims.Problems()
 	grants := mc.validatedNodes.Grants()
 	for _, p := range grants.Problems {
 		out = append(out, engine.Diagnose(p))
@@ -36,17 +36,17 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Detail: detail}))
 	}
 	if m := mc.joined.Get(); m != nil {
-		out = append(out, mc.joinedDiagnostics(m, grants.Nodes)...)
+		out = append(out, mc.joinedProblems(m, grants.Nodes)...)
 	}
 	return out
 }
 
-// joinedDiagnostics returns the problems that a node can have only after it has joined gossip.
-func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
+// joinedProblems returns the problems that a node can have only after it has joined gossip.
+func (mc *meshComponent) joinedProblems(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
 	state, paths := m.engine.State(), m.prober.Paths()
-	out := slices.Concat(m.routeMonitor.Diagnostics(), mc.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),
+	out := slices.Concat(m.routeMonitor.Problems(), mc.nodeTrafficProblems(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),
 		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), mc.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()),
-		m.lanes.Diagnostics())
+		m.lanes.Problems())
 	for _, p := range state.Problems {
 		out = append(out, engine.Diagnose(p))
 	}

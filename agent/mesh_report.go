@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/agentapi/respond"
 	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
@@ -111,7 +112,7 @@ func (mc *meshComponent) rotateHandler() http.Handler {
 			http.Error(w, err.Error()+"; check that the state directory is writable and has free space", http.StatusServiceUnavailable)
 			return
 		}
-		hosttrace.WriteJSON(w, agentapi.Rotation{Generation: generation}, mc.log)
+		respond.JSON(w, agentapi.Rotation{Generation: generation}, mc.log)
 	})
 }
 

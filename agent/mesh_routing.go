@@ -53,14 +53,14 @@ func (mc *meshComponent) awaitAPIServerPorts(ctx context.Context) {
 	}
 }
 
-// guardExceptions returns the traffic that Kith's anti-spoofing rules (the guard) must allow for node encryption,
-// migration and relays.
-func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exceptions {
+// antiSpoofingExceptions returns the traffic that Kith's anti-spoofing rules (the guard) must allow for node
+// encryption, migration and relays.
+func (mc *meshComponent) antiSpoofingExceptions(nodes []overlay.Node) compile.Exceptions {
 	routing := mc.routingConfig()
 	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
 	if routing.AcceptsNodeTraffic(mc.node, nodes) {
 		addNodeTrafficExceptions(&x, overlay.Local{Name: mc.node, ListenPort: mc.cfg.WireGuard.Port, Routing: &routing}, nodes, mc.routedNodeAddresses())
-		x.NodeGuard.HasConntrackLabels = mc.kernel.conntrackLabelsErr == nil
+		x.NodeTraffic.HasConntrackLabels = mc.kernel.conntrackLabelsErr == nil
 	}
 	for _, n := range nodes {
 		if n.Name != mc.node && routing.Migration.Pending(n) {

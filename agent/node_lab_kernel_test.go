@@ -123,7 +123,7 @@ func (l nodeLab) enableEncryption(n *tunnelNode) {
 func (l nodeLab) loadNodeTable(n *tunnelNode, network compile.Network) {
 	l.Helper()
 	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-	network.Exceptions.NodeGuard.HasConntrackLabels = true
+	network.Exceptions.NodeTraffic.HasConntrackLabels = true
 	l.loadTable(n, network)
 	mustDo(l, "set src_valid_mark", n.do(func() error { return n.device.EnableSrcValidMark(n.device.Interfaces(), n.apiNode.InterfaceIPs) }))
 }

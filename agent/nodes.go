@@ -67,14 +67,14 @@ func (a *agent) propagateNodes() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.noMasquerade())
-	guard := a.podRangeGuard(nodes)
-	n.PodRanges, n.NextPodCIDRs = guard.Ranges, guard.NextBlocks
+	guard := a.guardedPodAddresses(nodes)
+	n.PodRanges, n.NextPodCIDRs = guard.Ranges, guard.NextPodCIDRs
 	n.APIServer = a.policy.apiServerWatch.Endpoints()
 	n.APIService, _ = netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")) // a DNS name is not a Service's
 	n.CanReset = a.policy.conntrackLimiter.CanReset()
-	n.LogDenials = a.policy.flowRecorder.IsRecording()
-	n.Exceptions = a.mesh.guardExceptions(nodes)
-	a.policy.firewalls.reversePath.AddLaneMarks(&n)
+	n.LogDenials = a.policy.flowObserver.IsRecording()
+	n.Exceptions = a.mesh.antiSpoofingExceptions(nodes)
+	a.policy.hostFirewalls.reversePath.AddLaneMarks(&n)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}
@@ -82,7 +82,7 @@ func (a *agent) propagateNodes() {
 	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().AllowsPodCIDR(cidr, nodes) })
 	a.policy.setBootIDs(nodes)
 	a.pods.setNetwork(n)
-	a.firewall.controller.InputChanged.Notify()
+	a.nodeFirewall.controller.InputChanged.Notify()
 	a.mesh.diskCache.MarkDirty()
 }
 

@@ -83,7 +83,7 @@ func newAgentWatching(ctx context.Context, t *testing.T, api *modelAPIServer, no
 	a.pods.ipam = store
 	a.pods.hostRepairer = repair.New(log, veth.New(t.TempDir()), store)
 	a.policy.nodeWatch = live
-	a.policy.flowRecorder = observe.New(observe.Options{})
+	a.policy.flowObserver = observe.New(observe.Options{})
 	a.policy.conntrackLimiter = limiter.New(log, nil, conntrackLimitRules{a.policy.enforcer}, store.List)
 	a.mesh.nodeWatch = live
 	a.mesh.claims = engine.NewClaims(log, 7946)
@@ -245,7 +245,7 @@ func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 					t.Error("a forged pod status claims the IP of a pod on another node")
 				}
 			})
-			problems := agentapi.ProblemTexts(a.policy.input.Diagnostics())
+			problems := agentapi.ProblemTexts(a.policy.input.Problems())
 			if len(problems) != 3 || !strings.HasPrefix(problems[0], "pod a/liar: its status lists the IPs [10.244.2.5], but not all of them are in the pod CIDRs of node n1") {
 				t.Errorf("got problems %q, want three, the first about a/liar", problems)
 			}
@@ -292,7 +292,7 @@ func TestAgentAndCLITranslateNodeAlike(t *testing.T) {
 		}
 		seen := overlaykube.ToMeshNode(&node)
 		seen.EndpointIPs = tc.claimedAddrs
-		online := compilerNetwork("n1", overlay.Grant(overlay.Bounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
+		online := compilerNetwork("n1", overlay.Grant(overlay.PodCIDRBounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
 		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != tc.wantAddressCount {
 			t.Errorf("the agent has the addresses %v (-agent +offline):\n%s", online[0].Addresses, diff)
 		}

@@ -108,7 +108,7 @@ func awaitDirectory(ctx context.Context, dir string, done func() bool) error {
 	return err
 }
 
-func (c *configCheck) diagnostics() []agentapi.Problem {
+func (c *configCheck) problems() []agentapi.Problem {
 	if !c.outdated.Load() {
 		return nil
 	}

@@ -29,8 +29,8 @@ func TestOutdatedConfigurationIsAnErrorUntilTheAgentRestarts(t *testing.T) {
 	defer cancel()
 
 	var c configCheck
-	if err := c.run(ctx, log, file, running, mount("# only a comment is new")); err != nil || len(c.diagnostics()) > 0 {
-		t.Fatalf("with an equal configuration, got %v and %v, want neither", err, c.diagnostics())
+	if err := c.run(ctx, log, file, running, mount("# only a comment is new")); err != nil || len(c.problems()) > 0 {
+		t.Fatalf("with an equal configuration, got %v and %v, want neither", err, c.problems())
 	}
 	done := make(chan error, 1)
 	go func() { done <- c.run(ctx, log, file, running, want) }()
@@ -40,7 +40,7 @@ func TestOutdatedConfigurationIsAnErrorUntilTheAgentRestarts(t *testing.T) {
 	case <-time.After(100 * time.Millisecond):
 	}
 	mount(updated)
-	if err, got := <-done, c.diagnostics(); !errors.Is(err, errConfigUpdated) || len(got) != 1 || got[0].Severity != agentapi.SeverityError {
+	if err, got := <-done, c.problems(); !errors.Is(err, errConfigUpdated) || len(got) != 1 || got[0].Severity != agentapi.SeverityError {
 		t.Errorf("got %v and %v, want a restart and one error", err, got)
 	}
 }

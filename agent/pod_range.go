@@ -26,7 +26,7 @@ type podRangeState struct {
 	drops podrange.DropTracker
 	// hasTriedProxy and hasTriedAPIServers are set once the guard no longer waits for that source.
 	hasTriedProxy, hasTriedAPIServers atomic.Bool
-	// hasRanges and hasNextBlocks tell which fields of the latest podrange.Guard are not empty.
+	// hasRanges and hasNextBlocks tell which fields of the latest podrange.GuardedAddresses are not empty.
 	hasRanges, hasNextBlocks atomic.Bool
 
 	// localNode is when the local Node was created, and when this agent first saw it.
@@ -58,9 +58,9 @@ func (s *podRangeState) stopWaitingFor(hasTried *atomic.Bool) {
 	}
 }
 
-// podRangeGuard returns the addresses that are guarded beside the known pod CIDRs. Ranges is nil only while its sources
-// have not been read, so that the enforcer keeps the previous agent's ranges.
-func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
+// guardedPodAddresses returns the addresses that are guarded beside the known pod CIDRs. Ranges is nil only while its
+// sources have not been read, so that the enforcer keeps the previous agent's ranges.
+func (a *agent) guardedPodAddresses(nodes []overlay.Node) podrange.GuardedAddresses {
 	hasRead := a.mesh.reservedRanges.HasRead() // before Get, so that the bounds are not older
 	hasTriedProxy, hasTriedAPIServers := a.podRange.hasTriedProxy.Load(), a.podRange.hasTriedAPIServers.Load()
 	c := podrange.Cluster{Config: &a.cfg, Bounds: a.mesh.reservedRanges.Get(), Nodes: nodes}
@@ -68,9 +68,9 @@ func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
 	c.ProxyRanges, c.APIServers = sources.ProxyRanges, sources.APIServers
 	// The bounds may not have the API server's current IPs, and an agent that is cut off from it cannot recover.
 	for _, endpoint := range a.policy.apiServerWatch.Endpoints() {
-		c.Bounds.Reserved = append(c.Bounds.Reserved, overlay.Reserve(endpoint.Addr(), overlay.APIServer))
+		c.Bounds.ReservedRanges = append(c.Bounds.ReservedRanges, overlay.Reserve(endpoint.Addr(), overlay.APIServer))
 	}
-	guard, err := a.podRange.Guard(c)
+	guard, err := a.podRange.GuardedAddresses(c)
 	if err != nil {
 		a.log.Warn("failed to look for networks in the pod range; packets for a new one are dropped", "error", err)
 	}
@@ -81,7 +81,7 @@ func (a *agent) podRangeGuard(nodes []overlay.Node) podrange.Guard {
 		guard.Ranges = []netip.Prefix{} // an empty result ends the guard
 	}
 	a.podRange.hasRanges.Store(len(guard.Ranges) > 0)
-	a.podRange.hasNextBlocks.Store(len(guard.NextBlocks) > 0)
+	a.podRange.hasNextBlocks.Store(len(guard.NextPodCIDRs) > 0)
 	return guard
 }
 
@@ -91,7 +91,7 @@ func (a *agent) podRangeTasks() map[string]task.Func {
 		"follow routes":         a.watchPodRangeRoutes,
 		"follow kube-proxy":     a.pollKubeProxy,
 		"follow the API server": a.pollAPIServerAddresses,
-		"renew the node lease":  a.renewNodeLease,
+		"renew the node lease":  a.renewNodeWatchTimer,
 	}
 }
 
@@ -162,7 +162,7 @@ func (a *agent) pollAPIServerAddresses(ctx context.Context) error {
 			}
 			hasReplacedCached = true
 		}
-		validated := a.mesh.cached.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
+		validated := a.mesh.savedCache.Nodes // until the names are resolved, this agent has accepted pod CIDRs unchecked
 		if hasResolved {
 			validated = a.mesh.validatedNodes.List()
 		}
@@ -205,20 +205,20 @@ func (a *agent) exemptAPIServers(ips []netip.Addr) {
 	})
 }
 
-// podRangeDiagnostics returns the problem for lasting drops in the pod range.
-func (a *agent) podRangeDiagnostics() []agentapi.Problem {
+// podRangeProblems returns the problem for lasting drops in the pod range.
+func (a *agent) podRangeProblems() []agentapi.Problem {
 	if !a.podRange.hasRanges.Load() {
 		return nil
 	}
 	isGuarded := sync.OnceValue(func() func(netip.Addr) bool {
 		nodes := a.mesh.validatedNodes.List()
-		ranges := a.podRangeGuard(nodes).Ranges
+		ranges := a.guardedPodAddresses(nodes).Ranges
 		return func(ip netip.Addr) bool {
 			isOfNode := slices.ContainsFunc(nodes, func(n overlay.Node) bool { return supernet.AnyContains(n.PodCIDRs, ip) })
 			return !isOfNode && supernet.AnyContains(ranges, ip)
 		}
 	})
-	return a.podRange.drops.Diagnostics(time.Now(), a.readPodRangeDrops, func(ip netip.Addr) bool { return isGuarded()(ip) })
+	return a.podRange.drops.Problems(time.Now(), a.readPodRangeDrops, func(ip netip.Addr) bool { return isGuarded()(ip) })
 }
 
 // readPodRangeDrops returns the time since the last drop for each destination in the pod range.

@@ -41,8 +41,8 @@ type podComponent struct {
 	conflist     *conflist.Reconciler
 	podWatch     *localpodkube.Watch // set by prepareWatch
 
-	changed  task.Signal  // notified when the API's pods, the attachments or the pod CIDRs change
-	problems atomic.Value // []agentapi.Problem, from the latest iteration of checkPods
+	changed       task.Signal  // notified when the API's pods, the attachments or the pod CIDRs change
+	checkProblems atomic.Value // []agentapi.Problem, from the latest iteration of checkPods
 
 	startTrackerMu sync.Mutex
 	startTracker   localpod.StartTracker
@@ -51,7 +51,7 @@ type podComponent struct {
 // podDeps is what podComponent needs from the rest of the agent.
 type podDeps struct {
 	enforcer        *enforce.Enforcer
-	firewalls       *firewall.Reconciler // signals firewall changes, which may have removed the NAT rules of host ports
+	hostFirewalls   *firewall.Reconciler // signals firewall changes, which may have removed the NAT rules of host ports
 	validatedNodes  *engine.Nodes
 	notReadyReasons func() []string
 	runtime         func() string // the container runtime, as the Node's status names it
@@ -139,10 +139,10 @@ func (pc *podComponent) reconcileAttachments(ctx context.Context, deps cni.Deps)
 	if err != nil {
 		pc.log.Error("failed to reconcile attachments with the kernel; stale ones remain until CNI DEL or the next agent start", "error", err)
 	}
-	for _, released := range orphans.Released {
+	for _, released := range orphans.ReleasedAttachments {
 		pc.log.Info("released an attachment whose sandbox ended while the agent was not running", "attachment", released.Key, "pod", released.Pod.Namespace+"/"+released.Pod.Name)
 	}
-	for _, name := range orphans.Unknown {
+	for _, name := range orphans.UnknownVeths {
 		pc.log.Warn("veth has no IPAM record; it remains until its sandbox ends", "interface", name)
 	}
 	if err := pc.links.IgnoreARP(ctx); err != nil {

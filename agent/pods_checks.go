@@ -30,7 +30,7 @@ const (
 
 // lastCheckProblems returns the problems that checkPods found in its last pass.
 func (pc *podComponent) lastCheckProblems() []agentapi.Problem {
-	problems, _ := pc.problems.Load().([]agentapi.Problem)
+	problems, _ := pc.checkProblems.Load().([]agentapi.Problem)
 	return problems
 }
 
@@ -41,8 +41,8 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 		return nil
 	}
 	var checker localpod.Checker
-	return pc.runOnPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
-		node := localpod.Node{Pods: pc.podWatch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
+	return pc.runOnPodChange(ctx, pc.hostFirewalls.Changed(), func() time.Time {
+		node := localpod.Node{Pods: pc.podWatch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), ReservedPorts: ReservedPorts(pc.cfg)}
 		found, next := checker.Check(node, time.Now())
 		restored, needsPolling, err := hostport.Sync(node.PortForwards())
 		if err != nil {
@@ -59,7 +59,7 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 				pc.log.Warn("pod check found a problem", "code", p.Code, "problem", p.String())
 			}
 		}
-		pc.problems.Store(found)
+		pc.checkProblems.Store(found)
 		return next
 	})
 }

@@ -62,11 +62,11 @@ func (pc *podComponent) trackAdd(pod cni.Pod) func(error) {
 	}
 }
 
-// podDiagnostics returns the problems that keep pods from starting or leave them without a network, and the
+// podProblems returns the problems that keep pods from starting or leave them without a network, and the
 // state files that were damaged.
-func (pc *podComponent) podDiagnostics() []agentapi.Problem {
-	all := staterecovery.Diagnostics(time.Now(), pc.cfg.StateDir, filepath.Join(pc.cfg.StateDir, "ipam"), installrecord.Dir)
-	all = append(all, pc.podRepairer.Diagnostics()...)
+func (pc *podComponent) podProblems() []agentapi.Problem {
+	all := staterecovery.Problems(time.Now(), pc.cfg.StateDir, filepath.Join(pc.cfg.StateDir, "ipam"), installrecord.Dir)
+	all = append(all, pc.podRepairer.Problems()...)
 	if err := pc.ipam.WriteError(); err != nil {
 		all = append(all, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeStateNotWritable,

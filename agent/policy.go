@@ -50,8 +50,8 @@ type policyComponent struct {
 	policyDeps
 
 	// Set by newPolicyComponent.
-	table     *nft.Table
-	firewalls hostFirewallManager
+	table         *nft.Table
+	hostFirewalls hostFirewallManager
 
 	// Set by prepareWatches.
 	identityWatch      *identitykube.Watch
@@ -65,7 +65,7 @@ type policyComponent struct {
 	fqdnTracker      *fqdn.Tracker
 	enforcer         *enforce.Enforcer
 	input            *enforce.Input // puts the watches' events in a safe order, and passes them to the enforcer
-	flowRecorder     *observe.Observer
+	flowObserver     *observe.Observer
 	selfCheck        *selfcheck.Checker
 	conntrackLimiter *limiter.Limiter
 	digestExchange   *exchange.Exchange
@@ -111,7 +111,7 @@ func newPolicyComponent(env *environment) (*policyComponent, error) {
 		return nil, err
 	}
 	pc := &policyComponent{environment: env, table: table}
-	if err := pc.firewalls.open(env.cfg); err != nil {
+	if err := pc.hostFirewalls.open(env.cfg); err != nil {
 		pc.close()
 		return nil, err
 	}
@@ -124,8 +124,8 @@ func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
 	// instead of method values.
 	pc.history = pc.newHistoryRecorder(api)
 	pc.identityWatch = identitykube.New(api.typed, pc.withHistory(identitykube.Sink{
-		Pods: func(c identity.PodChange) { pc.input.Pods(c) },
-		Namespaces: func(c identity.NamespaceChange) {
+		OnPodChange: func(c identity.PodChange) { pc.input.Pods(c) },
+		OnNamespaceChange: func(c identity.NamespaceChange) {
 			pc.tenantAudit.recordNamespaces(pc.cfg.Policy, c)
 			pc.input.Namespaces(c)
 			pc.policyWatch.RecordNamespaces(c)
@@ -147,9 +147,9 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
 		AfterWrite: pc.onRulesWritten, OnApply: pc.metrics.ObserveApply, DNS: pc.fqdnTracker, InspectAllDNS: pc.canRecordAllNames(),
-		FastPath: pc.fastPathOptions(), Unsupported: pc.table.UnsupportedExprs(), OnRevocations: pc.onCommitted, ClosingPeriod: closingPeriod,
+		FastPath: pc.fastPathOptions(), UnsupportedExprs: pc.table.UnsupportedExprs(), OnRevocations: pc.onCommitted, ClosingPeriod: closingPeriod,
 	})
-	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
+	pc.flowObserver, pc.selfCheck = pc.newFlowRecorder()
 	pc.wireFlowOutputs()
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.validatedNodes.List()) })
@@ -157,7 +157,7 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.wireResets()
 	pc.conntrackLimiter = limiter.New(pc.log, pc.limiterTable(), conntrackLimitRules{pc.enforcer}, pc.attachments)
 	pc.digestExchange = &exchange.Exchange{
-		Node: pc.node, Nodes: pc.nodeWatch, Mode: digestMode(pc.cfg.Policy), Writer: pc.conditionWriter, Send: pc.sendToNode,
+		Node: pc.node, Nodes: pc.nodeWatch, Mode: digestMode(pc.cfg.Policy), WriterName: pc.conditionWriter, Send: pc.sendToNode,
 		ClusterSize: func() int { return len(pc.validatedNodes.List()) },
 	}
 }
@@ -176,8 +176,8 @@ func (pc *policyComponent) tasks() map[string]task.Func {
 		"find denied connections": pc.denialWatcher.Run,
 		"reset connections":       pc.sendResets,
 		"keep firewalls open":     pc.maintainAcceptRules,
-		"check other firewalls":   pc.checkFirewalls,
-		"record flows":            pc.flowRecorder.Run,
+		"check other firewalls":   pc.checkHostFirewalls,
+		"record flows":            pc.flowObserver.Run,
 		"record history":          pc.recordHistory,
 		"check the kernel":        pc.selfCheck.Run,
 	}
@@ -204,8 +204,8 @@ func (pc *policyComponent) newGate(announcer *announce.Announcer) cni.Gate {
 // setNetwork applies a new list of nodes. fits reports whether a pod CIDR avoids all reserved IP ranges.
 func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix) bool) {
 	pc.conntrackLimiter.SetNetwork(n)
-	pc.firewalls.setNetwork(n)
-	pc.flowRecorder.SetNetwork(n)
+	pc.hostFirewalls.setNetwork(n)
+	pc.flowObserver.SetNetwork(n)
 	pc.probeSockets.SetNodes(n.Nodes)
 	pc.input.Network(n, fits)
 }
@@ -214,7 +214,7 @@ func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix)
 func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
 	switch kind, body := peermessage.Decode(message); kind {
 	case peermessage.DenialNotice:
-		pc.flowRecorder.ReceiveNotice(from.Name, from.PodCIDRs, body)
+		pc.flowObserver.ReceiveNotice(from.Name, from.PodCIDRs, body)
 	case peermessage.ProbeSocket:
 		pc.probeSockets.Receive(from.Name, body)
 	case peermessage.AddressProof:
@@ -289,18 +289,18 @@ func (pc *policyComponent) onDNSServersChanged() {
 	}
 	cluster, network := pc.dnsServerWatch.Addresses()
 	pc.fqdnTracker.SetServers(fqdn.Servers{
-		Known: network, Cluster: cluster, Configured: pc.cfg.Policy.NameServers, Node: nodeServers,
+		Known: network, Cluster: cluster, ConfiguredIPs: pc.cfg.Policy.NameServers, Node: nodeServers,
 	})
 }
 
-// diagnostics returns the problems of policy enforcement, conntrack and flow recording.
-func (pc *policyComponent) diagnostics() []agentapi.Problem {
+// currentProblems returns the problems of policy enforcement, conntrack and flow recording.
+func (pc *policyComponent) currentProblems() []agentapi.Problem {
 	return slices.Concat(
-		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flowRecorder.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
-		pc.flowOutputs.diagnostics(),
-		pc.historyDiagnostics(),
-		pc.tenantAudit.diagnostics(),
-		pc.apiServerDiagnostics(),
-		pc.digestExchange.Diagnostics(len(pc.validatedNodes.List())),
+		pc.input.Problems(), pc.conntrackLimiter.Problems(), pc.fqdnTracker.Problems(), pc.flowObserver.Problems(), pc.selfCheck.Problems(), pc.enforcer.Problems(),
+		pc.flowOutputs.problems(),
+		pc.historyProblems(),
+		pc.tenantAudit.problems(),
+		pc.apiServerProblems(),
+		pc.digestExchange.Problems(len(pc.validatedNodes.List())),
 	)
 }

@@ -37,8 +37,8 @@ func (pc *policyComponent) prepareAPIServerWatch(api apiClients) {
 	pc.apiServerWatch.Fallback = api.typed.CoreV1().Endpoints(metav1.NamespaceDefault)
 }
 
-// apiServerDiagnostics reports that the API server's endpoints cannot be followed.
-func (pc *policyComponent) apiServerDiagnostics() []agentapi.Problem {
+// apiServerProblems reports that the API server's endpoints cannot be followed.
+func (pc *policyComponent) apiServerProblems() []agentapi.Problem {
 	err := pc.apiServerWatch.Failure()
 	if err == nil {
 		return nil

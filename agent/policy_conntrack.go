@@ -62,5 +62,5 @@ func (pc *policyComponent) fastPathOptions() enforce.FastPath {
 		pc.log.Info("policy.offload is unavailable; every packet is evaluated", "error", err)
 		return enforce.FastPath{}
 	}
-	return enforce.FastPath{Mask: pc.cfg.Policy.ConntrackMarkMask, Drain: nft.Drain, Clear: pc.conntrack.ClearMarks}
+	return enforce.FastPath{Mask: pc.cfg.Policy.ConntrackMarkMask, Drain: nft.Drain, ClearStamps: pc.conntrack.ClearMarks}
 }

@@ -218,7 +218,7 @@ func (l *podLab) cniDeps(number byte) cni.Deps {
 	return cni.Deps{
 		EndsConnectionsFirst: func() bool { return true },
 		IPAM:                 h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Conntrack: l.conntrackCleaner,
-		Ready: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
+		CheckReady: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 	}
 }
 
@@ -412,7 +412,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 					}))
 					// Wait until the kernel has processed the flood: either a datagram sent after the flood gets its
 					// reply, or the pod is already rate limited.
-					for end := time.Now().Add(generousTimeout); len(g.Diagnostics()) == 0 && !getsReply(last, floodTarget, time.Second); {
+					for end := time.Now().Add(generousTimeout); len(g.Problems()) == 0 && !getsReply(last, floodTarget, time.Second); {
 						if time.Now().After(end) {
 							t.Fatal("the flooding pod got no reply and was not limited")
 						}
@@ -429,7 +429,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 					return g.Step(now)
 				}))
 			}
-			if all := agentapi.ProblemTexts(g.Diagnostics()); len(all) != 1 || !strings.HasPrefix(all[0], "pod lab/flooder (") {
+			if all := agentapi.ProblemTexts(g.Problems()); len(all) != 1 || !strings.HasPrefix(all[0], "pod lab/flooder (") {
 				t.Errorf("got problems %q, want one about the flooding pod", all)
 			}
 			left := map[netip.Addr]int{}
@@ -445,7 +445,7 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 				}
 				return g.Step(now.Add(time.Second))
 			}))
-			if all := agentapi.ProblemTexts(g.Diagnostics()); len(all) > 0 || len(s.compiler.Ruleset().Sets["opens4"].Elements) > 0 {
+			if all := agentapi.ProblemTexts(g.Problems()); len(all) > 0 || len(s.compiler.Ruleset().Sets["opens4"].Elements) > 0 {
 				t.Errorf("after the flood: got problems %q, want no problems and no limits", all)
 			}
 		})

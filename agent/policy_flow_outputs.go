@@ -31,10 +31,10 @@ func (pc *policyComponent) prepareFlowOutputs(client kubernetes.Interface) {
 func (pc *policyComponent) wireFlowOutputs() {
 	o := &pc.flowOutputs
 	o.events = denialevents.New(denialevents.Options{
-		Log: pc.log, Client: o.client, Node: pc.node, Follow: pc.flowRecorder.Follow, IsProbe: pc.probeSockets.IsProbe,
+		Log: pc.log, Client: o.client, Node: pc.node, Follow: pc.flowObserver.Follow, IsProbe: pc.probeSockets.IsProbe,
 		Attachments: pc.attachments, NodeCount: func() int { return len(pc.validatedNodes.List()) },
 	})
-	export := flowexport.Options{Log: pc.log, Node: pc.node, Socket: flowexport.SocketPath, Follow: pc.flowRecorder.Follow}
+	export := flowexport.Options{Log: pc.log, Node: pc.node, Socket: flowexport.SocketPath, Follow: pc.flowObserver.Follow}
 	if pc.cfg.Flows.Export == config.ExportDenied {
 		export.Verdict = flow.Denied
 	}
@@ -55,7 +55,7 @@ func (pc *policyComponent) flowOutputTasks() map[string]task.Func {
 	return tasks
 }
 
-func (o *flowOutputs) diagnostics() []agentapi.Problem { return o.exporter.Diagnostics() }
+func (o *flowOutputs) problems() []agentapi.Problem { return o.exporter.Problems() }
 
 func (o *flowOutputs) counts() metrics.FlowOutputs {
 	events := o.events.Counts()

@@ -29,7 +29,7 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		NamesOf: pc.fqdnTracker.NamesOf, AwaitNames: pc.fqdnTracker.CatchUp, AnswerExpired: pc.fqdnTracker.AnswerExpired,
 		IsAgentLookup: pc.probeSockets.IsLookup, LocalPods: pc.localPodsByIP,
 		SendNotice: pc.sendToNodeOfPod, ServiceName: pc.flowOutputs.serviceNames.Lookup,
-		GatewayOf: func(o egress.Object, pod, destination netip.Addr) flow.Gateway {
+		GatewayOf: func(o egress.EgressGateway, pod, destination netip.Addr) flow.Gateway {
 			use := pc.egress.UseOf(o, pod, destination)
 			return flow.Gateway{Name: use.Name, Node: use.Node, Source: use.Source}
 		},
@@ -56,7 +56,7 @@ func (pc *policyComponent) recordReset(n reset.Notice) {
 		end = flow.Egress
 		c.Source, c.Destination = n.Local, n.Remote
 	}
-	pc.flowRecorder.AddReset(end, c, n.Cause.String())
+	pc.flowObserver.AddReset(end, c, n.Cause.String())
 }
 
 // localPodsByIP describes the pods that have an attachment.

@@ -32,16 +32,16 @@ func TestRecordOfResetHasTheClientAsItsSource(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			pc := &policyComponent{flowRecorder: observe.New(observe.Options{
+			pc := &policyComponent{flowObserver: observe.New(observe.Options{
 				Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, CheckLogging: func() error { return nil },
 				ReadDenied:   func(ctx context.Context, _ func([]flow.KernelEvent, uint64)) error { <-ctx.Done(); return nil },
 				WithCompiler: func(_ context.Context, question func(*compile.Compiler)) error { question(compiler); return nil },
 			})}
 			pc.recordReset(n)
-			go func() { _ = pc.flowRecorder.Run(t.Context()) }()
+			go func() { _ = pc.flowObserver.Run(t.Context()) }()
 			synctest.Wait()
 			var got []string
-			err := pc.flowRecorder.Read(t.Context(), flow.Query{Resets: true}, func(all []flow.Record) error {
+			err := pc.flowObserver.Read(t.Context(), flow.Query{Resets: true}, func(all []flow.Record) error {
 				for _, r := range all {
 					got = append(got, r.String()[len(flow.TimeLayout)+2:])
 				}

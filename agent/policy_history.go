@@ -31,7 +31,7 @@ func (pc *policyComponent) newHistoryRecorder(api apiClients) *recorder.Recorder
 		Nodes: func() ([]string, int) { return pc.liveNodes(), len(pc.validatedNodes.List()) },
 		Send:  func(node string, message []byte) { pc.sendToNode(node, message) },
 		ScanOpen: func(ctx context.Context, take func([]observe.Observation)) error {
-			return pc.flowRecorder.ScanOpen(ctx, take)
+			return pc.flowObserver.ScanOpen(ctx, take)
 		},
 		SaveProgress: func(text []byte) error {
 			return atomicfile.Write(filepath.Join(pc.cfg.StateDir, historyProgressFile), text, 0o600)
@@ -45,22 +45,22 @@ func (pc *policyComponent) withHistory(sink identitykube.Sink) identitykube.Sink
 		return sink
 	}
 	return identitykube.Sink{
-		Pods:       func(c identity.PodChange) { sink.Pods(c); pc.history.PodsChanged(c) },
-		Namespaces: func(c identity.NamespaceChange) { sink.Namespaces(c); pc.history.NamespacesChanged(c) },
+		OnPodChange:       func(c identity.PodChange) { sink.OnPodChange(c); pc.history.PodsChanged(c) },
+		OnNamespaceChange: func(c identity.NamespaceChange) { sink.OnNamespaceChange(c); pc.history.NamespacesChanged(c) },
 	}
 }
 
-func (pc *policyComponent) historyDiagnostics() []agentapi.Problem {
+func (pc *policyComponent) historyProblems() []agentapi.Problem {
 	if pc.history == nil {
 		return nil
 	}
-	return pc.history.Diagnostics()
+	return pc.history.Problems()
 }
 
 // recordHistory maintains the traffic history. An agent that cannot record flows does not report to the coordinator,
 // which then records a gap for its node.
 func (pc *policyComponent) recordHistory(ctx context.Context) error {
-	if pc.history == nil || !pc.flowRecorder.IsRecording() || pc.awaitEnforcing(ctx) != nil {
+	if pc.history == nil || !pc.flowObserver.IsRecording() || pc.awaitEnforcing(ctx) != nil {
 		return nil
 	}
 	progress, _ := os.ReadFile(filepath.Join(pc.cfg.StateDir, historyProgressFile)) // an error only widens the gap

@@ -28,7 +28,7 @@ func TestOversizedPolicyRuleFailsClosed(t *testing.T) {
 	}
 	p := policy.Policy{Namespace: "shop", Name: "large", Subject: labels.Everything(), Ingress: &policy.Rules{{AllPeers: true, Ports: ports}}}
 	a.policy.onPolicyChanges([]policykube.Change{{Name: p.Key(), Put: &p}})
-	problems := a.policy.problems.Diagnostics()
+	problems := a.policy.problems.Problems()
 	if len(problems) != 1 || !strings.Contains(problems[0].Detail, "shop/large: spec.ingress[0]") {
 		t.Errorf("got problems %v, want one about shop/large", problems)
 	}

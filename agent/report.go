@@ -15,9 +15,9 @@ import (
 	"github.com/kithnet/kith/agent/sysdump"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/agentapi/respond"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
-	"github.com/kithnet/kith/policy/why/hosttrace"
 )
 
 // notReadyReasons returns why this node does not enforce policies or cannot start pods yet. It returns nil if the node
@@ -46,9 +46,9 @@ func (a *agent) localNotReadyReasons() []string {
 			reason = "policies are not loaded: " + err.Error()
 		}
 		reasons = append(reasons, reason)
-	} else if failure := a.firewall.controller.Failure(); failure != "" {
+	} else if failure := a.nodeFirewall.controller.Failure(); failure != "" {
 		reasons = append(reasons, failure)
-	} else if a.firewall.controller.Starting() {
+	} else if a.nodeFirewall.controller.Starting() {
 		reasons = append(reasons, "the node firewall is not loaded: waiting for the API server to list NodeFirewalls and this Node")
 	}
 	if m := a.mesh.joined.Get(); m == nil {
@@ -67,14 +67,14 @@ func (a *agent) statusHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		report := a.report(r.Context())
 		report.GuardDrops = a.metrics.GuardDrops()
-		hosttrace.WriteJSON(w, report, a.log)
+		respond.JSON(w, report, a.log)
 	})
 }
 
 func (a *agent) checkWatchesHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		a.inputs.monitor.Check()
-		hosttrace.WriteJSON(w, struct{}{}, a.log)
+		respond.JSON(w, struct{}{}, a.log)
 	})
 }
 
@@ -85,19 +85,19 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 		Node: a.node, Version: a.version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
 		EncryptPodsToNodes: a.cfg.EncryptPodsToNodes || a.cfg.EncryptNodes,
 		Identities:         e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, SetElements: e.Counts.Elements,
-		Inputs: inputs, Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(), HasCauses: true,
+		Inputs: inputs, Apply: e.Apply, Diagnostics: a.problems(), SelfCheck: a.policy.selfCheck.State(), HasCauses: true,
 	}
 	r.Ready = len(r.Reasons) == 0
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.WaitingPods(a.pods.links.SandboxExists)
 	r.EgressGateways = a.egress.controller.Status()
-	r.NodeFirewall = a.firewall.controller.Status()
+	r.NodeFirewall = a.nodeFirewall.controller.Status()
 	r.IgnoresTenantAudit = a.cfg.Policy.IgnoreTenantAudit
 	r.Boot = a.boot.Coverage()
 	r.SelfCheck.Repairs = e.Drift.Count
 	r.Audit.Policies = e.Counts.Audited
-	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.AuditCounts()
+	r.Audit.Denied, r.Audit.Allowed = a.policy.flowObserver.AuditCounts()
 	r.Audit.Windows, r.Audit.Clock = e.Windows, time.Now()
-	r.SampledOut = a.policy.flowRecorder.SamplingGaps()
+	r.SampledOut = a.policy.flowObserver.SamplingGaps()
 	if a.policy.history != nil {
 		r.History = new(a.policy.history.Status())
 	}
@@ -131,7 +131,7 @@ func (a *agent) publishStatus(ctx context.Context) error {
 func (a *agent) inventoryHandler() http.Handler {
 	return sysdump.Handler(a.log,
 		sysdump.Source{File: "table.txt", Write: nft.Print},
-		sysdump.Source{File: "node-firewall.txt", Write: a.firewall.table.Print},
+		sysdump.Source{File: "node-firewall.txt", Write: a.nodeFirewall.table.Print},
 		sysdump.Source{File: "peers.txt", Write: a.mesh.device.Print},
 		sysdump.JSON("pods.json", func(context.Context) ([]cni.Attachment, error) { return a.pods.ipam.List(), nil }),
 		sysdump.Source{File: "metrics.txt", Write: a.metrics.Print},

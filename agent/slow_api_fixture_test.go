@@ -38,8 +38,8 @@ import (
 // The pods client0 to client2 run on the node n2. The pods server0, server1 and so on run on the simulated node n1.
 const simulatedClients, checkedServers = 3, 3
 
-// apiSimulation runs the agent's watches, label barrier, gate and enforcer against a modelAPIServer. It fails the test if
-// a committed ruleset allows a flow that the API has not allowed since the node was last known to be current.
+// apiSimulation runs the agent's watches, label barrier, gate and enforcer against a modelAPIServer. It fails the test
+// if a committed ruleset allows a flow that the API has not allowed since the node was last known to be current.
 type apiSimulation struct {
 	*testing.T
 	*modelAPIServer
@@ -56,8 +56,8 @@ type apiSimulation struct {
 	exact bool
 }
 
-// simulatedReleases returns a version of Kubernetes on which the agent defers the deletion of policies, and one on which
-// it does not.
+// simulatedReleases returns a version of Kubernetes on which the agent defers the deletion of policies, and one on
+// which it does not.
 func simulatedReleases() []string { return []string{"v1.34.0", "v1.36.0"} }
 
 func always(o outcome) func(requestKind) outcome { return func(requestKind) outcome { return o } }
@@ -121,7 +121,7 @@ func (s *apiSimulation) startAgent(within time.Duration) {
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
 	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, nodes)
 	pc.input.Network(s.network, func(netip.Prefix) bool { return true })
-	s.policy, s.monitor = pc, &apiwatch.Monitor{Log: pc.log, Nodes: nodes}
+	s.policy, s.monitor = pc, &apiwatch.Monitor{Log: pc.log, NodeCount: nodes}
 	s.gate = enforce.NewGate(pc.input, silentAnnouncer{}, enforce.SourceFunc(pc.identityWatch.CatchUpPod))
 	complete := func(ctx context.Context) error {
 		cache.WaitForCacheSync(ctx.Done(), pc.identityWatch.HasSynced, pc.policyWatch.HasSynced, pc.clusterPolicyWatch.HasSynced)

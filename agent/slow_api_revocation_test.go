@@ -155,7 +155,7 @@ func (s *apiSimulation) requireFlowFor(flow string, period time.Duration) {
 	s.Helper()
 	for start := time.Now(); time.Since(start) < period; time.Sleep(100 * time.Millisecond) {
 		if !slices.Contains(s.committedFlows(), flow) {
-			s.Fatalf("%s is cut after %v, with the problems %q", flow, time.Since(start), agentapi.ProblemTexts(s.policy.input.Diagnostics()))
+			s.Fatalf("%s is cut after %v, with the problems %q", flow, time.Since(start), agentapi.ProblemTexts(s.policy.input.Problems()))
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (a *agent) cniDeps() cni.Deps {
 		DeleteHostPorts:  func(at cni.Attachment) error { return hostport.Delete(at.Network, at.ContainerID, at.Addresses) },
 		// Until the watches have synced, closing the gate blocks nothing.
 		EndsConnectionsFirst: func() bool { return a.resetsConnections() && a.policy.enforcer.HasSynced() },
-		Ready: func(context.Context) error {
+		CheckReady: func(context.Context) error {
 			if reasons := a.notReadyReasons(); len(reasons) > 0 {
 				return fmt.Errorf("%w: %s", cni.ErrUnavailable, strings.Join(reasons, "; "))
 			}
@@ -53,9 +53,9 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
 	s.Handle("POST "+agentapi.LookupPath, a.nameResolver().Handler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
-	s.Handle("GET "+agentapi.ExposurePath, a.firewall.exposureHandler())
+	s.Handle("GET "+agentapi.ExposurePath, a.nodeFirewall.exposureHandler())
 	s.Handle("POST "+agentapi.RotatePath, a.mesh.rotateHandler())
-	s.Handle("GET "+stream.Path, stream.Handler(a.policy.flowRecorder.Read))
+	s.Handle("GET "+stream.Path, stream.Handler(a.policy.flowObserver.Read))
 	listener, err := server.Listen(a.cfg.Socket())
 	if err != nil {
 		return err

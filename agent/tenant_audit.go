@@ -24,8 +24,8 @@ const auditIgnoredNote = "NetworkPolicies are always enforced in this cluster, b
 // tenantAuditFilter applies policy.tenantAudit, and remembers the objects whose annotations it has overridden. The zero
 // value is ready to use, and it is safe for concurrent use.
 type tenantAuditFilter struct {
-	mu      sync.Mutex
-	ignored map[policy.Name]events.Event // the key of a Namespace has an empty Name
+	mu            sync.Mutex
+	ignoredEvents map[policy.Name]events.Event // the key of a Namespace has an empty Name
 }
 
 // filterPolicy returns the change as the agent must enforce it.
@@ -35,7 +35,7 @@ func (f *tenantAuditFilter) filterPolicy(cfg config.Policy, c policykube.Change)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.ignored, c.Name)
+	delete(f.ignoredEvents, c.Name)
 	if c.Put != nil {
 		enforced, overridden := c.Put.WithoutTenantAudit()
 		c.Put = &enforced
@@ -55,14 +55,14 @@ func (f *tenantAuditFilter) recordNamespaces(cfg config.Policy, c identity.Names
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c.All {
-		maps.DeleteFunc(f.ignored, func(key policy.Name, _ events.Event) bool { return key.Name == "" })
+		maps.DeleteFunc(f.ignoredEvents, func(key policy.Name, _ events.Event) bool { return key.Name == "" })
 	}
 	for _, name := range c.Delete {
-		delete(f.ignored, policy.Name{Namespace: name})
+		delete(f.ignoredEvents, policy.Name{Namespace: name})
 	}
 	for _, n := range c.Put {
 		key := policy.Name{Namespace: n.Name}
-		delete(f.ignored, key)
+		delete(f.ignoredEvents, key)
 		if policy.IsAuditMode(n.Mode) {
 			// The Event is created inside the namespace, where its tenant can read it.
 			f.record(key, corev1.ObjectReference{APIVersion: "v1", Kind: "Namespace", Namespace: n.Name, Name: n.Name})
@@ -71,24 +71,24 @@ func (f *tenantAuditFilter) recordNamespaces(cfg config.Policy, c identity.Names
 }
 
 func (f *tenantAuditFilter) record(key policy.Name, object corev1.ObjectReference) {
-	if f.ignored == nil {
-		f.ignored = map[policy.Name]events.Event{}
+	if f.ignoredEvents == nil {
+		f.ignoredEvents = map[policy.Name]events.Event{}
 	}
-	f.ignored[key] = events.Event{Object: object, Reason: string(agentapi.CodeAuditIgnored), Note: auditIgnoredNote}
+	f.ignoredEvents[key] = events.Event{Object: object, Reason: string(agentapi.CodeAuditIgnored), Note: auditIgnoredNote}
 }
 
 // events returns an Event for each object with an ignored annotation.
 func (f *tenantAuditFilter) events() []events.Event {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.SortedFunc(maps.Values(f.ignored), func(x, y events.Event) int {
+	return slices.SortedFunc(maps.Values(f.ignoredEvents), func(x, y events.Event) int {
 		a, b := x.Object, y.Object
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 }
 
-// diagnostics returns at most one problem, so that tenants cannot fill the status.
-func (f *tenantAuditFilter) diagnostics() []agentapi.Problem {
+// problems returns at most one problem, so that tenants cannot fill the status.
+func (f *tenantAuditFilter) problems() []agentapi.Problem {
 	const maxNames = 5
 	all := f.events()
 	if len(all) == 0 {

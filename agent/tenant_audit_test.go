@@ -13,7 +13,7 @@ func TestAgentEnforcesAuditedPolicyWithoutTenantAudit(t *testing.T) {
 	for _, want := range []bool{true, false} {
 		var f tenantAuditFilter
 		enforced := f.filterPolicy(config.Policy{IgnoreTenantAudit: want}, change).Put.Mode == policy.Enforce
-		if reported := len(f.events()) == 1 && len(f.diagnostics()) == 1; enforced != want || reported != want {
+		if reported := len(f.events()) == 1 && len(f.problems()) == 1; enforced != want || reported != want {
 			t.Errorf("tenantAudit %t: got enforced %t and reported %t, want %t for both", !want, enforced, reported, want)
 		}
 	}

@@ -80,13 +80,13 @@ func TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped(t *testing.T) {
 		stop := l.startAgent(o)
 		l.awaitReport(o, "the agent is ready", isReady)
 		l.awaitNextBlockDrop(false)
-		for start := time.Now(); time.Since(start) < nodeLeaseDuration+nodeLeaseRenewInterval; time.Sleep(20 * time.Millisecond) {
+		for start := time.Now(); time.Since(start) < nodeWatchTimerDuration+nodeWatchTimerRenewInterval; time.Sleep(20 * time.Millisecond) {
 			if l.dropsFromPodCIDR(inNextBlock) || l.dropsFromNode(serviceIP) || l.dropsFromNode(inNextBlock) {
 				l.Fatal("got a drop while the agent runs, want none")
 			}
 		}
 		stop()
-		time.Sleep(nodeLeaseDuration + 100*time.Millisecond)
+		time.Sleep(nodeWatchTimerDuration + 100*time.Millisecond)
 		if fromPod, throughService := l.dropsFromPodCIDR(inNextBlock), l.dropsFromNode(serviceIP); !fromPod || !throughService {
 			l.Errorf("got drops from the pod CIDR: %t, and through a Service: %t, want both", fromPod, throughService)
 		}
@@ -138,15 +138,15 @@ func TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin(t *testing.T) {
 	})
 }
 
-func TestNewNodeWaitsForTheLeasesOfStoppedAgents(t *testing.T) {
+func TestNewNodeWaitsForTheTimersOfStoppedAgents(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
 		node := newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24")
 		node.CreationTimestamp = metav1.Now()
 		l.api.writeNode(l.T, watch.Modified, node)
 		l.startAgent(l.options(""))
 		kithtest.Eventually(l, "the agent marks its Node as usable", l.hasPatchedNodeStatus.Load)
-		if age := time.Since(node.CreationTimestamp.Time); age < nodeLeaseDuration {
-			l.Errorf("got a usable Node after %s, want at least %s", age, nodeLeaseDuration)
+		if age := time.Since(node.CreationTimestamp.Time); age < nodeWatchTimerDuration {
+			l.Errorf("got a usable Node after %s, want at least %s", age, nodeWatchTimerDuration)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func (l agentLab) registerLocalNodeAgain() {
 }
 
 // An agent normally outlives its Node, and then saves a cache without that Node.
-func TestNodeDeletedUnderItsAgentWaitsForTheLeasesOfCutOffAgents(t *testing.T) {
+func TestNodeDeletedUnderItsAgentWaitsForTheTimersOfCutOffAgents(t *testing.T) {
 	inAgentLab(t, func(l agentLab) {
 		o := l.options("")
 		stop := l.startAgent(o)
@@ -37,8 +37,8 @@ func TestNodeDeletedUnderItsAgentWaitsForTheLeasesOfCutOffAgents(t *testing.T) {
 		started := time.Now()
 		l.startAgent(o)
 		l.awaitReport(o, "the second agent is ready", isReady)
-		if waited := time.Since(started); waited < nodeLeaseDuration {
-			l.Errorf("got a node that starts pods after %s, want at least %s", waited, nodeLeaseDuration)
+		if waited := time.Since(started); waited < nodeWatchTimerDuration {
+			l.Errorf("got a node that starts pods after %s, want at least %s", waited, nodeWatchTimerDuration)
 		}
 	})
 }

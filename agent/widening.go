@@ -28,10 +28,10 @@ const (
 // wideningLog compares successive versions of NodeFirewalls and EgressGateways, and keeps an Event for each recent
 // update that widened one by omission. The zero value is ready to use, and it is safe for concurrent use.
 type wideningLog struct {
-	mu        sync.Mutex
-	firewalls []nodefirewall.Object
-	gateways  []egress.Object
-	recent    []widenedEvent
+	mu            sync.Mutex
+	nodeFirewalls []nodefirewall.NodeFirewall
+	gateways      []egress.EgressGateway
+	recent        []widenedEvent
 }
 
 type widenedEvent struct {
@@ -51,16 +51,16 @@ func (a *agent) objectEventTasks(audit *tenantAuditFilter) map[string]task.Func 
 	}
 	return map[string]task.Func{
 		"compare object versions": func(ctx context.Context) error { return a.watchWidening(ctx, log) },
-		"write object events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, Current: current}.Run,
+		"write object events":     events.Writer{Log: a.log, Client: a.client, Node: a.node, CurrentEvents: current}.Run,
 	}
 }
 
 // watchWidening passes each new version of the objects to log, until ctx is canceled.
 func (a *agent) watchWidening(ctx context.Context, log *wideningLog) error {
-	firewallsChanged, gatewaysChanged := a.firewall.controller.InputChanged.Subscribe(), a.egress.controller.StatusChanged.Subscribe()
+	firewallsChanged, gatewaysChanged := a.nodeFirewall.controller.InputChanged.Subscribe(), a.egress.controller.StatusChanged.Subscribe()
 	for {
-		firewalls, _ := a.firewall.controller.Objects()
-		gateways, _ := a.egress.controller.Objects()
+		firewalls, _ := a.nodeFirewall.controller.ListFirewalls()
+		gateways, _ := a.egress.controller.ListEgressGateways()
 		log.observe(firewalls, gateways)
 		select {
 		case <-ctx.Done():
@@ -71,21 +71,21 @@ func (a *agent) watchWidening(ctx context.Context, log *wideningLog) error {
 	}
 }
 
-func (l *wideningLog) observe(firewalls []nodefirewall.Object, gateways []egress.Object) {
+func (l *wideningLog) observe(firewalls []nodefirewall.NodeFirewall, gateways []egress.EgressGateway) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropExpired()
 	for _, o := range firewalls {
-		if i := slices.IndexFunc(l.firewalls, func(old nodefirewall.Object) bool { return old.UID == o.UID && old.Generation < o.Generation }); i >= 0 {
-			l.record(nodefirewall.Kind, o.Name, o.UID, o.Generation, widening.CompareFirewalls(l.firewalls[i], o))
+		if i := slices.IndexFunc(l.nodeFirewalls, func(old nodefirewall.NodeFirewall) bool { return old.UID == o.UID && old.Generation < o.Generation }); i >= 0 {
+			l.record(nodefirewall.Kind, o.Name, o.UID, o.Generation, widening.CompareNodeFirewalls(l.nodeFirewalls[i], o))
 		}
 	}
 	for _, o := range gateways {
-		if i := slices.IndexFunc(l.gateways, func(old egress.Object) bool { return old.UID == o.UID && old.Generation < o.Generation }); i >= 0 {
+		if i := slices.IndexFunc(l.gateways, func(old egress.EgressGateway) bool { return old.UID == o.UID && old.Generation < o.Generation }); i >= 0 {
 			l.record("EgressGateway", o.Name, o.UID, o.Generation, widening.CompareGateways(l.gateways[i], o))
 		}
 	}
-	l.firewalls, l.gateways = firewalls, gateways
+	l.nodeFirewalls, l.gateways = firewalls, gateways
 }
 
 func (l *wideningLog) record(kind, name, uid string, generation int64, findings []string) {

@@ -38,11 +38,11 @@ func (f *clusterFlags) completeKubeconfigNames(cmd *cobra.Command) {
 
 // completeResource returns the names of a resource's objects in the cluster as completions.
 func (f *clusterFlags) completeResource(cmd *cobra.Command, r cluster.Resource) ([]cobra.Completion, cobra.ShellCompDirective) {
-	k, err := f.connect()
+	client, err := f.connect()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
-	found, err := k.Names(cmd.Context(), r)
+	found, err := client.Names(cmd.Context(), r)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
@@ -90,5 +90,5 @@ func (f *clusterFlags) completeSourceAndDestination(cmd *cobra.Command, args []s
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.completeName(names.Syntax{Unqualified: names.Host})(cmd, args, prefix)
+	return f.completeName(names.Syntax{UnqualifiedKind: names.Host})(cmd, args, prefix)
 }

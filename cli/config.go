@@ -51,11 +51,11 @@ the ConfigMap when it starts, so an edit with kubectl appears here before it tak
 }
 
 func (c console) installedValues(ctx context.Context, flags *clusterFlags) (install.Values, error) {
-	k, err := flags.connect()
+	client, err := flags.connect()
 	if err != nil {
 		return nil, err
 	}
-	current, err := install.Read(ctx, k)
+	current, err := install.Read(ctx, client)
 	if err == nil && !current.Installed {
 		err = cluster.ErrNotInstalled
 	}

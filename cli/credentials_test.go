@@ -37,9 +37,9 @@ func listNodesAs(t *testing.T, user *clientcmdapi.AuthInfo, token, requestTimeou
 	if err != nil {
 		t.Fatal(err)
 	}
-	k, err := f.connect()
+	client, err := f.connect()
 	if err == nil {
-		_, err = k.AllNodes(t.Context())
+		_, err = client.AllNodes(t.Context())
 	}
 	return err
 }

@@ -181,14 +181,14 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 		return nil, f.configError(err)
 	}
 	config.UserAgent = f.userAgent
-	k, err := cluster.New(config, timeout)
+	client, err := cluster.New(config, timeout)
 	if err != nil {
 		return nil, kubeconfigError(err)
 	}
 	if err := runCredentialPlugin(config); err != nil {
 		return nil, fmt.Errorf("get credentials from the kubeconfig's plugin: %w", err)
 	}
-	return k, nil
+	return client, nil
 }
 
 // describe returns the selected context and the address of its API server.

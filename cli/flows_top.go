@@ -58,12 +58,12 @@ namespace is enough. The exit code is 1 if an agent does not respond or does not
 
 // countInCluster counts the cluster's connections. A user who may not read all traffic histories gets that of the
 // namespace in -n or in the kubeconfig.
-func (f *flowsFlags) countInCluster(ctx context.Context, v flows.View, k *cluster.Client) (complete bool, err error) {
+func (f *flowsFlags) countInCluster(ctx context.Context, v flows.View, client *cluster.Client) (complete bool, err error) {
 	source := f.topSource
 	if source.Namespace = f.query.Namespace; source.Namespace == "" || strings.Contains(source.Namespace, "*") {
 		if source.Namespace, err = f.cluster.namespace(); err != nil {
 			return false, err
 		}
 	}
-	return v.Top(ctx, k, source)
+	return v.Top(ctx, client, source)
 }

@@ -20,13 +20,13 @@ encrypts with it. If the command is interrupted, run it again to resume.`,
 		Example: c.examples("gossip rotate", "gossip rotate --timeout 30m    # wait longer for unavailable nodes"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			k, err := f.connect()
+			client, err := f.connect()
 			if err != nil {
 				return exitError{exitNotReady, err}
 			}
 			ctx, cancel := cluster.WithTimeout(cmd.Context(), limit)
 			defer cancel()
-			if err := keys.RotateGossip(ctx, k, c.out); err != nil {
+			if err := keys.RotateGossip(ctx, client, c.out); err != nil {
 				return exitError{exitNotReady, err}
 			}
 			return nil

@@ -186,7 +186,7 @@ func (s clusterSetup) rollOut(ctx context.Context, f installFlags) error {
 	}
 	s.AllAtOnce, s.SkipPreflight = f.allAtOnce, f.skipPreflight
 	err := s.Install(ctx, s.current, s.desired)
-	if stopped, ok := errors.AsType[*install.StoppedError](err); ok && len(stopped.Changed) > 0 {
+	if stopped, ok := errors.AsType[*install.StoppedError](err); ok && len(stopped.ChangedNodes) > 0 {
 		return fmt.Errorf("%w\nTo go back, run: %s install --rollback\n"+
 			"To try again, correct the cause and repeat this command. If the change works only once all nodes have it, add --all-at-once", err, s.command)
 	} else if err != nil {

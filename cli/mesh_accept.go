@@ -25,11 +25,11 @@ key in its Lease.`,
 		},
 		ValidArgsFunction: f.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			k, err := f.connect()
+			client, err := f.connect()
 			if err != nil {
 				return exitError{exitNotReady, err}
 			}
-			key, err := keys.Accept(cmd.Context(), k, args[0])
+			key, err := keys.Accept(cmd.Context(), client, args[0])
 			if err != nil {
 				return exitError{exitNotReady, err}
 			}

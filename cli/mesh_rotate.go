@@ -56,9 +56,9 @@ func requestRotation(ctx context.Context, f *clusterFlags, node nodeFlags) (agen
 		defer cancel()
 		return client.Rotate(ctx, node.socket)
 	}
-	k, err := f.connect()
+	client, err := f.connect()
 	if err != nil {
 		return agentapi.Rotation{}, err
 	}
-	return keys.RotateMesh(ctx, k)
+	return keys.RotateMesh(ctx, client)
 }

@@ -116,19 +116,19 @@ func (f *objectFlags) nameResolver() (r lookup.Resolver, err error) {
 func (f *objectFlags) manifestSource(ctx context.Context, notes io.Writer, fallback []string) (manifest.Source, error) {
 	source := manifest.Source{Paths: f.files, Stdin: os.Stdin}
 	if f.usesCluster() {
-		k, err := f.cluster.connect()
+		client, err := f.cluster.connect()
 		if err != nil {
 			return source, fmt.Errorf("%w, or name manifests with -f", err)
 		}
-		objects, err := k.Snapshot(ctx, fallback...)
+		objects, err := client.Snapshot(ctx, fallback...)
 		if err != nil {
 			return source, err
 		}
-		for _, text := range objects.Unchecked {
+		for _, text := range objects.MissingPermissions {
 			fmt.Fprintln(notes, "warning: not checked: "+text)
 		}
 		for _, kind := range kinds.Enforced() {
-			if names, _ := k.Names(ctx, cluster.KithResource(kind.Name)); len(names) > 0 { // the CRD and the permission are optional
+			if names, _ := client.Names(ctx, cluster.KithResource(kind.Name)); len(names) > 0 { // the CRD and the permission are optional
 				fmt.Fprintf(notes, "note: %s are not evaluated; for %s, use kith why\n", kind.Plural, kind.Affects)
 			}
 		}

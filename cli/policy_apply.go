@@ -66,7 +66,7 @@ func (c console) runPolicyApply(ctx context.Context, f *applyFlags) error {
 	case slices.Contains(f.files, "-") && !f.yesIfQuiet:
 		return errors.New("-f - uses standard input, which the confirmation prompt needs: add --yes-if-quiet, or specify a file")
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (c console) runPolicyApply(ctx context.Context, f *applyFlags) error {
 	if err != nil {
 		return err
 	}
-	outcome, err := trial.Run(ctx, k, trial.Options{
+	outcome, err := trial.Run(ctx, client, trial.Options{
 		Source:   manifest.Source{Paths: f.files, Stdin: os.Stdin, Namespace: namespace},
 		Duration: f.confirmTimeout, KeepIfQuiet: f.yesIfQuiet, In: c.in, Out: c.out, Err: c.err,
 	})

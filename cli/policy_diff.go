@@ -90,11 +90,11 @@ func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Sou
 	if s.PodCIDRs, err = f.parsePodCIDRs(); err != nil || !f.useLiveCluster {
 		return s, err
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return s, err
 	}
-	snapshot, err := k.Snapshot(ctx)
+	snapshot, err := client.Snapshot(ctx)
 	if err != nil {
 		return s, err
 	}

@@ -61,7 +61,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if err := f.validate(); err != nil {
 		return err
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if p.Apply.PodCIDRs, err = f.parsePodCIDRs(); err != nil {
 		return err
 	}
-	r, err := evaluate(ctx, k, p, f.FlowSource)
+	r, err := evaluate(ctx, client, p, f.FlowSource)
 	if err != nil {
 		return err
 	}
@@ -109,9 +109,9 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 // even if other results are unknown.
 func (f *dryRunFlags) exitCode(r diffcmd.DryRunReport) int {
 	switch {
-	case len(r.Denied)+len(r.Allowed) > 0:
+	case len(r.DeniedConnections)+len(r.AllowedConnections) > 0:
 		return exitDifferent
-	case len(r.Unknown) > 0, len(r.Missing) > 0 && !f.allowGaps, r.RecordedCount == 0:
+	case len(r.UnknownConnections) > 0, len(r.Missing) > 0 && !f.allowGaps, r.RecordedCount == 0:
 		return exitUsage
 	}
 	return exitReady

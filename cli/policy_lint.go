@@ -104,11 +104,11 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 func readLintInput(ctx context.Context, f *objectFlags, source manifest.Source) (in lint.Input, err error) {
 	var declared cluster.LintInput
 	if f.usesCluster() {
-		k, err := f.cluster.connect()
+		client, err := f.cluster.connect()
 		if err != nil {
 			return in, fmt.Errorf("%w, or name manifests with -f", err)
 		}
-		if declared, err = k.ReadLintInput(ctx, source.Namespace); err != nil {
+		if declared, err = client.ReadLintInput(ctx, source.Namespace); err != nil {
 			return in, err
 		}
 		source.Paths, source.Stdin, source.Live = []string{"-"}, declared.Lists, true
@@ -118,7 +118,7 @@ func readLintInput(ctx context.Context, f *objectFlags, source manifest.Source) 
 	if err == nil && !f.usesCluster() && found.Lint.IsEmpty() {
 		return in, errors.New("the input contains no policy, workload or pod")
 	}
-	found.Lint.Unread = append(found.Lint.Unread, declared.Unread...)
-	found.Lint.LacksForeignPolicies = declared.LacksForeignPolicies
+	found.Lint.UnreadInputs = append(found.Lint.UnreadInputs, declared.UnreadInputs...)
+	found.Lint.HasUnreadForeignPolicies = declared.LacksForeignPolicies
 	return found.Lint, err
 }

@@ -119,8 +119,8 @@ func TestLintListsSkippedAddressesOnlyIfAPolicyMayDenyThem(t *testing.T) {
 				if err := json.Unmarshal([]byte(stdout), &r); err != nil || code != 0 || strings.Contains(stdout, "hunter2") {
 					t.Fatalf("got exit code %d, want 0 and no value: %v\n%s%s", code, err, stdout, stderr)
 				}
-				if got := strings.Contains(strings.Join(r.Unknown, "\n"), tt.want); got != want {
-					t.Errorf("got %q, want %q listed: %t", r.Unknown, tt.want, want)
+				if got := strings.Contains(strings.Join(r.SkippedChecks, "\n"), tt.want); got != want {
+					t.Errorf("got %q, want %q listed: %t", r.SkippedChecks, tt.want, want)
 				}
 			}
 		})

@@ -52,7 +52,7 @@ func TestLintReportsNoVoidRuleIfItCannotCheckConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	found.Lint.LacksForeignPolicies = true
+	found.Lint.HasUnreadForeignPolicies = true
 	for _, w := range lint.Run(found.Lint).Warnings {
 		t.Errorf("got %s, want no warning about a rule that a client needs: %s", w.Code, w.Message)
 	}

@@ -39,8 +39,8 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().Var(&f.Ports, "ports", "Destination `ports`, such as 80/TCP,53/UDP (default: the ports in the policies)")
 	cmd.Flags().StringVar(&f.Expect, "expect", "", "Compare with a `file` of at most 32 MiB: the output of -o list or -o json, or lines FROM TO PORT allow|deny, "+
 		"where * is a wildcard and the last matching line applies")
-	completeFlag(cmd, "from", cluster.completeName(names.Syntax{Unqualified: names.Namespace}))
-	completeFlag(cmd, "to", cluster.completeName(names.Syntax{Unqualified: names.Namespace}))
+	completeFlag(cmd, "from", cluster.completeName(names.Syntax{UnqualifiedKind: names.Namespace}))
+	completeFlag(cmd, "to", cluster.completeName(names.Syntax{UnqualifiedKind: names.Namespace}))
 	return cmd
 }
 

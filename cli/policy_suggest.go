@@ -127,7 +127,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	switch {
 	case result.AllowedCount == 0 && len(result.Policies) == 0:
 		return exitError{code: exitUsage}
-	case failsOnGaps, len(result.Undecided) > 0 && !f.allowGaps:
+	case failsOnGaps, len(result.OpenQuestions) > 0 && !f.allowGaps:
 		return exitError{code: exitNotReady}
 	}
 	return nil

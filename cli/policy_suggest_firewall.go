@@ -29,11 +29,11 @@ func (c console) suggestFirewall(cmd *cobra.Command, f *policySuggestFlags, args
 	if err != nil {
 		return err
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
-	draft, err := suggestcmd.DraftFirewall(cmd.Context(), k, f.labelSelector)
+	draft, err := suggestcmd.DraftFirewall(cmd.Context(), client, f.labelSelector)
 	if err != nil {
 		return err
 	}

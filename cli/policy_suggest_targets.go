@@ -26,7 +26,7 @@ type suggestTargetFlags struct {
 }
 
 func suggestSyntax() names.Syntax {
-	return names.Syntax{Unqualified: names.Namespace, Qualified: names.Workload}
+	return names.Syntax{UnqualifiedKind: names.Namespace, QualifiedKind: names.Workload}
 }
 
 func (f *suggestTargetFlags) register(cmd *cobra.Command, cluster *clusterFlags) {
@@ -100,7 +100,7 @@ func (f *suggestTargetFlags) parseNames(ctx context.Context, known names.Catalog
 // resolveTargets sets targets to the selected workloads, which must have current or recorded pods.
 func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.Manifests, records []flow.Record) error {
 	r := suggestcmd.NewTargetResolver(f.resolver, found, records)
-	known := r.Known
+	known := r.KnownPods
 	if f.resolver.Client != nil {
 		// Parse the names without a catalog, so that each keeps the namespace for which the records were read.
 		known = names.Catalog{}

@@ -77,14 +77,14 @@ func (c console) withSetup(cmd *cobra.Command, f *setupFlags, run func(context.C
 	if err != nil {
 		return err
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
 	ctx := cmd.Context()
 	defer interrupt.Cleanup(ctx, "ending the current step and deleting temporary objects")()
 	if !f.dryRun {
-		locked, unlock, err := cluster.Lock(ctx, k.API, describeProcess(cmd))
+		locked, unlock, err := cluster.Lock(ctx, client.API, describeProcess(cmd))
 		switch {
 		case err == nil:
 			ctx = locked
@@ -97,7 +97,7 @@ func (c console) withSetup(cmd *cobra.Command, f *setupFlags, run func(context.C
 			return cluster.RequestError("create", cluster.Leases.In(metav1.NamespaceSystem), err)
 		}
 	}
-	s, err := c.loadSetup(ctx, f, k, config)
+	s, err := c.loadSetup(ctx, f, client, config)
 	if err == nil {
 		err = run(ctx, s)
 	}
@@ -114,9 +114,9 @@ func describeProcess(cmd *cobra.Command) string {
 }
 
 // loadSetup reads the installation, and applies the flags and the file of --config to it.
-func (c console) loadSetup(ctx context.Context, f *setupFlags, k *cluster.Client, config string) (s clusterSetup, err error) {
-	s.Client, s.Out, s.StepTimeout = k, c.out, f.timeout
-	if s.current, err = install.Read(ctx, k); err != nil {
+func (c console) loadSetup(ctx context.Context, f *setupFlags, client *cluster.Client, config string) (s clusterSetup, err error) {
+	s.Client, s.Out, s.StepTimeout = client, c.out, f.timeout
+	if s.current, err = install.Read(ctx, client); err != nil {
 		return s, err
 	}
 	s.clusterName, s.command = f.cluster.describe(), c.name+f.cluster.selectionFlags()

@@ -108,15 +108,15 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 	if f.node.local {
 		return c.localStatus(ctx, f)
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
-	k.Warn = func(text string) { fmt.Fprintln(c.err, "warning: "+text) }
+	client.Warn = func(text string) { fmt.Fprintln(c.err, "warning: "+text) }
 	if f.wait {
-		return c.waitForStatus(ctx, f, k)
+		return c.waitForStatus(ctx, f, client)
 	}
-	set, err := k.Locate(ctx)
+	set, err := client.Locate(ctx)
 	if errors.Is(err, cluster.ErrNotInstalled) {
 		return fmt.Errorf("%w. If it was deleted, the nodes keep their last rules and ignore changes until you install it again", err)
 	}
@@ -124,12 +124,12 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 		return err
 	}
 	if install.Unfinished(set) {
-		k.Warn(c.unfinishedChangeText(f.cluster))
+		client.Warn(c.unfinishedChangeText(f.cluster))
 	}
-	for _, warning := range trial.Leftovers(ctx, k) {
-		k.Warn(warning)
+	for _, warning := range trial.Leftovers(ctx, client) {
+		client.Warn(warning)
 	}
-	all, err := f.readStatus(ctx, k, set)
+	all, err := f.readStatus(ctx, client, set)
 	if err != nil {
 		return err
 	}
@@ -137,9 +137,9 @@ func (c console) runStatus(ctx context.Context, f *statusFlags) error {
 }
 
 // readStatus queries the agents, and compares them with the API server.
-func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet) (status.Cluster, error) {
-	firewalls, firewallsErr := k.ListNodeFirewalls(ctx)
-	nodes, comparison, err := k.ComparedReports(ctx, f.reportDetail(), f.nodes...)
+func (f *statusFlags) readStatus(ctx context.Context, client *cluster.Client, set *appsv1.DaemonSet) (status.Cluster, error) {
+	firewalls, firewallsErr := client.ListNodeFirewalls(ctx)
+	nodes, comparison, err := client.ComparedReports(ctx, f.reportDetail(), f.nodes...)
 	if err != nil {
 		return status.Cluster{}, err
 	}
@@ -148,25 +148,25 @@ func (f *statusFlags) readStatus(ctx context.Context, k *cluster.Client, set *ap
 		all.CheckMeshIsCovered()
 	}
 	for _, warning := range all.AddComparison(comparison) {
-		k.Warn(warning)
+		client.Warn(warning)
 	}
 	if firewallsErr == nil { // the user may lack the permission
-		if latest, err := k.ListNodeFirewalls(ctx); err == nil {
+		if latest, err := client.ListNodeFirewalls(ctx); err == nil {
 			all.CheckNodeFirewalls(firewalls, latest)
 		}
 	}
-	checkInstallation(ctx, k, set, &all)
+	checkInstallation(ctx, client, set, &all)
 	return all, nil
 }
 
 // checkInstallation adds the problems with the agents' ConfigMap and with the admission policies. It names each check
 // that it could not make. A failed read of the ConfigMap also fails the status, unless the user may not read it.
-func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet, all *status.Cluster) {
+func checkInstallation(ctx context.Context, client *cluster.Client, set *appsv1.DaemonSet, all *status.Cluster) {
 	const settingsCheck = "the agents use the current configuration"
 	notChecked := func(check string, err error) {
-		k.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))
+		client.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))
 	}
-	if missing, err := install.MissingAdmissionPolicies(ctx, k, set); err != nil {
+	if missing, err := install.MissingAdmissionPolicies(ctx, client, set); err != nil {
 		notChecked("Kith's admission policies exist", err)
 	} else if len(missing) > 0 {
 		all.AddMissingAdmissionPolicies(missing)
@@ -175,7 +175,7 @@ func checkInstallation(ctx context.Context, k *cluster.Client, set *appsv1.Daemo
 		if v.ConfigMap == nil || v.ConfigMap.Optional != nil && *v.ConfigMap.Optional {
 			continue
 		}
-		switch object, err := k.API.CoreV1().ConfigMaps(set.Namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{}); {
+		switch object, err := client.API.CoreV1().ConfigMaps(set.Namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{}); {
 		case apierrors.IsNotFound(err):
 			all.AddMissingConfigMap(set.Namespace + "/" + v.ConfigMap.Name)
 		case apierrors.IsForbidden(err):

@@ -42,11 +42,11 @@ func TestStatusNamesInstallationChecksThatItCouldNotMake(t *testing.T) {
 	} {
 		config, err := clientcmd.BuildConfigFromFlags("", fakeAPIServer(t, code, nil))
 		must(err)
-		k, err := cluster.New(config, 0)
+		client, err := cluster.New(config, 0)
 		must(err)
 		got, all := "", status.Cluster{Healthy: true}
-		k.Warn = func(text string) { got += text + "\n" }
-		checkInstallation(t.Context(), k, &set, &all)
+		client.Warn = func(text string) { got += text + "\n" }
+		checkInstallation(t.Context(), client, &set, &all)
 		got += fmt.Sprintf("%v\nhealthy: %t", all.Problems, all.Healthy)
 		for _, want := range wanted {
 			if !strings.Contains(got, want) {

@@ -25,7 +25,7 @@ const (
 
 // waitForStatus polls until the cluster is healthy, nothing is pending, and every node has applied all changes from
 // before the call. It prints the last status.
-func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.Client) error {
+func (c console) waitForStatus(ctx context.Context, f *statusFlags, client *cluster.Client) error {
 	timeout := defaultStatusWait
 	if f.timeout != "" {
 		var err error
@@ -34,13 +34,13 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 		}
 	}
 	for start, progress := time.Now(), output.NewProgress(c.err, timeout); ; {
-		all, pending, err := pollStatus(ctx, f, k)
+		all, pending, err := pollStatus(ctx, f, client)
 		if cluster.IsPermanent(cluster.PermanentIfRejected(err)) || err != nil && time.Since(start) > timeout {
 			return err
 		}
-		k.Warn = func(string) {} // print each warning once
+		client.Warn = func(string) {} // print each warning once
 		if unchecked := cluster.UncheckedNodes(all.Nodes, start); len(pending) == 0 && len(unchecked) > 0 {
-			k.RequestChecks(ctx, unchecked, start)
+			client.RequestChecks(ctx, unchecked, start)
 			pending = []string{describeUnchecked(unchecked)}
 		}
 		switch {
@@ -71,13 +71,13 @@ func describeUnchecked(nodes []cluster.NodeStatus) string {
 }
 
 // pollStatus returns the status, and lines that describe what --wait is still waiting for.
-func pollStatus(ctx context.Context, f *statusFlags, k *cluster.Client) (all status.Cluster, pending []string, err error) {
+func pollStatus(ctx context.Context, f *statusFlags, client *cluster.Client) (all status.Cluster, pending []string, err error) {
 	// Read the DaemonSet first: if its rollout is complete, the reports that follow are those of the updated agents.
-	set, err := k.Locate(ctx)
+	set, err := client.Locate(ctx)
 	if err != nil {
 		return all, nil, err
 	}
-	if all, err = f.readStatus(ctx, k, set); err != nil {
+	if all, err = f.readStatus(ctx, client, set); err != nil {
 		return all, nil, err
 	}
 	var peers []string

@@ -55,11 +55,11 @@ func (c console) runSysdump(ctx context.Context, f *sysdumpFlags) error {
 	}
 	collect := func(a *sysdump.Archive) { sysdump.CollectLocal(ctx, f.node.socket, timeout, a) }
 	if !f.node.local && !f.node.hasOnlyLocalAgent(f.cluster) {
-		k, err := f.cluster.connect()
+		client, err := f.cluster.connect()
 		if err != nil {
 			return err
 		}
-		collect = func(a *sysdump.Archive) { sysdump.Collect(ctx, k, a) }
+		collect = func(a *sysdump.Archive) { sysdump.Collect(ctx, client, a) }
 	}
 	defer interrupt.Cleanup(ctx, "deleting the incomplete archive")()
 	a, err := sysdump.Create(f.file, c.build.clientVersion(), c.err)

@@ -178,7 +178,7 @@ func TestSysdumpLocalCollectsFromAgentSocket(t *testing.T) {
 			_ = json.NewEncoder(w).Encode(healthyReport("n1"))
 		case agentapi.InventoryPath:
 			_ = json.NewEncoder(w).Encode(agentapi.Inventory{Files: []agentapi.InventoryFile{{Name: "table.txt", Text: "table inet kith"},
-				{Name: "links.txt", Missing: "broken"}}})
+				{Name: "links.txt", MissingReason: "broken"}}})
 		default:
 			flows.ServeHTTP(w, r)
 		}

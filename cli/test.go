@@ -78,7 +78,7 @@ func (c console) runConnectivityTest(ctx context.Context, f *testFlags) error {
 	if err := f.validate(); err != nil {
 		return err
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (c console) runConnectivityTest(ctx context.Context, f *testFlags) error {
 	if f.output.Format == "table" {
 		options.OnResult = func(r connectivity.Result) { testcmd.PrintResult(c.out, r) }
 	}
-	report, err := testcmd.Run(ctx, k, options)
+	report, err := testcmd.Run(ctx, client, options)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ Without access to the agents, the UI shows the traffic history of your namespace
 }
 
 func (c console) serveUI(ctx context.Context, f *clusterFlags, port uint16, backend *uibackend.Backend) error {
-	k, err := f.connect()
+	client, err := f.connect()
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (c console) serveUI(ctx context.Context, f *clusterFlags, port uint16, back
 	if err != nil {
 		return err
 	}
-	backend.Client = k
+	backend.Client = client
 	backend.Name = cmp.Or(f.overrides.CurrentContext, raw.CurrentContext)
 	backend.DefaultNamespace = namespace
 	backend.SelectNamespace = f.overrides.Context.Namespace != ""

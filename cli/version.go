@@ -52,14 +52,14 @@ func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]stat
 		}
 		return []status.AgentVersion{{Node: report.Node, Version: report.Version}}, nil
 	}
-	k, err := f.connect()
+	client, err := f.connect()
 	if err != nil && !f.hasKubeconfig() {
 		return nil, nil // without a kubeconfig, show only the client version
 	}
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := k.Reports(ctx, cluster.Automatic)
+	nodes, err := client.Reports(ctx, cluster.Automatic)
 	return status.VersionsOf(nodes), err
 }
 

@@ -116,13 +116,13 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 	if f.via.IsValid() {
 		return errors.New("--via requires --local")
 	}
-	k, err := f.cluster.connect()
+	client, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
-	report, err := whycmd.Run(ctx, k, q)
+	report, err := whycmd.Run(ctx, client, q)
 	if errors.Is(err, why.ErrNotFound) {
-		return explainNotFound(ctx, lookup.Resolver{Client: k}, q, err)
+		return explainNotFound(ctx, lookup.Resolver{Client: client}, q, err)
 	} else if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 	}
 	return c.printWhyResult(f, report, report.Verdict, func(w io.Writer) error {
 		whycmd.Print(w, report.Result)
-		return whycmd.PrintSuggestions(w, report.Suggested)
+		return whycmd.PrintSuggestions(w, report.SuggestedPolicies)
 	})
 }
 

@@ -39,7 +39,7 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		NetworkPolicies: texts["/apis/networking.k8s.io/v1/networkpolicies"], Services: texts["/api/v1/services"],
 		EndpointSlices: texts["/apis/discovery.k8s.io/v1/endpointslices"], ServiceCIDRs: texts["/apis/networking.k8s.io/v1/servicecidrs"],
 	}
-	model, err := whycmd.BuildModel(snapshot)
+	model, err := whycmd.ToWhySnapshot(snapshot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		q := why.Query{}
 		q.From, _ = why.ParseTarget(args[0], "shop")
 		q.To, q.Port, _ = why.ParseDestination(args[1], "shop")
-		j, err := model.Plan(q)
+		j, err := model.FindPath(q)
 		if err != nil || len(j.Requests()) != len(tt.answers) {
 			t.Errorf("%s: got %d agent requests and error %v, want %d", tt.name, len(j.Requests()), err, len(tt.answers))
 			continue

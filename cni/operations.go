@@ -86,8 +86,8 @@ type Deps struct {
 	// HostPorts, if not nil, returns the host ports in a pod's spec. ADD rejects reserved ones among them too, because
 	// CRI-O passes no port mappings.
 	HostPorts func(context.Context, Pod) ([]HostPort, error)
-	// Ready returns the reason why the agent cannot serve an ADD now, or nil.
-	Ready func(context.Context) error
+	// CheckReady returns the reason why the agent cannot serve an ADD now, or nil.
+	CheckReady func(context.Context) error
 	// MTU returns the MTU of new attachments.
 	MTU func() int
 	// OnStep, if not nil, is called after each successful step of Add.
@@ -137,7 +137,7 @@ func isTransient(err error) bool {
 // for the same key that did not finish. It fails without changing anything if the attachment already exists or the
 // agent is not ready.
 func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
-	if err := d.Ready(ctx); err != nil {
+	if err := d.CheckReady(ctx); err != nil {
 		return nil, types.NewError(types.ErrTryAgainLater, "the node is not ready", err.Error())
 	}
 	if err := checkHostPorts(ctx, d, r); err != nil {
@@ -281,7 +281,7 @@ func GC(ctx context.Context, d Deps, r Request) error {
 // Contrary to the specification, IP exhaustion fails only ADD. If STATUS failed, the kubelet would mark the node
 // NotReady, and Kubernetes would evict all its pods after five minutes.
 func Status(ctx context.Context, d Deps) error {
-	err := d.Ready(ctx)
+	err := d.CheckReady(ctx)
 	if err == nil {
 		err = d.IPAM.Available()
 	}
@@ -300,10 +300,10 @@ func Status(ctx context.Context, d Deps) error {
 
 // Orphans lists the mismatches between records and kernel that Reconcile found.
 type Orphans struct {
-	// Released lists the attachments that were deleted because neither their veth nor their sandbox exists.
-	Released []Attachment
-	// Unknown lists the host-side veths that have no record. They are left for DEL, or end with their sandbox.
-	Unknown []string
+	// ReleasedAttachments lists the attachments that were deleted because neither their veth nor their sandbox exists.
+	ReleasedAttachments []Attachment
+	// UnknownVeths lists the host-side veths that have no record. They are left for DEL, or end with their sandbox.
+	UnknownVeths []string
 }
 
 // Reconcile compares the records with the kernel when the agent starts. It releases an attachment only if both its veth
@@ -329,11 +329,11 @@ func Reconcile(ctx context.Context, d Deps) (Orphans, error) {
 			errs = append(errs, err)
 			continue
 		}
-		found.Released = append(found.Released, a)
+		found.ReleasedAttachments = append(found.ReleasedAttachments, a)
 	}
 	for _, name := range links {
 		if unknown[name] {
-			found.Unknown = append(found.Unknown, name)
+			found.UnknownVeths = append(found.UnknownVeths, name)
 		}
 	}
 	return found, errors.Join(errs...)

@@ -46,8 +46,8 @@ func newFakeNode() *fakeNode {
 func (n *fakeNode) deps() Deps {
 	return Deps{
 		IPAM: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Conntrack: fakeConnections{n},
-		Ready: func(context.Context) error { return n.readyErr },
-		MTU:   func() int { return 1420 },
+		CheckReady: func(context.Context) error { return n.readyErr },
+		MTU:        func() int { return 1420 },
 	}
 }
 
@@ -500,7 +500,7 @@ func TestReconcileReleasesOnlyAttachmentsWithoutVethAndSandbox(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := Orphans{Released: []Attachment{dead}, Unknown: []string{"kith-0123456789"}}
+	want := Orphans{ReleasedAttachments: []Attachment{dead}, UnknownVeths: []string{"kith-0123456789"}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}

@@ -240,7 +240,7 @@ func (t *Table) markRelabeled(r *podRecord) {
 func (t *Table) markOrphaned(r *podRecord) {
 	for _, a := range r.addresses {
 		if t.owner(a) == r {
-			t.changes.Orphaned = append(t.changes.Orphaned, a)
+			t.changes.OrphanedIPs = append(t.changes.OrphanedIPs, a)
 		}
 	}
 }
@@ -257,7 +257,7 @@ func (t *Table) markReplaced(old, r *podRecord) {
 	case r.statusCount > 0:
 		for _, a := range former {
 			if !slices.Contains(r.statusIPs(), a) {
-				t.changes.Replaced = append(t.changes.Replaced, a)
+				t.changes.ReplacedIPs = append(t.changes.ReplacedIPs, a)
 			}
 		}
 	case r.node.Value() != "": // the pod has not terminated

@@ -87,14 +87,14 @@ type PodRef struct {
 // Changes lists what has changed since the last TakeChanges. It omits identities that both appeared and disappeared in
 // that time.
 type Changes struct {
-	Added      map[*Identity]struct{}
-	Removed    map[*Identity]struct{}
-	Renumbered map[*Identity]struct{}  // excludes identities in Added and Removed
-	Pods       map[PodKey]struct{}     // pods that were added, deleted or changed
-	Addresses  map[netip.Addr]struct{} // IPs whose identity may have changed
-	Relabeled  bool                    // a pod with an IP, or its namespace, got other labels
-	Orphaned   []netip.Addr            // IPs that a pod still had when it was deleted
-	Replaced   []netip.Addr            // IPs that a pod's status gave up for others, as after a reboot of its node
+	Added       map[*Identity]struct{}
+	Removed     map[*Identity]struct{}
+	Renumbered  map[*Identity]struct{}  // excludes identities in Added and Removed
+	Pods        map[PodKey]struct{}     // pods that were added, deleted or changed
+	Addresses   map[netip.Addr]struct{} // IPs whose identity may have changed
+	Relabeled   bool                    // a pod with an IP, or its namespace, got other labels
+	OrphanedIPs []netip.Addr            // IPs that a pod still had when it was deleted
+	ReplacedIPs []netip.Addr            // IPs that a pod's status gave up for others, as after a reboot of its node
 	// BeforeRelabel has the IPs for which Relabeled is set, each with the identity that it had before, or nil for none.
 	BeforeRelabel map[netip.Addr]*Identity
 }

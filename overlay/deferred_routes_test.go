@@ -18,7 +18,7 @@ func TestNodeRoutesAreDeferredOnlyWhileTunnelIsBlockedAfterReboot(t *testing.T) 
 	}{
 		"after a reboot":          {Routing{EncryptNodes: true, TunnelClosed: true}, encryptingCluster(), true},
 		"with policies loaded":    {Routing{EncryptNodes: true}, encryptingCluster(), false},
-		"after a restart":         {Routing{EncryptNodes: true, TunnelClosed: true, Current: established}, encryptingCluster(), false},
+		"after a restart":         {Routing{EncryptNodes: true, TunnelClosed: true, CurrentMesh: established}, encryptingCluster(), false},
 		"without node encryption": {Routing{TunnelClosed: true}, withoutEncryption, false},
 	} {
 		if m, _ := computeWithRouting(tt.routing, tt.nodes, nil); m.NodeRoutesDeferred != tt.want {

@@ -9,12 +9,12 @@ import (
 	"github.com/kithnet/kith/internal/supernet"
 )
 
-// Bounds are the cluster's address ranges, which restrict the pod CIDRs that [Grant] accepts.
-type Bounds struct {
-	Self         string          // the local node's name; no pod CIDR may cover its IPs
-	PodRanges    []netip.Prefix  // the cluster's pod ranges, one of which must contain each pod CIDR; empty if unknown
-	ServiceCIDRs []netip.Prefix  // the known Service CIDRs
-	Reserved     []ReservedRange // addresses that this node must keep reaching outside the tunnel
+// PodCIDRBounds are the cluster's address ranges, which restrict the pod CIDRs that [Grant] accepts.
+type PodCIDRBounds struct {
+	Self           string          // the local node's name; no pod CIDR may cover its IPs
+	PodRanges      []netip.Prefix  // the cluster's pod ranges, one of which must contain each pod CIDR; empty if unknown
+	ServiceCIDRs   []netip.Prefix  // the known Service CIDRs
+	ReservedRanges []ReservedRange // addresses that this node must keep reaching outside the tunnel
 	// LoadBalancers are the addresses of the API server's names. No pod CIDR may cover one, but a pod range may.
 	LoadBalancers []netip.Addr
 }
@@ -34,7 +34,7 @@ const DNSServer = "this node's DNS server"
 // Gateway is the description of a reserved range that contains a gateway of the local node.
 const Gateway = "this node's gateway"
 
-// Reserve returns a Reserved range that contains only addr.
+// Reserve returns a reserved range that contains only addr.
 func Reserve(addr netip.Addr, description string) ReservedRange {
 	return ReservedRange{Range: netip.PrefixFrom(addr, addr.BitLen()), Description: description}
 }
@@ -67,7 +67,7 @@ const (
 //
 // before is the previous result, or empty on the first call. A node does not lose a granted CIDR because another node
 // later lists an IP or CIDR in it, or because a gateway or DNS server of the local node has moved into it.
-func Grant(b Bounds, nodes, before []Node) Grants {
+func Grant(b PodCIDRBounds, nodes, before []Node) Grants {
 	g := newGrantBuilder(b, nodes, before)
 	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, grantedBefore bool) {
 		if grantedBefore {
@@ -87,9 +87,9 @@ func Grant(b Bounds, nodes, before []Node) Grants {
 
 // grantBuilder holds the intermediate state of [Grant].
 type grantBuilder struct {
-	bounds Bounds
+	bounds PodCIDRBounds
 	// looser bounds for CIDRs that were granted before; only the API server's IPs are reserved
-	boundsForPriorGrants Bounds
+	boundsForPriorGrants PodCIDRBounds
 	nodes                []Node // oldest first
 	grantedBefore        map[nodeCIDR]bool
 	nodeIPs              []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
@@ -134,13 +134,13 @@ func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Pref
 	}
 }
 
-func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
+func newGrantBuilder(b PodCIDRBounds, nodes, before []Node) *grantBuilder {
 	g := &grantBuilder{bounds: b, nodes: slices.Clone(nodes), grantedBefore: map[nodeCIDR]bool{}}
 	// A gateway or DNS server does not revoke a CIDR that was granted before. Their IPs are known before the first call
 	// of Grant, so an IP inside a granted CIDR must have appeared later, and revoking the CIDR would disconnect running
 	// pods. The API server's IPs become known only after the first call, so they must still be able to revoke a CIDR.
 	g.boundsForPriorGrants = b
-	g.boundsForPriorGrants.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r ReservedRange) bool { return r.Description != APIServer })
+	g.boundsForPriorGrants.ReservedRanges = slices.DeleteFunc(slices.Clone(b.ReservedRanges), func(r ReservedRange) bool { return r.Description != APIServer })
 	slices.SortFunc(g.nodes, compareOldestFirst)
 	for _, n := range before {
 		for _, cidr := range n.PodCIDRs {
@@ -187,7 +187,7 @@ func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	}
 	g.granted.add(cidr, n.Name)
 	n.PodCIDRs = append(n.PodCIDRs, cidr)
-	for _, r := range g.bounds.Reserved {
+	for _, r := range g.bounds.ReservedRanges {
 		if cidr.Overlaps(r.Range) {
 			g.problems.add(CIDRCoversReserved, n.Name, "pod CIDR %s covers %s, %s", cidr, r.Range.Addr(), r.Description)
 		}
@@ -215,7 +215,7 @@ func (g *grantBuilder) nodeIPsIn(cidr netip.Prefix) []nodeAddress {
 
 // AllowsPodCIDR reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes. An IP in a
 // node's own pod CIDRs does not count, because some kubelets also list the mesh IP.
-func (b Bounds) AllowsPodCIDR(cidr netip.Prefix, nodes []Node) bool {
+func (b PodCIDRBounds) AllowsPodCIDR(cidr netip.Prefix, nodes []Node) bool {
 	reason, _ := b.cidrViolation(cidr)
 	coversNode := func(n Node) bool {
 		return slices.ContainsFunc(n.UnderlayIPs(), func(ip netip.Addr) bool { return cidr.Contains(ip) && !supernet.AnyContains(n.PodCIDRs, ip) })
@@ -225,7 +225,7 @@ func (b Bounds) AllowsPodCIDR(cidr netip.Prefix, nodes []Node) bool {
 
 // cidrViolation returns the reason why the bounds forbid cidr as a pod CIDR, and the remedy. It returns two empty
 // strings if the bounds allow cidr.
-func (b Bounds) cidrViolation(cidr netip.Prefix) (reason, remedy string) {
+func (b PodCIDRBounds) cidrViolation(cidr netip.Prefix) (reason, remedy string) {
 	for _, r := range specialUseRanges() {
 		if cidr.Overlaps(r.Range) {
 			return fmt.Sprintf("%s are %s", r.Range, r.Description), remedyRecreateNode
@@ -245,7 +245,7 @@ func (b Bounds) cidrViolation(cidr netip.Prefix) (reason, remedy string) {
 	if i := slices.IndexFunc(b.ServiceCIDRs, cidr.Overlaps); i >= 0 {
 		return fmt.Sprintf("%s is the Service CIDR", b.ServiceCIDRs[i]), remedyChangePodRange
 	}
-	for _, r := range b.Reserved {
+	for _, r := range b.ReservedRanges {
 		if cidr.Overlaps(r.Range) {
 			return fmt.Sprintf("it covers %s, %s", r.Range.Addr(), r.Description), remedyChangePodRange
 		}

@@ -25,7 +25,7 @@ func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
 		{"b", "10.244.2.9", APIServer, before, 1},
 	} {
 		b := testBounds()
-		b.Reserved = append(b.Reserved, Reserve(netip.MustParseAddr(tt.address), tt.what))
+		b.ReservedRanges = append(b.ReservedRanges, Reserve(netip.MustParseAddr(tt.address), tt.what))
 		g := Grant(b, ungrantedCluster(), tt.before)
 		if got := grantedTo(g, tt.node); len(got) != tt.want {
 			t.Errorf("%s at %s, granted before %t: got %v, want %d CIDRs", tt.what, tt.address, tt.before != nil, got, tt.want)
@@ -41,12 +41,12 @@ func TestPodCIDRIsAcceptedWhenNodeStatusListsItsWireGuardIP(t *testing.T) {
 	for _, self := range []string{"a", "b"} {
 		nodes := ungrantedCluster()
 		nodes[0].InternalIPs = slices.Concat(nodes[0].InternalIPs, mesh)
-		g := Grant(Bounds{Self: self}, nodes, nil)
+		g := Grant(PodCIDRBounds{Self: self}, nodes, nil)
 		if got := grantedTo(g, "a"); len(got) != 2 || slices.Contains(g.Nodes[0].Addresses, mesh[0]) {
 			t.Errorf("on %s: got CIDRs %v and node addresses %v, want two CIDRs and no mesh address", self, got, g.Nodes[0].Addresses)
 		}
 		nodes[0].InternalIPs, nodes[0].EndpointIPs = mesh, nil
-		if got := grantedTo(Grant(Bounds{Self: self}, nodes, nil), "a"); len(got) != 1 {
+		if got := grantedTo(Grant(PodCIDRBounds{Self: self}, nodes, nil), "a"); len(got) != 1 {
 			t.Errorf("on %s, with the primary address in the CIDR: got %v, want one CIDR", self, got)
 		}
 	}

@@ -25,10 +25,10 @@ func ungrantedCluster() []Node {
 	return nodes
 }
 
-func testBounds() Bounds {
-	return Bounds{
+func testBounds() PodCIDRBounds {
+	return PodCIDRBounds{
 		Self: "a", PodRanges: kithtest.Prefixes("10.244.0.0/16", "fd00:244::/48", "172.16.0.0/12"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12"),
-		Reserved: []ReservedRange{{netip.MustParsePrefix("172.20.0.1/32"), "this node's gateway"}},
+		ReservedRanges: []ReservedRange{{netip.MustParsePrefix("172.20.0.1/32"), "this node's gateway"}},
 	}
 }
 
@@ -55,15 +55,15 @@ func grantedTo(g Grants, name string) []string {
 func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
 	for name, tt := range map[string]struct {
 		cidrs, addresses []string
-		bounds           Bounds
+		bounds           PodCIDRBounds
 	}{
-		"kubeadm":                           {[]string{"10.244.0.0/24", "10.244.1.0/24"}, []string{"192.168.1.10", "192.168.1.11"}, Bounds{PodRanges: kithtest.Prefixes("10.244.0.0/16"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}},
-		"k3s":                               {[]string{"10.42.0.0/24", "10.42.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{ServiceCIDRs: kithtest.Prefixes("10.43.0.0/16")}},
-		"one large node":                    {[]string{"10.128.0.0/9"}, []string{"192.168.1.10"}, Bounds{}},
-		"Service CIDR inside the pod range": {[]string{"10.0.0.0/24", "10.0.1.0/24"}, []string{"172.31.0.4", "172.31.0.5"}, Bounds{PodRanges: kithtest.Prefixes("10.0.0.0/8"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}},
-		"carrier-grade NAT range":           {[]string{"100.64.0.0/24", "100.64.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{}},
-		"IPv6":                              {[]string{"2001:db8:42::/64", "2001:db8:42:1::/64"}, []string{"2001:db8::4", "2001:db8::5"}, Bounds{ServiceCIDRs: kithtest.Prefixes("2001:db8:43::/112")}},
-		"link-local nodes":                  {[]string{"10.244.0.0/24"}, []string{"169.254.7.7"}, Bounds{}},
+		"kubeadm":                           {[]string{"10.244.0.0/24", "10.244.1.0/24"}, []string{"192.168.1.10", "192.168.1.11"}, PodCIDRBounds{PodRanges: kithtest.Prefixes("10.244.0.0/16"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}},
+		"k3s":                               {[]string{"10.42.0.0/24", "10.42.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, PodCIDRBounds{ServiceCIDRs: kithtest.Prefixes("10.43.0.0/16")}},
+		"one large node":                    {[]string{"10.128.0.0/9"}, []string{"192.168.1.10"}, PodCIDRBounds{}},
+		"Service CIDR inside the pod range": {[]string{"10.0.0.0/24", "10.0.1.0/24"}, []string{"172.31.0.4", "172.31.0.5"}, PodCIDRBounds{PodRanges: kithtest.Prefixes("10.0.0.0/8"), ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}},
+		"carrier-grade NAT range":           {[]string{"100.64.0.0/24", "100.64.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, PodCIDRBounds{}},
+		"IPv6":                              {[]string{"2001:db8:42::/64", "2001:db8:42:1::/64"}, []string{"2001:db8::4", "2001:db8::5"}, PodCIDRBounds{ServiceCIDRs: kithtest.Prefixes("2001:db8:43::/112")}},
+		"link-local nodes":                  {[]string{"10.244.0.0/24"}, []string{"169.254.7.7"}, PodCIDRBounds{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var nodes []Node
@@ -127,7 +127,7 @@ func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 			}
 		})
 	}
-	g := Grant(Bounds{Self: "a", ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}, append(ungrantedCluster(), newestNode("10.96.0.10/32", "10.7.0.0/24")), nil)
+	g := Grant(PodCIDRBounds{Self: "a", ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12")}, append(ungrantedCluster(), newestNode("10.96.0.10/32", "10.7.0.0/24")), nil)
 	if got := grantedTo(g, "x"); !slices.Equal(got, []string{"10.7.0.0/24"}) {
 		t.Errorf("got pod CIDRs %v, want only the one outside the Service CIDR", got)
 	}
@@ -194,10 +194,10 @@ func TestCIDRCoveringLocalNodeIPIsRejected(t *testing.T) {
 	nodes := ungrantedCluster()
 	nodes[2].InternalIPs = kithtest.Addrs("10.244.2.9")
 	for _, before := range [][]Node{nil, {{Name: "b", UID: "ub", PodCIDRs: kithtest.Prefixes("10.244.2.0/24")}}} {
-		if got := grantedTo(Grant(Bounds{Self: "c"}, nodes, before), "b"); len(got) != 1 {
+		if got := grantedTo(Grant(PodCIDRBounds{Self: "c"}, nodes, before), "b"); len(got) != 1 {
 			t.Errorf("on node c: node b got pod CIDRs %v, want one", got)
 		}
-		if got := grantedTo(Grant(Bounds{Self: "a"}, nodes, before), "b"); len(got) != 2 {
+		if got := grantedTo(Grant(PodCIDRBounds{Self: "a"}, nodes, before), "b"); len(got) != 2 {
 			t.Errorf("on node a: node b got pod CIDRs %v, want two", got)
 		}
 	}
@@ -227,7 +227,7 @@ func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 		}, refused},
 		"an ExternalIP": {func(x *Node) { x.ExternalIPs = second }, refused},
 	} {
-		g := Grant(Bounds{Self: "a"}, nodes(test.change), nil)
+		g := Grant(PodCIDRBounds{Self: "a"}, nodes(test.change), nil)
 		if len(g.Problems) != 1 || g.Problems[0].Node != "x" || g.Problems[0].Detail != test.want {
 			t.Errorf("%s: problems %v, want %s", name, g.Problems, test.want)
 		}
@@ -239,7 +239,7 @@ func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 	// different IP.
 	taking := nodes(func(*Node) {})
 	taking[0].EndpointIPs = kithtest.Addrs("172.18.0.9")
-	if g := Grant(Bounds{Self: "c"}, taking, nil); slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.9")[0]) || !slices.Equal(g.Nodes[3].Addresses, kithtest.Addrs("172.18.0.9")) {
+	if g := Grant(PodCIDRBounds{Self: "c"}, taking, nil); slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.9")[0]) || !slices.Equal(g.Nodes[3].Addresses, kithtest.Addrs("172.18.0.9")) {
 		t.Errorf("an older node's claim takes an InternalIP: %v", g.Nodes)
 	}
 }
@@ -271,11 +271,11 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	}
 	nodes = ungrantedCluster()
 	nodes[0].InternalIPs = append(nodes[0].InternalIPs, kithtest.Addrs("172.18.0.3")...)
-	if g := Grant(Bounds{Self: "c"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) {
+	if g := Grant(PodCIDRBounds{Self: "c"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) {
 		t.Errorf("a node loses its own address: %v", g.Nodes[2].Addresses)
 	}
 	nodes[0].EndpointIPs = kithtest.Addrs("172.18.0.1")
-	if g := Grant(Bounds{Self: "b"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) || slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.3")[0]) {
+	if g := Grant(PodCIDRBounds{Self: "b"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) || slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.3")[0]) {
 		t.Errorf("a status that contradicts its node's claim took another node's IP: %v, %v", g.Nodes[0].Addresses, g.Nodes[2].Addresses)
 	}
 }
@@ -294,7 +294,7 @@ func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 		"ExternalIP that is on an interface":         {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("198.51.100.7"), kithtest.Addrs("172.18.0.3", "198.51.100.7"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3")},
 	} {
 		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), EndpointIPs: c.claimIPs, InterfaceIPs: c.interfaceIPs}
-		got := Grant(Bounds{Self: "a"}, []Node{n}, nil).Nodes[0]
+		got := Grant(PodCIDRBounds{Self: "a"}, []Node{n}, nil).Nodes[0]
 		if !slices.Equal(got.Addresses, c.wantConfirmed) || !slices.Equal(got.UnverifiedIPs, c.wantStatusOnly) {
 			t.Errorf("%s: got confirmed IPs %v and status-only IPs %v", name, got.Addresses, got.UnverifiedIPs)
 		}

@@ -64,8 +64,9 @@ func (r Routing) MayTunnelOwnTraffic(self string, nodes []Node) bool {
 // IPs that it found on its interfaces.
 func (n Node) VerifiedIPs() []netip.Addr { return distinctRoutable(n.EndpointIPs, n.InterfaceIPs) }
 
-// TunnelIPs returns the IPs that node encryption and routing between sites cover. They include the IPs that the node has
-// lost, so they must grant no access. Those come last, because the first IP of a family is the source of tunneled traffic.
+// TunnelIPs returns the IPs that node encryption and routing between sites cover. They include the IPs that the node
+// has lost, so they must grant no access. Those come last, because the first IP of a family is the source of tunneled
+// traffic.
 func (n Node) TunnelIPs() []netip.Addr {
 	return distinctRoutable(n.EndpointIPs, n.InterfaceIPs, n.LostIPs)
 }
@@ -156,7 +157,7 @@ func (b *meshBuilder) routingTableForNode(n *Node) int {
 	if table == 0 && b.localNodeTrafficMode == FromAllNodes && n.SigningKey != "" {
 		b.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
 	}
-	if b.routing.TunnelClosed && !b.routing.Current.routesNodeTraffic() {
+	if b.routing.TunnelClosed && !b.routing.CurrentMesh.routesNodeTraffic() {
 		b.mesh.NodeRoutesDeferred = b.mesh.NodeRoutesDeferred || table != 0
 		return 0
 	}
@@ -228,7 +229,7 @@ func (b *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
 
 // peerHasAllowedIP reports whether n's peer currently has addr as an allowed IP in the kernel.
 func (b *meshBuilder) peerHasAllowedIP(n *Node, addr netip.Addr) bool {
-	return len(n.PodCIDRs) > 0 && slices.ContainsFunc(b.routing.Current.Lanes[:], func(l Lane) bool {
+	return len(n.PodCIDRs) > 0 && slices.ContainsFunc(b.routing.CurrentMesh.Lanes[:], func(l Lane) bool {
 		return slices.ContainsFunc(l.Peers, func(p Peer) bool {
 			return slices.Contains(p.AllowedIPs, hostPrefix(addr)) && slices.Contains(p.AllowedIPs, n.PodCIDRs[0])
 		})
@@ -244,7 +245,7 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 // bypasses the tunnel anyway. Nothing is reserved if the operator has set NodeCIDRs, which confirms that those ranges
 // contain only nodes.
 func (b *meshBuilder) reservedUseOf(addr netip.Addr) string {
-	for _, r := range b.routing.Bounds.Reserved {
+	for _, r := range b.routing.Bounds.ReservedRanges {
 		if len(b.routing.NodeCIDRs) == 0 && r.Description != APIServer && r.Range.Contains(addr) {
 			return r.Description
 		}

@@ -62,7 +62,7 @@ func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 	const address = "172.18.0.3" // node c's IP
 	on := Routing{EncryptNodes: true}
 	established, _ := computeWithRouting(on, encryptingCluster(), nil)
-	dns := Bounds{Reserved: []ReservedRange{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
+	dns := PodCIDRBounds{ReservedRanges: []ReservedRange{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
 	steal := func(n []Node) { n[1].InterfaceIPs = append(n[1].InterfaceIPs, n[2].InterfaceIPs...) }
 	for _, tt := range []struct {
 		name    string
@@ -79,14 +79,14 @@ func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 		{"IP is only in the Node's status", on, func(n []Node) { n[2].InterfaceIPs = nil }, "0 nobody", ""},
 		{"the peer has lost the IP", on, func(n []Node) { n[2].InterfaceIPs, n[2].LostIPs = nil, n[2].InterfaceIPs }, "7952 c", ""},
 		{"this node has lost its source IP", on, func(n []Node) { n[0].InterfaceIPs, n[0].LostIPs = nil, n[0].InterfaceIPs }, "7952 c", ""},
-		{"an older node lists the same IP", Routing{EncryptNodes: true, Current: established}, steal, "7952 c", AddressReused},
+		{"an older node lists the same IP", Routing{EncryptNodes: true, CurrentMesh: established}, steal, "7952 c", AddressReused},
 		{"two nodes list the IP and no peer has it yet", on, steal, "7952 nobody", AddressReused},
 		{"another node lists the IP before its owner has an agent", on, func(n []Node) { steal(n); n[2].InterfaceIPs = nil }, "7952 nobody", AddressReused},
 		{"the local node has the same IP", on, func(n []Node) { n[0].InterfaceIPs = n[2].InterfaceIPs }, "0 nobody", AddressReused},
 		{"IP is a DNS server", Routing{EncryptNodes: true, Bounds: dns}, func([]Node) {}, "0 c", NodeTrafficRefused},
 		{"IP is a DNS server inside the node CIDRs", Routing{EncryptNodes: true, Bounds: dns, NodeCIDRs: kithtest.Prefixes("172.18.0.0/24")}, func([]Node) {}, "7952 c", ""},
 		{"IP is outside the node CIDRs", Routing{EncryptNodes: true, NodeCIDRs: kithtest.Prefixes("172.18.0.0/31", "172.18.0.2/32")}, func([]Node) {}, "0 nobody", NodeTrafficRefused},
-		{"a Service address", Routing{EncryptNodes: true, Bounds: Bounds{ServiceCIDRs: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
+		{"a Service address", Routing{EncryptNodes: true, Bounds: PodCIDRBounds{ServiceCIDRs: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			nodes := encryptingCluster()
@@ -276,7 +276,7 @@ func TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet(t *testing.T) {
 		"after the routes were flushed": {Mesh{Rules: established.Rules}, "7952 c"},
 		"after the rules were flushed":  {Mesh{Fallbacks: established.Fallbacks}, "7952 c"},
 	} {
-		m, _ := computeWithRouting(Routing{EncryptNodes: true, TunnelClosed: true, Current: tt.current}, encryptingCluster(), nil)
+		m, _ := computeWithRouting(Routing{EncryptNodes: true, TunnelClosed: true, CurrentMesh: tt.current}, encryptingCluster(), nil)
 		if got := tableAndPeer(m, "172.18.0.3"); got != tt.want {
 			t.Errorf("%s: got table and peer %s, want %s", name, got, tt.want)
 		}

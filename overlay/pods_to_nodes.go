@@ -44,8 +44,8 @@ type PodTargets struct {
 	// Resolvers are the IPs in ByNode that are DNS servers of the node. Their DNS port is exempt, because any node could
 	// otherwise answer the cluster's DNS queries by reporting such an IP.
 	Resolvers []netip.Addr
-	// Gateways are the IPs in ByNode of nodes in other sites that are also gateways of the node, because the sites' subnets
-	// overlap. The pods' own connections to them are exempt.
+	// Gateways are the IPs in ByNode of nodes in other sites that are also gateways of the node, because the sites'
+	// subnets overlap. The pods' own connections to them are exempt.
 	Gateways []netip.Addr
 
 	owners map[netip.Addr]int // the number of nodes whose agents report each IP
@@ -92,7 +92,7 @@ func (r Routing) PodTargets(self string, nodes []Node) PodTargets {
 // isReservedFor reports whether the local node uses addr for the purpose, and NodeCIDRs does not confirm that a node
 // has it.
 func (r Routing) isReservedFor(addr netip.Addr, description string) bool {
-	return len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.Reserved, Reserve(addr, description))
+	return len(r.NodeCIDRs) == 0 && slices.Contains(r.Bounds.ReservedRanges, Reserve(addr, description))
 }
 
 func sameFamily(all []netip.Addr, like netip.Addr) []netip.Addr {
@@ -165,8 +165,9 @@ func (b *meshBuilder) addPodTargetRoutes(n *Node, allowed []netip.Prefix) (extra
 	return extra
 }
 
-// needsTunnelFromPods reports whether the connections of this node's pods to an IP of n count as unencrypted if they are
-// not tunneled. They do not if both nodes are on a VPN, or if the settings say that the IP is not one of the node's own.
+// needsTunnelFromPods reports whether the connections of this node's pods to an IP of n count as unencrypted if they
+// are not tunneled. They do not if both nodes are on a VPN, or if the settings say that the IP is not one of the node's
+// own.
 func (b *meshBuilder) needsTunnelFromPods(n *Node, addr netip.Addr) bool {
 	_, ownVPNIPs := ParseNodeTraffic(b.self.NodeTraffic)
 	_, vpnIPs := ParseNodeTraffic(n.NodeTraffic)

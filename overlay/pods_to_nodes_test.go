@@ -57,7 +57,7 @@ func TestPodTargetsAreIPsOfAdvertisingNodes(t *testing.T) {
 
 func TestDNSServerOnNodeIsResolverUnlessNodeCIDRsConfirmIt(t *testing.T) {
 	nodes := defaultCluster()
-	routing := Routing{EncryptPodsToNodes: true, Bounds: Bounds{Reserved: []ReservedRange{Reserve(nodes[1].InterfaceIPs[0], DNSServer)}}}
+	routing := Routing{EncryptPodsToNodes: true, Bounds: PodCIDRBounds{ReservedRanges: []ReservedRange{Reserve(nodes[1].InterfaceIPs[0], DNSServer)}}}
 	if got := routing.PodTargets("a", nodes); !slices.Equal(got.Resolvers, nodes[1].EndpointIPs) || !slices.Contains(got.All(), nodes[1].InterfaceIPs[0]) {
 		t.Errorf("got resolvers %v among %v, want %v in both", got.Resolvers, got.All(), nodes[1].EndpointIPs)
 	}

@@ -38,7 +38,7 @@ func randomNodes(r *rand.Rand) ([]Node, []claim.Claim) {
 			claims = append(claims, c)
 		}
 	}
-	return Grant(Bounds{Self: "a"}, nodes, nil).Nodes, claims
+	return Grant(PodCIDRBounds{Self: "a"}, nodes, nil).Nodes, claims
 }
 
 func randomPaths(r *rand.Rand) map[string]Path {

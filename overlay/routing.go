@@ -28,8 +28,8 @@ const (
 // that arrived outside the tunnel.
 const UnderlayMark = 0x4b000000
 
-// TunnelMark is a fwmark that makes an IPv4 route lookup use Kith's tables for node IPs, whatever its protocol. nftables
-// sets the mark on packets that arrive from a node IP through the tunnel. Its bits are a subset of those of
+// TunnelMark is a fwmark that makes an IPv4 route lookup use Kith's tables for node IPs, whatever its protocol.
+// nftables sets the mark on packets that arrive from a node IP through the tunnel. Its bits are a subset of those of
 // UnderlayMark, which takes precedence.
 const TunnelMark = 0x49000000
 
@@ -106,9 +106,9 @@ type Routing struct {
 	// traffic to reach the API server.
 	TunnelClosed bool
 
-	Bounds Bounds
-	// Current is the mesh in the kernel. An IP that several nodes list stays with the peer that currently has it.
-	Current Mesh
+	Bounds PodCIDRBounds
+	// CurrentMesh is the mesh in the kernel. An IP that several nodes list stays with the peer that currently has it.
+	CurrentMesh Mesh
 }
 
 // Port is an IP protocol number and a port number.

@@ -25,10 +25,10 @@ const (
 	guardLifetime = 10 * time.Minute
 )
 
-// Guard describes the traffic that must not leave a rebooted node unencrypted.
-type Guard struct {
-	Nodes compile.NodeGuard
-	Pods  PodGuard
+// TunnelTraffic describes the traffic that must not leave a rebooted node unencrypted.
+type TunnelTraffic struct {
+	Nodes compile.TunneledNodeTraffic
+	Pods  PodTraffic
 	// LacksPodRange is true until the agent has read the pod range. Such a guard replaces no earlier one.
 	LacksPodRange bool
 }
@@ -76,7 +76,7 @@ const peerChains = `	set peers4 { type ipv4_addr; flags timeout; timeout %.0[1]f
 `
 
 // guardScript returns input for nft -f that creates guardTable.
-func guardScript(g Guard, lifetime time.Duration) string {
+func guardScript(g TunnelTraffic, lifetime time.Duration) string {
 	withoutNft := g.Pods.withoutNft(lifetime)
 	withoutNft.HasPeers = len(g.Nodes.Addresses) > 0
 	script := withoutNft.Comment() + fmt.Sprintf("add table inet %[1]s\ndelete table inet %[1]s\ntable inet %[1]s {\n", guardTable)

@@ -141,7 +141,7 @@ func (n testNode) expect(r *testReconciler, want string) {
 
 func TestBootGuardDropsOnlyUnencryptedTrafficToPeers(t *testing.T) {
 	n := newTestNode(t)
-	n.load(guardScript(Guard{Pods: defaultPodGuard(), Nodes: compile.NodeGuard{
+	n.load(guardScript(TunnelTraffic{Pods: defaultPodGuard(), Nodes: compile.TunneledNodeTraffic{
 		Addresses: kithtest.Addrs("192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::2"), SameSite: kithtest.Addrs("192.0.2.2", "2001:db8::2"),
 		ExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: 51820}, {Protocol: 6, Port: 22}}, SiteExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: 7950}},
 		ExemptSources: kithtest.Prefixes("192.0.2.100/32", "2001:db8:1::/64"),
@@ -201,14 +201,14 @@ func TestOldNftToolLoadsBootGuard(t *testing.T) {
 // The release 6f7a5da8 saves the same guard as 0dbba369.
 func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 	for _, release := range []string{"46d732a5", "0dbba369", "639240e9"} {
-		n, saved := newRebootedNode(t, PodGuard{}), bootload.ReadFile("testdata/"+release+".nft")
+		n, saved := newRebootedNode(t, PodTraffic{}), bootload.ReadFile("testdata/"+release+".nft")
 		n.load(saved)
 		r := n.startReconciler(t.TempDir())
 		must(t, updateFile(r.path(), saved))
 		r.guard = nil
 		n.expect(r, "Covered sends=false")
 		r.expectSaved(t, saved)
-		r.guard = &Guard{Pods: defaultPodGuard()}
+		r.guard = &TunnelTraffic{Pods: defaultPodGuard()}
 		n.expect(r, "Covered sends=true")
 		n.load(bootload.ReadFile(r.path()))
 		n.expectToPods(2, "dropped")
@@ -231,14 +231,14 @@ func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {
 	n.expect(r, "Covered sends=true")
 	n.expect(n.startReconciler(runDir), "Covered sends=true")
 
-	must(t, updateFile(runDir+"/"+CoverageFile, "an earlier boot\n"+string(agentapi.BootCovered)))
+	must(t, updateFile(runDir+"/"+BootCoverageFile, "an earlier boot\n"+string(agentapi.BootCovered)))
 	n.expect(n.startReconciler(runDir), "NotCovered sends=true")
 }
 
 func TestBootGuardExpiresAndIsReported(t *testing.T) {
 	n := newTestNode(t)
 	r := n.startReconciler(t.TempDir())
-	n.load(guardScript(Guard{}, time.Second))
+	n.load(guardScript(TunnelTraffic{}, time.Second))
 	n.expect(r, "Covered sends=true")
 	n.load(guardScript(*r.guard, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends("192.0.2.1:9", "192.0.2.2:53") })

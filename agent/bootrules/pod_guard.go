@@ -13,10 +13,10 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// PodGuard describes the pod traffic that must not follow a rebooted node's default route.
-type PodGuard struct {
-	// NextBlocks may have the pods of nodes that join while this one is down, but also real hosts.
-	NextBlocks []netip.Prefix
+// PodTraffic describes the pod traffic that must not follow a rebooted node's default route.
+type PodTraffic struct {
+	// NextPodCIDRs may have the pods of nodes that join while this one is down, but also real hosts.
+	NextPodCIDRs []netip.Prefix
 	// allServices are the Service CIDRs, which follow the default route until kube-proxy has written its rules. services
 	// are those that show no sign of real hosts.
 	allServices, services []netip.Prefix
@@ -32,10 +32,10 @@ type PodGuard struct {
 	previousInterfaces []string
 }
 
-// NewPodGuard returns the guard for nodes that overlay.Grant has validated. It covers the cluster's whole pod ranges
-// where possible, because nodes can join while this one is down.
-func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.Migration) PodGuard {
-	g := PodGuard{previousInterfaces: migration.Interfaces, allServices: bounds.ServiceCIDRs}
+// NewPodTraffic returns the traffic to guard for nodes that overlay.Grant has validated. It covers the cluster's whole
+// pod ranges where possible, because nodes can join while this one is down.
+func NewPodTraffic(nodes []overlay.Node, bounds overlay.PodCIDRBounds, migration overlay.Migration) PodTraffic {
+	g := PodTraffic{previousInterfaces: migration.Interfaces, allServices: bounds.ServiceCIDRs}
 	var guarded netipx.IPSetBuilder
 	var exempt []netip.Prefix
 	for _, podRange := range bounds.PodRanges {
@@ -53,12 +53,12 @@ func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.
 		}
 		g.nextHops = append(g.nextHops, n.Addresses...)
 	}
-	var routers overlay.Bounds // without the API server, whose Service has a ClusterIP
-	for _, r := range bounds.Reserved {
+	var routers overlay.PodCIDRBounds // without the API server, whose Service has a ClusterIP
+	for _, r := range bounds.ReservedRanges {
 		exempt = append(exempt, r.Range)
 		if mayBeGateway := r.Description != overlay.APIServer; mayBeGateway {
 			g.nextHops = slices.DeleteFunc(g.nextHops, r.Range.Contains)
-			routers.Reserved = append(routers.Reserved, r)
+			routers.ReservedRanges = append(routers.ReservedRanges, r)
 		}
 	}
 	g.services = slices.DeleteFunc(slices.Clone(bounds.ServiceCIDRs), func(cidr netip.Prefix) bool { return !routers.AllowsPodCIDR(cidr, nodes) })
@@ -81,8 +81,9 @@ func NewPodGuard(nodes []overlay.Node, bounds overlay.Bounds, migration overlay.
 // node for a plugin that routes directly. The first test needs Ethernet, because on a point-to-point link, even the
 // default route has the destination as its next hop.
 //
-// The next blocks and the Service CIDRs may have a host that the agent needs to start, so only UDP is dropped there. TCP
-// sends no data unless a real host answers. In the next blocks, DNS and NTP pass too, unless they are for a Service.
+// The next blocks and the Service CIDRs may have a host that the agent needs to start, so only UDP is dropped there.
+// TCP sends no data unless a real host answers. In the next blocks, DNS and NTP pass too, unless they are for a
+// Service.
 const podChains = `	set pods4 { type ipv4_addr; flags interval, timeout; timeout %.0[1]fs; }
 	set pods6 { type ipv6_addr; flags interval, timeout; timeout %.0[1]fs; }
 	set next_blocks4 { type ipv4_addr; flags interval, timeout; timeout %.0[1]fs; }
@@ -116,7 +117,7 @@ const podChains = `	set pods4 { type ipv4_addr; flags interval, timeout; timeout
 	}
 `
 
-func (g PodGuard) chains(lifetime time.Duration) string {
+func (g PodTraffic) chains(lifetime time.Duration) string {
 	var rules strings.Builder
 	for _, name := range g.previousInterfaces { // the previous plugin still routes the pod CIDRs of migrated nodes
 		fmt.Fprintf(&rules, "\t\toifname %q counter drop\n", name)
@@ -129,10 +130,10 @@ func (g PodGuard) chains(lifetime time.Duration) string {
 }
 
 // withoutNft returns the same rules as chains and elements, for hosts that cannot load those.
-func (g PodGuard) withoutNft(lifetime time.Duration) bootload.PodGuard {
-	return bootload.PodGuard{
+func (g PodTraffic) withoutNft(lifetime time.Duration) bootload.PodTraffic {
+	return bootload.PodTraffic{
 		Lifetime: lifetime, Ranges: g.ranges, NextHops: g.nextHops, PreviousInterfaces: g.previousInterfaces, HiddenGateway: g.hiddenGateway,
-		NextBlocks: setOf(g.NextBlocks).Ranges(), Services: setOf(g.services).Ranges(),
+		NextPodCIDRs: setOf(g.NextPodCIDRs).Ranges(), Services: setOf(g.services).Ranges(),
 	}
 }
 
@@ -141,12 +142,12 @@ func setOf(cidrs []netip.Prefix) *netipx.IPSet {
 	for _, cidr := range cidrs {
 		b.AddPrefix(cidr)
 	}
-	set, _ := b.IPSet() // as in NewPodGuard
+	set, _ := b.IPSet() // as in NewPodTraffic
 	return set
 }
 
-func (g PodGuard) elements() string {
-	return addCIDRs("pods", g.cidrs) + addCIDRs("next_blocks", g.NextBlocks) + addCIDRs("services", g.services) + addAddresses("next_hops", g.nextHops)
+func (g PodTraffic) elements() string {
+	return addCIDRs("pods", g.cidrs) + addCIDRs("next_blocks", g.NextPodCIDRs) + addCIDRs("services", g.services) + addAddresses("next_hops", g.nextHops)
 }
 
 func addCIDRs(setPrefix string, cidrs []netip.Prefix) string {

@@ -18,16 +18,16 @@ import (
 )
 
 // newRebootedNode returns a node with default routes and a guard, without node encryption.
-func newRebootedNode(t *testing.T, g PodGuard) testNode {
+func newRebootedNode(t *testing.T, g PodTraffic) testNode {
 	n := newRoutedNode(t)
-	n.bootGuard(guardScript(Guard{Pods: g}, guardLifetime))
+	n.bootGuard(guardScript(TunnelTraffic{Pods: g}, guardLifetime))
 	return n
 }
 
 // bootGuard loads a file that has only a guard.
 func (n testNode) bootGuard(script string) {
 	n.t.Helper()
-	if got := n.boot(script + bootload.FirewallHeading); got != bootload.Loaded {
+	if got := n.boot(script + bootload.NodeFirewallHeading); got != bootload.Loaded {
 		n.t.Fatalf("got the outcome %q, want %q", got, bootload.Loaded)
 	}
 }
@@ -41,8 +41,8 @@ link set other1 up`)
 	return n
 }
 
-func defaultPodGuard() PodGuard {
-	return NewPodGuard(testNodes(), overlay.Bounds{}, overlay.Migration{})
+func defaultPodGuard() PodTraffic {
+	return NewPodTraffic(testNodes(), overlay.PodCIDRBounds{}, overlay.Migration{})
 }
 
 func (n testNode) ip(commands string) { n.run(commands+"\n", "ip", "-batch", "-") }
@@ -61,7 +61,7 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 	const routes = "route replace %s %s\nroute replace %s %s"
 	podRoutes := func(v4, v6 string) string { return fmt.Sprintf(routes, "10.244.2.0/24", v4, "fd00:2::/64", v6) }
 	defaultRoutes := func(v4, v6 string) string { return fmt.Sprintf(routes, "0.0.0.0/0", v4, "::/0", v6) }
-	bounds := overlay.Bounds{Reserved: append(reserve("gateway", "192.0.2.3", "2001:db8::3"), reserve(overlay.APIServer, "192.0.2.2")...)}
+	bounds := overlay.PodCIDRBounds{ReservedRanges: append(reserve("gateway", "192.0.2.3", "2001:db8::3"), reserve(overlay.APIServer, "192.0.2.2")...)}
 	for _, tt := range []struct{ name, commands, want string }{
 		{"default route", "", "dropped"},
 		{"default route through a node", defaultRoutes("via 192.0.2.3", "via 2001:db8::3"), "dropped"},
@@ -78,12 +78,12 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 		{"plugin with direct routes", podRoutes("via 192.0.2.2", "via 2001:db8::2"), "sent"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			n, guard := newRoutedNode(t), NewPodGuard(testNodes(), bounds, overlay.Migration{})
+			n, guard := newRoutedNode(t), NewPodTraffic(testNodes(), bounds, overlay.Migration{})
 			n.ip(tt.commands)
 			r := newTestReconciler(t)
-			r.firewall, r.guard = new(""), &Guard{Pods: guard}
+			r.firewall, r.guard = new(""), &TunnelTraffic{Pods: guard}
 			kithtest.InNamespace(t, n.ns, func() { r.reconcile(t.Context()) })
-			n.bootGuard(strings.TrimSuffix(bootload.ReadFile(r.path()), bootload.FirewallHeading))
+			n.bootGuard(strings.TrimSuffix(bootload.ReadFile(r.path()), bootload.NodeFirewallHeading))
 			n.expectToPods(2, tt.want)
 			n.expectToPods(3, "dropped")
 			n.expectToPods(9, "sent")
@@ -94,7 +94,7 @@ func TestBootGuardPassesPodTrafficOnlyOnRoutesThatAreMeantForIt(t *testing.T) {
 func TestBootGuardLeavesOnlyUnmigratedNodesToThePreviousPlugin(t *testing.T) {
 	nodes := testNodes()
 	nodes[1].SigningKey = "migrated"
-	n := newRebootedNode(t, NewPodGuard(nodes, overlay.Bounds{PodRanges: kithtest.Prefixes("10.244.0.0/16")},
+	n := newRebootedNode(t, NewPodTraffic(nodes, overlay.PodCIDRBounds{PodRanges: kithtest.Prefixes("10.244.0.0/16")},
 		overlay.Migration{Interfaces: []string{"other0"}, Nodes: []string{"n2", "n3"}}))
 	n.ip("route add 10.244.0.0/16 dev other0\nroute add fd00::/16 dev other0")
 	n.expectToPods(2, "dropped")
@@ -151,12 +151,12 @@ func TestBootGuardDropsForwardedAndTranslatedPodTraffic(t *testing.T) {
 }
 
 func TestBootGuardDropsOnlyUDPForNextBlocksAndServices(t *testing.T) {
-	bounds := overlay.Bounds{
-		ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12", "10.96.0.0/16", "fd00:96::/108", "10.1.0.0/16"),
-		Reserved:     append(reserve(overlay.APIServer, "10.96.0.1"), reserve(overlay.DNSServer, "10.1.0.53")...),
+	bounds := overlay.PodCIDRBounds{
+		ServiceCIDRs:   kithtest.Prefixes("10.96.0.0/12", "10.96.0.0/16", "fd00:96::/108", "10.1.0.0/16"),
+		ReservedRanges: append(reserve(overlay.APIServer, "10.96.0.1"), reserve(overlay.DNSServer, "10.1.0.53")...),
 	}
-	guard := NewPodGuard(testNodes(), bounds, overlay.Migration{})
-	guard.NextBlocks = kithtest.Prefixes("10.244.4.0/22", "fd00:4::/64")
+	guard := NewPodTraffic(testNodes(), bounds, overlay.Migration{})
+	guard.NextPodCIDRs = kithtest.Prefixes("10.244.4.0/22", "fd00:4::/64")
 	n := newRebootedNode(t, guard)
 	n.load("table ip proxy { chain output { type nat hook output priority -100; ip daddr 10.96.0.53 dnat to 10.244.4.5; " +
 		"ip daddr 10.96.0.54 dnat to 192.0.2.9; }; }")
@@ -190,7 +190,7 @@ func TestBootGuardAnswersTCPClientInThePodRange(t *testing.T) {
 }
 
 func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
-	guard := Guard{Pods: NewPodGuard(thousandNodes(), overlay.Bounds{}, overlay.Migration{})}
+	guard := TunnelTraffic{Pods: NewPodTraffic(thousandNodes(), overlay.PodCIDRBounds{}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
 	r := n.startReconciler(t.TempDir())
 	r.guard = nil
@@ -202,7 +202,7 @@ func TestPodGuardStaysUntilTheAgentEnforces(t *testing.T) {
 }
 
 func TestServiceGuardStaysUntilKubeProxyHasWrittenItsRules(t *testing.T) {
-	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
+	guard := TunnelTraffic{Pods: NewPodTraffic(testNodes(), overlay.PodCIDRBounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
 	r := n.startReconciler(t.TempDir())
 	r.guard = &guard
@@ -225,7 +225,7 @@ func TestServiceGuardStaysUntilKubeProxyHasWrittenItsRules(t *testing.T) {
 
 func TestPodGuardExpiresAndIsReported(t *testing.T) {
 	n := newRoutedNode(t)
-	n.bootGuard(guardScript(Guard{Pods: defaultPodGuard()}, time.Second))
+	n.bootGuard(guardScript(TunnelTraffic{Pods: defaultPodGuard()}, time.Second))
 	kithtest.Eventually(t, "the guard expires", func() bool { return n.sends(":9", "10.244.2.5:53") && n.sends(":9", "[fd00:2::5]:53") })
 	r := n.startReconciler(t.TempDir())
 	// An element's timeout starts when it is added, and nft adds intervals before the peers that the Reconciler reads.
@@ -249,11 +249,11 @@ func TestPodGuardWorksOnHostsWithoutNft(t *testing.T) {
 
 func TestHostWithoutNftReportsTheRulesThatItCannotLoad(t *testing.T) {
 	t.Setenv("KITH_NFT", withoutNft)
-	pods, withPeer := Guard{Pods: defaultPodGuard()}, guardOfPeer("192.0.2.2")
+	pods, withPeer := TunnelTraffic{Pods: defaultPodGuard()}, guardOfPeer("192.0.2.2")
 	withPeer.Pods = pods.Pods
 	for name, script := range map[string]string{
-		"node firewall":   guardScript(pods, guardLifetime) + bootload.FirewallHeading + "add table inet kith_firewall\n",
-		"node encryption": guardScript(*withPeer, guardLifetime) + bootload.FirewallHeading,
+		"node firewall":   guardScript(pods, guardLifetime) + bootload.NodeFirewallHeading + "add table inet kith_firewall\n",
+		"node encryption": guardScript(*withPeer, guardLifetime) + bootload.NodeFirewallHeading,
 	} {
 		n := newRoutedNode(t)
 		if got := n.boot(script); !got.Failed() {
@@ -265,7 +265,7 @@ func TestHostWithoutNftReportsTheRulesThatItCannotLoad(t *testing.T) {
 
 // A transparent proxy, or the outer cluster of a nested one, accepts connections to the Service kubernetes.
 func TestServiceGuardStaysIfTheGatewayAnswersForTheAPIService(t *testing.T) {
-	guard := Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
+	guard := TunnelTraffic{Pods: NewPodTraffic(testNodes(), overlay.PodCIDRBounds{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/16")}, overlay.Migration{})}
 	n := newRebootedNode(t, guard.Pods)
 	gateway := n.attachGateway()
 	gateway.ip("address add 10.96.0.1/32 dev lan1")

@@ -33,21 +33,21 @@ func TestPodGuardCoversOnlyAddressesThatAreMeantForPods(t *testing.T) {
 	podRanges := kithtest.Prefixes("10.244.0.0/16")
 	for _, tt := range []struct {
 		name, ip string
-		bounds   overlay.Bounds
+		bounds   overlay.PodCIDRBounds
 		want     bool
 	}{
-		{"remote pod", "10.244.2.5", overlay.Bounds{}, true},
-		{"former local pod", "10.244.1.5", overlay.Bounds{}, true},
-		{"unknown pod range", "10.244.9.5", overlay.Bounds{}, false},
-		{"later node", "10.244.9.5", overlay.Bounds{PodRanges: podRanges}, true},
-		{"later node with IPv6", "fd00:0:0:9::5", overlay.Bounds{PodRanges: kithtest.Prefixes("fd00::/48")}, true},
-		{"range with the nodes", "192.0.9.5", overlay.Bounds{PodRanges: kithtest.Prefixes("192.0.0.0/16")}, false},
-		{"range with Services", "10.244.9.5", overlay.Bounds{PodRanges: podRanges, ServiceCIDRs: kithtest.Prefixes("10.244.128.0/20")}, false},
-		{"range with a DNS server", "10.244.9.5", overlay.Bounds{PodRanges: podRanges, Reserved: reserve("DNS", "10.244.8.8")}, false},
-		{"DNS server in a pod CIDR", "10.244.2.8", overlay.Bounds{Reserved: reserve("DNS", "10.244.2.8")}, false},
-		{"pod beside that server", "10.244.2.9", overlay.Bounds{Reserved: reserve("DNS", "10.244.2.8")}, true},
+		{"remote pod", "10.244.2.5", overlay.PodCIDRBounds{}, true},
+		{"former local pod", "10.244.1.5", overlay.PodCIDRBounds{}, true},
+		{"unknown pod range", "10.244.9.5", overlay.PodCIDRBounds{}, false},
+		{"later node", "10.244.9.5", overlay.PodCIDRBounds{PodRanges: podRanges}, true},
+		{"later node with IPv6", "fd00:0:0:9::5", overlay.PodCIDRBounds{PodRanges: kithtest.Prefixes("fd00::/48")}, true},
+		{"range with the nodes", "192.0.9.5", overlay.PodCIDRBounds{PodRanges: kithtest.Prefixes("192.0.0.0/16")}, false},
+		{"range with Services", "10.244.9.5", overlay.PodCIDRBounds{PodRanges: podRanges, ServiceCIDRs: kithtest.Prefixes("10.244.128.0/20")}, false},
+		{"range with a DNS server", "10.244.9.5", overlay.PodCIDRBounds{PodRanges: podRanges, ReservedRanges: reserve("DNS", "10.244.8.8")}, false},
+		{"DNS server in a pod CIDR", "10.244.2.8", overlay.PodCIDRBounds{ReservedRanges: reserve("DNS", "10.244.2.8")}, false},
+		{"pod beside that server", "10.244.2.9", overlay.PodCIDRBounds{ReservedRanges: reserve("DNS", "10.244.2.8")}, true},
 	} {
-		cidrs := NewPodGuard(testNodes(), tt.bounds, overlay.Migration{}).cidrs
+		cidrs := NewPodTraffic(testNodes(), tt.bounds, overlay.Migration{}).cidrs
 		hasIP := func(cidr netip.Prefix) bool { return cidr.Contains(netip.MustParseAddr(tt.ip)) }
 		if got := slices.ContainsFunc(cidrs, hasIP); got != tt.want {
 			t.Errorf("%s: got %s in %v: %t, want %t", tt.name, tt.ip, cidrs, got, tt.want)
@@ -57,9 +57,9 @@ func TestPodGuardCoversOnlyAddressesThatAreMeantForPods(t *testing.T) {
 
 func TestPodCIDRsAreSavedWithoutNodeEncryption(t *testing.T) {
 	r := newTestReconciler(t)
-	r.guard = &Guard{Pods: NewPodGuard(testNodes()[:2], overlay.Bounds{}, overlay.Migration{})}
+	r.guard = &TunnelTraffic{Pods: NewPodTraffic(testNodes()[:2], overlay.PodCIDRBounds{}, overlay.Migration{})}
 	r.expectSaved(t, "pods4 { 10.244.1.0/24, 10.244.2.0/24 }")
-	r.guard = &Guard{Pods: NewPodGuard(testNodes(), overlay.Bounds{}, overlay.Migration{})}
+	r.guard = &TunnelTraffic{Pods: NewPodTraffic(testNodes(), overlay.PodCIDRBounds{}, overlay.Migration{})}
 	r.expectSaved(t, "pods4 { 10.244.1.0/24, 10.244.2.0/23 }")
 }
 
@@ -77,6 +77,6 @@ func thousandNodes() (nodes []overlay.Node) {
 func BenchmarkPodGuardOfThousandNodes(b *testing.B) {
 	nodes := thousandNodes()
 	for b.Loop() {
-		guardScript(Guard{Pods: NewPodGuard(nodes, overlay.Bounds{}, overlay.Migration{})}, guardLifetime)
+		guardScript(TunnelTraffic{Pods: NewPodTraffic(nodes, overlay.PodCIDRBounds{}, overlay.Migration{})}, guardLifetime)
 	}
 }

@@ -41,8 +41,9 @@ const (
 	checkedFile = "boot-checked"
 	// inUseFile exists while a NodeFirewall selects the node, also without bootProtection.
 	inUseFile = "firewall-in-use"
-	// CoverageFile, in the run directory, has the boot's ID and coverage, for agents that start after the guard is gone.
-	CoverageFile = "boot-coverage"
+	// BootCoverageFile, in the run directory, has the boot's ID and coverage, for agents that start after the guard is
+	// gone.
+	BootCoverageFile = "boot-coverage"
 
 	fileHeader = "# Written by Kith's agent for the next boot. Changes are overwritten.\n"
 
@@ -61,14 +62,15 @@ type Reconciler struct {
 	// Enabled is the key bootProtection. If it is false, the Reconciler removes the file.
 	Enabled     bool
 	Dir, RunDir string
-	// Firewall returns the firewall's part of the file, whether an object selects the node, and whether both are known.
-	Firewall func() (script string, inUse, known bool)
-	// Guard returns the traffic that is routed into the tunnel, and whether these routes are complete and the agent's
-	// own table guards the pod CIDRs.
-	Guard func() (Guard, bool)
+	// NodeFirewallScript returns the firewall's part of the file, whether a NodeFirewall selects the node, and whether
+	// both are known.
+	NodeFirewallScript func() (script string, inUse, known bool)
+	// TunnelTraffic returns the traffic that is routed into the tunnel, and whether these routes are complete and the
+	// agent's own table guards the pod CIDRs.
+	TunnelTraffic func() (TunnelTraffic, bool)
 	// IsTranslated reports whether this node has applied DNAT to a TCP connection.
 	IsTranslated func(client, dialed netip.AddrPort) bool
-	// Changed must be notified when the result of Firewall or Guard may have changed.
+	// Changed must be notified when the result of NodeFirewallScript or TunnelTraffic may have changed.
 	Changed task.Signal
 
 	nftOptions []nft.Option
@@ -78,10 +80,10 @@ type Reconciler struct {
 	routes            routeHistory
 	outcome           bootload.Outcome
 
-	mu       sync.Mutex
-	coverage agentapi.BootCoverage // empty until the kernel has been inspected
-	saved    string                // the expected content of the file
-	saveErr  error
+	mu           sync.Mutex
+	coverage     agentapi.BootCoverage // empty until the kernel has been inspected
+	savedContent string                // the expected content of the file
+	saveErr      error
 }
 
 // FinishBootLoad waits for a running load of the saved rules, and prevents any later one in this boot. The agent must
@@ -122,7 +124,7 @@ func (r *Reconciler) reconcile(ctx context.Context) bool {
 	if err := r.retireGuard(ctx); err != nil && ctx.Err() == nil {
 		r.Log.Warn("failed to take over from the boot guard; retrying", "error", err)
 	}
-	if err := r.recordFirewallUse(); err != nil {
+	if err := r.recordNodeFirewallUse(); err != nil {
 		r.Log.Debug("cannot record whether the node has a firewall", "error", err)
 	}
 	content, complete := r.content()
@@ -132,7 +134,7 @@ func (r *Reconciler) reconcile(ctx context.Context) bool {
 	if err != nil && r.saveErr == nil {
 		r.Log.Warn("failed to update the rules for the next boot; retrying", "error", err)
 	}
-	r.saved, r.saveErr = content, err
+	r.savedContent, r.saveErr = content, err
 	return complete && r.guardGone && err == nil
 }
 
@@ -141,9 +143,9 @@ func (r *Reconciler) content() (text string, complete bool) {
 	if !r.Enabled {
 		return "", true
 	}
-	guardPart, firewallPart, found := strings.Cut(bootload.ReadFile(filepath.Join(r.Dir, rulesFile)), bootload.FirewallHeading)
-	guard, guardKnown := r.Guard()
-	firewall, _, firewallKnown := r.Firewall()
+	guardPart, firewallPart, found := strings.Cut(bootload.ReadFile(filepath.Join(r.Dir, rulesFile)), bootload.NodeFirewallHeading)
+	guard, guardKnown := r.TunnelTraffic()
+	firewall, _, firewallKnown := r.NodeFirewallScript()
 	hasBetterGuard := guard.LacksPodRange && bootload.HasGuard(guardPart) && !r.savedPartialGuard
 	if guardKnown && !hasBetterGuard {
 		r.savedPartialGuard = guard.LacksPodRange
@@ -160,7 +162,7 @@ func (r *Reconciler) content() (text string, complete bool) {
 	if guardPart == fileHeader && firewallPart == "" {
 		return "", false // there is nothing to load
 	}
-	return guardPart + bootload.FirewallHeading + firewallPart, guardKnown && !guard.LacksPodRange && firewallKnown
+	return guardPart + bootload.NodeFirewallHeading + firewallPart, guardKnown && !guard.LacksPodRange && firewallKnown
 }
 
 // retireGuard updates the boot's coverage, and deletes the boot guard if the agent's own guard has replaced it.
@@ -172,7 +174,7 @@ func (r *Reconciler) retireGuard(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	path, bootID := filepath.Join(r.RunDir, CoverageFile), bootload.ReadFile(bootload.BootIDPath)
+	path, bootID := filepath.Join(r.RunDir, BootCoverageFile), bootload.ReadFile(bootload.BootIDPath)
 	if r.guardGone = coverage == agentapi.BootNotCovered; r.guardGone {
 		for _, recorded := range []agentapi.BootCoverage{agentapi.BootCovered, agentapi.BootGuardExpired} {
 			if bootload.ReadFile(path) == bootID+string(recorded) {
@@ -183,7 +185,7 @@ func (r *Reconciler) retireGuard(ctx context.Context) error {
 	r.mu.Lock()
 	r.coverage = coverage
 	r.mu.Unlock()
-	guard, known := r.Guard()
+	guard, known := r.TunnelTraffic()
 	if r.guardGone || !known || guard.LacksPodRange {
 		return nil
 	}
@@ -199,9 +201,9 @@ func (r *Reconciler) retireGuard(ctx context.Context) error {
 	return errors.Join(recordErr, err)
 }
 
-func (r *Reconciler) recordFirewallUse() error {
+func (r *Reconciler) recordNodeFirewallUse() error {
 	content := ""
-	if _, inUse, known := r.Firewall(); !known {
+	if _, inUse, known := r.NodeFirewallScript(); !known {
 		return nil
 	} else if inUse {
 		content = "A NodeFirewall selects this node.\n"
@@ -209,12 +211,12 @@ func (r *Reconciler) recordFirewallUse() error {
 	return updateFile(filepath.Join(r.Dir, inUseFile), content)
 }
 
-// FirewallWasInUse reports whether a NodeFirewall selected the node when an agent last knew the objects.
-func (r *Reconciler) FirewallWasInUse() bool {
+// NodeFirewallWasInUse reports whether a NodeFirewall selected the node when an agent last knew the NodeFirewalls.
+func (r *Reconciler) NodeFirewallWasInUse() bool {
 	if _, err := os.Lstat(filepath.Join(r.Dir, inUseFile)); err == nil {
 		return true
 	}
-	_, savedFirewall, _ := strings.Cut(bootload.ReadFile(filepath.Join(r.Dir, rulesFile)), bootload.FirewallHeading)
+	_, savedFirewall, _ := strings.Cut(bootload.ReadFile(filepath.Join(r.Dir, rulesFile)), bootload.NodeFirewallHeading)
 	return savedFirewall != ""
 }
 
@@ -231,11 +233,11 @@ func (r *Reconciler) Coverage() agentapi.BootCoverage {
 	return r.coverage
 }
 
-// Diagnostics returns the reasons why this boot was not protected, or the next would not be. If another process has
-// changed the file, Diagnostics makes Run restore it.
-func (r *Reconciler) Diagnostics() (all []agentapi.Problem) {
+// Problems returns the reasons why this boot was not protected, or the next would not be. If another process has
+// changed the file, Problems makes Run restore it.
+func (r *Reconciler) Problems() (all []agentapi.Problem) {
 	r.mu.Lock()
-	saved, err := r.saved, r.saveErr
+	saved, err := r.savedContent, r.saveErr
 	r.mu.Unlock()
 	if err != nil {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeBootRulesOutdated, Detail: err.Error()}))

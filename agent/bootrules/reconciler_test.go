@@ -27,11 +27,11 @@ func must(t *testing.T, err error) {
 type testReconciler struct {
 	Reconciler
 	firewall *string
-	guard    *Guard
+	guard    *TunnelTraffic
 }
 
-func guardOfPeer(ip string) *Guard {
-	return &Guard{Nodes: compile.NodeGuard{Addresses: kithtest.Addrs(ip)}}
+func guardOfPeer(ip string) *TunnelTraffic {
+	return &TunnelTraffic{Nodes: compile.TunneledNodeTraffic{Addresses: kithtest.Addrs(ip)}}
 }
 
 func newTestReconciler(t *testing.T) *testReconciler {
@@ -39,15 +39,15 @@ func newTestReconciler(t *testing.T) *testReconciler {
 		Reconciler: Reconciler{Log: slog.New(slog.DiscardHandler), Enabled: true, Dir: t.TempDir(), RunDir: t.TempDir(), guardGone: true},
 		firewall:   new("# first\n"), guard: guardOfPeer("192.0.2.2"),
 	}
-	r.Firewall = func() (string, bool, bool) {
+	r.NodeFirewallScript = func() (string, bool, bool) {
 		if r.firewall == nil {
 			return "", false, false
 		}
 		return *r.firewall, *r.firewall != "", true
 	}
-	r.Guard = func() (Guard, bool) {
+	r.TunnelTraffic = func() (TunnelTraffic, bool) {
 		if r.guard == nil {
-			return Guard{}, false
+			return TunnelTraffic{}, false
 		}
 		return *r.guard, true
 	}
@@ -69,7 +69,7 @@ func (r *testReconciler) expectSaved(t *testing.T, wants ...string) {
 func (r *testReconciler) expectProblems(t *testing.T, want ...agentapi.Code) {
 	t.Helper()
 	r.reconcile(t.Context())
-	if got := r.Diagnostics(); !slices.EqualFunc(got, want, func(p agentapi.Problem, code agentapi.Code) bool { return p.Code == code }) {
+	if got := r.Problems(); !slices.EqualFunc(got, want, func(p agentapi.Problem, code agentapi.Code) bool { return p.Code == code }) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -87,11 +87,11 @@ func TestDisabledReconcilerRemovesRulesButRemembersTheFirewall(t *testing.T) {
 	r := newTestReconciler(t)
 	r.expectSaved(t, "first")
 	r.Enabled, r.firewall = false, nil
-	if r.expectProblems(t); bootload.ReadFile(r.path()) != "" || !r.FirewallWasInUse() {
-		t.Errorf("got the rules %q and in use %t, want no rules and true", bootload.ReadFile(r.path()), r.FirewallWasInUse())
+	if r.expectProblems(t); bootload.ReadFile(r.path()) != "" || !r.NodeFirewallWasInUse() {
+		t.Errorf("got the rules %q and in use %t, want no rules and true", bootload.ReadFile(r.path()), r.NodeFirewallWasInUse())
 	}
 	r.firewall = new("")
-	if r.expectProblems(t); r.FirewallWasInUse() {
+	if r.expectProblems(t); r.NodeFirewallWasInUse() {
 		t.Error("got a firewall in use after its deletion, want none")
 	}
 }
@@ -105,7 +105,7 @@ func TestDamagedFileIsReplacedOrReported(t *testing.T) {
 	if len(changed) > 0 {
 		<-changed
 	}
-	if r.Diagnostics(); len(changed) == 0 {
+	if r.Problems(); len(changed) == 0 {
 		t.Error("the damage caused no reconciliation")
 	}
 	r.expectSaved(t, "first")
@@ -127,10 +127,10 @@ func TestOnlyABootThatMissedItsSavedRulesIsAProblem(t *testing.T) {
 		{"only the guard for pods was loaded", agentapi.BootCovered, agentapi.BootNotCovered, true},
 	} {
 		r := newTestReconciler(t)
-		r.firewall, r.guard = new(""), &Guard{}
+		r.firewall, r.guard = new(""), &TunnelTraffic{}
 		r.outcome, r.coverage = tt.outcome, tt.found
 		r.reconcile(t.Context())
-		problems := r.Diagnostics()
+		problems := r.Problems()
 		if r.Coverage() != tt.want || (len(problems) > 0) != tt.isProblem {
 			t.Errorf("%+v: got %s and the problems %v", tt, r.Coverage(), problems)
 		}
@@ -143,11 +143,11 @@ func TestOnlyABootThatMissedItsSavedRulesIsAProblem(t *testing.T) {
 }
 
 func TestUnloadedFirewallOrGuardOfPeersIsAnError(t *testing.T) {
-	for firewall, guard := range map[string]*Guard{"# rules\n": {}, "": guardOfPeer("192.0.2.2")} {
+	for firewall, guard := range map[string]*TunnelTraffic{"# rules\n": {}, "": guardOfPeer("192.0.2.2")} {
 		r := newTestReconciler(t)
 		r.firewall, r.guard, r.outcome = &firewall, guard, "nft is not installed"
 		r.reconcile(t.Context())
-		if got := r.Diagnostics(); len(got) != 1 || got[0].Severity != agentapi.SeverityError {
+		if got := r.Problems(); len(got) != 1 || got[0].Severity != agentapi.SeverityError {
 			t.Errorf("firewall %q: got %+v, want an error", firewall, got)
 		}
 	}

@@ -18,9 +18,9 @@ const (
 // can be ready before kube-proxy, because it also knows the API server's endpoints.
 //
 // kube-proxy sends no event, and is healthy before its first sync. It writes the rules of all Services of an IP family
-// at once, so this method tests one Service: default/kubernetes, which has the first IP of a Service CIDR. The connection
-// must be translated, because a transparent proxy or an outer cluster may answer on the default route.
-func (r *Reconciler) awaitsKubeProxy(ctx context.Context, g PodGuard) bool {
+// at once, so this method tests one Service: default/kubernetes, which has the first IP of a Service CIDR. The
+// connection must be translated, because a transparent proxy or an outer cluster may answer on the default route.
+func (r *Reconciler) awaitsKubeProxy(ctx context.Context, g PodTraffic) bool {
 	hasAPIService := func(cidr netip.Prefix) bool {
 		service := netip.AddrPortFrom(cidr.Masked().Addr().Next(), apiServicePort)
 		conn, err := (&net.Dialer{Timeout: apiServiceTimeout}).DialTCP(ctx, "tcp", netip.AddrPort{}, service)

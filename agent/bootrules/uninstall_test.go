@@ -73,7 +73,7 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				r := newTestReconciler(t)
-				must(t, r.RunInPod(ctx, client, types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}))
+				must(t, r.RunAndRemoveOnUninstall(ctx, client, types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}))
 				if removed := bootload.ReadFile(r.path()) == ""; removed != tt.wantRemoved {
 					t.Errorf("got removed %t, want %t", removed, tt.wantRemoved)
 				}
@@ -82,12 +82,12 @@ func TestStoppingAgentRemovesRulesOnlyOnEvidence(t *testing.T) {
 	}
 }
 
-// An agent that may not list NodeFirewalls saves an empty firewall unless FirewallWasInUse is true.
+// An agent that may not list NodeFirewalls saves an empty firewall unless NodeFirewallWasInUse is true.
 func TestSavedRulesProveThatAFirewallWasInUse(t *testing.T) {
 	r := newTestReconciler(t)
 	r.expectSaved(t, "first")
 	must(t, os.Remove(filepath.Join(r.Dir, inUseFile)))
-	if !r.FirewallWasInUse() {
+	if !r.NodeFirewallWasInUse() {
 		t.Error("got no firewall in use, want the saved one")
 	}
 }

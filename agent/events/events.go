@@ -65,12 +65,12 @@ func OnPolicy(namespace, name, uid, reason, note string) Event {
 	return Event{o, reason, note}
 }
 
-// Writer periodically calls its Current function to get the current problems, and creates Kubernetes Events for them.
+// Writer periodically calls CurrentEvents, and creates the Kubernetes Events that it returns.
 type Writer struct {
-	Log     *slog.Logger
-	Client  kubernetes.Interface
-	Node    string // name of the reporting node
-	Current func() []Event
+	Log           *slog.Logger
+	Client        kubernetes.Interface
+	Node          string // name of the reporting node
+	CurrentEvents func() []Event
 }
 
 // Run polls and writes Events until ctx is canceled.
@@ -88,7 +88,7 @@ func (w Writer) Run(ctx context.Context) error {
 
 // poll writes the Events that are due, for as long as the rate limiter allows, and records them in history.
 func (w Writer) poll(ctx context.Context, history *eventHistory, now time.Time, allow func() bool) {
-	for due := history.dueEvents(w.Current(), now); len(due) > 0 && allow(); {
+	for due := history.dueEvents(w.CurrentEvents(), now); len(due) > 0 && allow(); {
 		i := history.pickFairly(due)
 		e := due[i]
 		due = slices.Delete(due, i, i+1)

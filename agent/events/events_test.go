@@ -32,7 +32,7 @@ func TestPersistentProblemCreatesOneEventPerHour(t *testing.T) {
 	})
 	a, b, c := OnNode("n1", "A", "a"), OnNode("n1", "B", "b"), OnPolicy("shop", "p", "1", "R", "c")
 	var now []Event
-	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", Current: func() []Event { return now }}
+	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", CurrentEvents: func() []Event { return now }}
 	var m eventHistory
 	allowed := true
 	for i, step := range []struct {
@@ -80,7 +80,7 @@ func TestOneNamespaceCannotStarveOthers(t *testing.T) {
 		all = append(all, OnPolicy("careless", fmt.Sprint("p", i), "1", "R", "wrong"))
 	}
 	all = append(all, OnPolicy("shop", "p", "1", "R", "wrong"))
-	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", Current: func() []Event { return all }}
+	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", CurrentEvents: func() []Event { return all }}
 	var m eventHistory
 	for i := range 5 { // nothing is due at the first poll; each later poll writes one Event
 		once := true

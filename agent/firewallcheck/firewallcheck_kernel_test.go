@@ -24,10 +24,10 @@ func clusterOf(nodes int) Cluster {
 	c := Cluster{Network: compile.Network{
 		Node: "n1", APIServer: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:6443")},
 		Ports:  compile.Ports{WireGuard: 51820, Probe: 7947, Announce: 7948},
-		Egress: egress.Rules{Node: "n1", Objects: []egress.Object{{Nodes: []string{"n1"}}}},
+		Egress: egress.Rules{Node: "n1", Objects: []egress.EgressGateway{{Nodes: []string{"n1"}}}},
 	}}
 	c.Exceptions.Relay = netip.MustParsePrefix("248.0.0.0/6")
-	guard := &c.Exceptions.NodeGuard
+	guard := &c.Exceptions.NodeTraffic
 	guard.ExemptPorts = []compile.ProtocolPort{{Protocol: unix.IPPROTO_TCP, Port: 22}}
 	for i := 1; i <= nodes; i++ {
 		ip := func(format string) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, i)) }
@@ -277,7 +277,7 @@ func TestGatewayWithMissingOrWrongRouteIsReported(t *testing.T) {
 	for _, destination := range []string{"0.0.0.0/0", "198.51.100.0/24", "198.51.100.7/32"} {
 		c := clusterOf(2)
 		c.Egress.LocalIPs = kithtest.Addrs("192.0.2.1")
-		c.Egress.Objects = []egress.Object{{Name: "g", Nodes: []string{"n1"}, Addresses: c.Egress.LocalIPs, Destinations: kithtest.Prefixes(destination)}}
+		c.Egress.Objects = []egress.EgressGateway{{Name: "g", Nodes: []string{"n1"}, Addresses: c.Egress.LocalIPs, Destinations: kithtest.Prefixes(destination)}}
 		onNode(t, func() {
 			shell(t, "ip route add default via 192.0.2.254")
 			expect(t, c)
@@ -412,7 +412,7 @@ func TestTransparentProxyForAnyPodTrafficIsAnError(t *testing.T) {
 			}
 			c := clusterOf(2)
 			c.Egress.Objects = nil
-			c.Exceptions.NodeGuard.Addresses = nil // tunneled traffic to the node misses the uplink's port forwards
+			c.Exceptions.NodeTraffic.Addresses = nil // tunneled traffic to the node misses the uplink's port forwards
 			c.Nodes[0].UnverifiedIPs = kithtest.Addrs("203.0.113.1")
 			c.Nodes[0].SecondaryIPs = kithtest.Addrs("192.0.2.200")
 			onNode(t, func() {
@@ -460,9 +460,9 @@ func TestReversePathConflictIsAnErrorWithEgressGateways(t *testing.T) {
 		shell(t, closedChain("prerouting", "fib saddr . iif oif missing drop; accept"))
 		for _, want := range []agentapi.Severity{agentapi.SeverityWarning, agentapi.SeverityError} {
 			if got, err := new(ReversePathDetector).Search(n); err != nil || len(got) != 1 || got[0].Severity != want {
-				t.Errorf("with the destinations %v: got %v and %v, want one %s", n.Egress.Routed, got, err, want)
+				t.Errorf("with the destinations %v: got %v and %v, want one %s", n.Egress.RoutedPrefixes, got, err, want)
 			}
-			n.Egress.Routed = kithtest.Prefixes("0.0.0.0/0")
+			n.Egress.RoutedPrefixes = kithtest.Prefixes("0.0.0.0/0")
 		}
 	})
 }

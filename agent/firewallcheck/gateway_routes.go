@@ -53,7 +53,7 @@ func (p *planner) misroutedGateways() (found []agentapi.Problem) {
 }
 
 // sampleDestinations returns the sample host on the internet if o covers it, and otherwise one IP of each destination.
-func (p *planner) sampleDestinations(o egress.Object) (samples []netip.Addr) {
+func (p *planner) sampleDestinations(o egress.EgressGateway) (samples []netip.Addr) {
 	if supernet.AnyContains(o.Destinations, p.internetIP) {
 		return []netip.Addr{p.internetIP}
 	}

@@ -15,7 +15,7 @@ import (
 // from guard.PodTargets to the node's IPs arrive through the tunnel. It needs neither an agent nor Kith's interfaces.
 //
 // Forwarded connections are left out, because the agent accepts them in iptables when it starts.
-func CheckPodsToNodes(ips []netip.Addr, guard compile.NodeGuard) ([]agentapi.Problem, error) {
+func CheckPodsToNodes(ips []netip.Addr, guard compile.TunneledNodeTraffic) ([]agentapi.Problem, error) {
 	h, err := readHost()
 	if err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func CheckPodsToNodes(ips []netip.Addr, guard compile.NodeGuard) ([]agentapi.Pro
 		if own < 0 || peer < 0 || h.interfaceOf(ips[own]) == "" {
 			continue
 		}
-		p.node, p.underlay, p.Exceptions.NodeGuard = endpoint{ip: ips[own]}, h.interfaceOf(ips[own]), guard
+		p.node, p.underlay, p.Exceptions.NodeTraffic = endpoint{ip: ips[own]}, h.interfaceOf(ips[own]), guard
 		p.planTunneledArrivals(guard.PodTargets[peer], fromRemotePods, guard.CoversPod)
 		if !hasPolicyRouting(overlay.FamilyOf(internetIP)) {
 			others = appendNew(others, MissingKernelFeature("the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES, CONFIG_IPV6_MULTIPLE_TABLES)"))

@@ -15,7 +15,7 @@ import (
 // defaultCluster returns a cluster in which only the pods' connections to nodes use the tunnel.
 func defaultCluster() Cluster {
 	c := clusterOf(2)
-	c.Exceptions.NodeGuard.Addresses, c.Exceptions.NodeGuard.PodTargets = nil, c.Nodes[1].Addresses
+	c.Exceptions.NodeTraffic.Addresses, c.Exceptions.NodeTraffic.PodTargets = nil, c.Nodes[1].Addresses
 	return c
 }
 
@@ -66,7 +66,7 @@ func TestRuleForTheUplinkIsReportedBeforeAndAfterInstallation(t *testing.T) {
 func checkBeforeAndAfterInstallation(t *testing.T) (before, after []agentapi.Problem) {
 	t.Helper()
 	c := defaultCluster()
-	before, errBefore := CheckPodsToNodes(c.Nodes[0].Addresses, c.Exceptions.NodeGuard)
+	before, errBefore := CheckPodsToNodes(c.Nodes[0].Addresses, c.Exceptions.NodeTraffic)
 	after, errAfter := Check(c)
 	conflicts, errSearch := new(ReversePathDetector).Search(c.Network)
 	if err := errors.Join(errBefore, errAfter, errSearch); err != nil {

@@ -147,7 +147,7 @@ func (p *planner) plan() {
 				p.planPeerDetails(peer, device)
 			}
 		}
-		switch guard := p.Exceptions.NodeGuard; {
+		switch guard := p.Exceptions.NodeTraffic; {
 		case encrypted == maxDetailedPeers || len(peer.ips) == 0:
 		case slices.Contains(guard.Addresses, peer.ips[0]):
 			encrypted++
@@ -262,7 +262,7 @@ func (p *planner) addTunneled(n requirement, onUnderlay netwalk.Sample) {
 
 // planEncryptedNodeTraffic adds the connections between this node and a peer's IP.
 func (p *planner) planEncryptedNodeTraffic(peer netip.Addr) {
-	p.planTunneledArrivals(peer, "encrypted traffic from other nodes", p.Exceptions.NodeGuard.Covers)
+	p.planTunneledArrivals(peer, "encrypted traffic from other nodes", p.Exceptions.NodeTraffic.Covers)
 	for _, device := range compile.Devices {
 		n := requirement{Sample: anyConnection(p.node, endpoint{peer, device}), traffic: "encrypted traffic to other nodes"}
 		p.addTunneled(n, anyConnection(p.node, endpoint{peer, p.underlay}))
@@ -272,9 +272,10 @@ func (p *planner) planEncryptedNodeTraffic(peer netip.Addr) {
 // fromRemotePods names the connections of other nodes' pods to this node's IP. They have their node's IP as the source.
 const fromRemotePods = "encrypted traffic from other nodes' pods"
 
-// planEncryptedPodsToNodes adds the connections of a peer's pods to this node's IP, and those of local pods to the peer's.
+// planEncryptedPodsToNodes adds the connections of a peer's pods to this node's IP, and those of local pods to the
+// peer's.
 func (p *planner) planEncryptedPodsToNodes(peer netip.Addr) {
-	p.planTunneledArrivals(peer, fromRemotePods, p.Exceptions.NodeGuard.CoversPod)
+	p.planTunneledArrivals(peer, fromRemotePods, p.Exceptions.NodeTraffic.CoversPod)
 	for _, device := range compile.Devices {
 		tunneled, direct := endpoint{peer, device}, endpoint{peer, p.underlay}
 		p.addTunneled(requirement{Sample: anyConnection(p.pod, tunneled), traffic: "encrypted traffic from pods to other nodes"}, anyConnection(p.pod, direct))

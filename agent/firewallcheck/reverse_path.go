@@ -23,26 +23,27 @@ import (
 // A family stays recorded until the agent restarts, because a firewall has no rules for a moment while it reloads. The
 // zero value is ready to use.
 type ReversePathDetector struct {
-	mu       sync.Mutex
-	recorded []overlay.Family
+	mu               sync.Mutex
+	recordedFamilies []overlay.Family
 }
 
 // Families returns the recorded IP families.
 func (d *ReversePathDetector) Families() []overlay.Family {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.recorded)
+	return slices.Clone(d.recordedFamilies)
 }
 
-// SearchBeforeNodesAreKnown searches with sample addresses, so that a restarted agent keeps its routing rules. It ignores
-// errors, because the first search with real addresses reports them.
+// SearchBeforeNodesAreKnown searches with sample addresses, so that a restarted agent keeps its routing rules. It
+// ignores errors, because the first search with real addresses reports them.
 func (d *ReversePathDetector) SearchBeforeNodesAreKnown() {
 	meshIPs := []netip.Addr{netip.MustParseAddr("10.244.0.1"), netip.MustParseAddr("fd00:10:244::1")}
 	_, _ = d.Search(compile.Network{Nodes: []policy.Node{{MeshIPs: meshIPs}}})
 }
 
-// Search records the strict checks of the calling thread's network namespace, and reports those that Kith's marks cannot
-// satisfy. Such a check breaks the tunneled traffic to node IPs, and egress gateways. Otherwise it affects only the idle lane.
+// Search records the strict checks of the calling thread's network namespace, and reports those that Kith's marks
+// cannot satisfy. Such a check breaks the tunneled traffic to node IPs, and egress gateways. Otherwise it affects only
+// the idle lane.
 func (d *ReversePathDetector) Search(n compile.Network) (found []agentapi.Problem, failed error) {
 	var reported []string
 	search := func(sample netwalk.ReversePathSample, problem func(rule string) agentapi.Problem) (strict bool) {
@@ -72,8 +73,8 @@ func (d *ReversePathDetector) Search(n compile.Network) (found []agentapi.Proble
 func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
 	for _, family := range internetSamples() {
 		self := addressesOf(n.LocalNode(), family)
-		peers := addressesOf(policy.Node{Addresses: n.Exceptions.NodeGuard.Addresses}, family)
-		podTargets := addressesOf(policy.Node{Addresses: n.Exceptions.NodeGuard.PodTargets}, family)
+		peers := addressesOf(policy.Node{Addresses: n.Exceptions.NodeTraffic.Addresses}, family)
+		podTargets := addressesOf(policy.Node{Addresses: n.Exceptions.NodeTraffic.PodTargets}, family)
 		switch {
 		case len(self.ips) == 0:
 		case len(peers.ips) > 0:
@@ -81,9 +82,9 @@ func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
 		case len(podTargets.ips) > 0 && self.pod.IsValid():
 			samples = append(samples, netwalk.ReversePathSample{Source: podTargets.ips[0], Destination: self.ips[0], TunnelOnly: true})
 		}
-		i := slices.IndexFunc(n.Egress.Routed, func(p netip.Prefix) bool { return p.Addr().BitLen() == self.pod.BitLen() })
+		i := slices.IndexFunc(n.Egress.RoutedPrefixes, func(p netip.Prefix) bool { return p.Addr().BitLen() == self.pod.BitLen() })
 		if i >= 0 {
-			samples = append(samples, netwalk.ReversePathSample{Source: n.Egress.Routed[i].Addr(), Destination: self.pod, TunnelOnly: true})
+			samples = append(samples, netwalk.ReversePathSample{Source: n.Egress.RoutedPrefixes[i].Addr(), Destination: self.pod, TunnelOnly: true})
 		}
 	}
 	return samples
@@ -92,7 +93,7 @@ func featureSamples(n compile.Network) (samples []netwalk.ReversePathSample) {
 func (d *ReversePathDetector) record(family overlay.Family) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.recorded = appendNew(d.recorded, family)
+	d.recordedFamilies = appendNew(d.recordedFamilies, family)
 }
 
 // hasPolicyRouting reports whether the kernel supports routing rules. Adding one would otherwise fail the whole mesh.

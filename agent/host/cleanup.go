@@ -22,9 +22,10 @@ var kithLinkPattern = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
 
 func isKithLink(name string) bool { return kithLinkPattern.MatchString(name) }
 
-// cleanup removes Kith from the node, and verifies the result. loopback is the content of the image's loopback plugin.
-func (t *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
-	record, err := t.findDirectories(loopback)
+// cleanup removes Kith from the node, and verifies the result. loopbackBinary is the content of the image's loopback
+// plugin.
+func (t *taskRunner) cleanup(ctx context.Context, loopbackBinary []byte) error {
+	record, err := t.loadAndExtendRecord(loopbackBinary)
 	if err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (t *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
 	if left = append(left, t.findKithFiles(record)...); len(left) > 0 {
 		return fmt.Errorf("%s is still there after its removal: check whether an agent runs on this node", left[0])
 	}
-	return t.finishRecord(record)
+	return t.deleteRecord(record)
 }
 
 // removeKithNetwork removes the nftables table after the pods' interfaces, so that no pod is reachable without its
@@ -67,7 +68,7 @@ func removeKithNetwork() error {
 	return errors.Join(
 		deleteRoutingRules(),
 		deleteRoutes(func(r netlink.Route) bool { return r.Protocol == kithRouteProtocol }),
-		deletePinnedNeighbors(), removeKithFirewall(),
+		deletePinnedNeighbors(), removeKithNetfilterRules(),
 	)
 }
 
@@ -91,7 +92,7 @@ func findKithNetwork() (found []string, err error) {
 			found = append(found, fmt.Sprint("routing rule ", r.Priority))
 		}
 	}
-	firewall, errFirewall := findKithFirewall()
+	firewall, errFirewall := findKithNetfilterRules()
 	if err := errors.Join(errLinks, errRoutes, errRules, errFirewall); err != nil {
 		return nil, fmt.Errorf("inspect the node's network: %w", err)
 	}

@@ -14,7 +14,7 @@ import (
 func (t *taskRunner) findBootFiles(r installrecord.Record) []string {
 	paths := findByName(t.hostPath(installrecord.Dir), bootrules.PersistentFiles()...)
 	for _, dir := range r.RunDirs {
-		paths = append(paths, findByName(t.hostPath(dir), bootrules.CoverageFile, bootload.AttemptFile)...)
+		paths = append(paths, findByName(t.hostPath(dir), bootrules.BootCoverageFile, bootload.AttemptFile)...)
 	}
 	link, unit := t.hostPath(bootrules.UnitLink), t.hostPath(bootrules.UnitPath)
 	if hasFileType(link, fs.ModeSymlink) {

@@ -37,12 +37,12 @@ func addReleasedState(t *testing.T, files map[string]string, dir, release string
 // cleanFiles runs the part of the cleanup that concerns files, and returns the files that remain.
 func (t *taskRunner) cleanFiles(test *testing.T) (left []string) {
 	test.Helper()
-	record, err := t.findDirectories([]byte("Kith's loopback"))
+	record, err := t.loadAndExtendRecord([]byte("Kith's loopback"))
 	if err == nil {
 		err = t.removeKithFiles(record)
 	}
 	if err == nil {
-		err = t.finishRecord(record)
+		err = t.deleteRecord(record)
 	}
 	if err == nil {
 		err = filepath.WalkDir(t.root, func(path string, e fs.DirEntry, err error) error {
@@ -91,7 +91,7 @@ func TestCleanupRemovesOnlyKithsFilesFromRecordedDirectories(t *testing.T) {
 			ActiveStateDir: "/data", StateDirs: []string{"/", "/etc/pki", "/data"}, BinDirs: []string{"/old/bin"}, ConfDirs: []string{snap + "current/net.d"},
 			LoopbackDigests: []string{installrecord.Digest([]byte("an older loopback"))},
 		})
-		if diff := cmp.Diff(foreign, n.cleanFiles(t)); diff != "" || !n.result.Verified || !n.result.Recorded {
+		if diff := cmp.Diff(foreign, n.cleanFiles(t)); diff != "" || !n.result.VerifiedClean || !n.result.FoundInstallRecord {
 			t.Errorf("%s: %+v (-want +got):\n%s", release, n.result, diff)
 		}
 	}
@@ -102,7 +102,7 @@ func TestCleanupIsUnverifiedIfKeysMayRemain(t *testing.T) {
 	corruptKey := newRunnerWithFiles(t, map[string]string{"/data/wireguard.keys": "3\nc+bMZo5k"})
 	corruptKey.saveRecord(t, installrecord.Record{ActiveStateDir: "/data", StateDirs: []string{"/data"}})
 	for note, n := range map[string]*taskRunner{"was damaged": damaged, "kept /data/wireguard.keys": corruptKey} {
-		if n.cleanFiles(t); n.result.Verified || !strings.Contains(strings.Join(n.result.Notes, "\n"), note) {
+		if n.cleanFiles(t); n.result.VerifiedClean || !strings.Contains(strings.Join(n.result.Notes, "\n"), note) {
 			t.Errorf("want an unverified result with the note %q, got %+v", note, n.result)
 		}
 	}

@@ -58,8 +58,8 @@ func TestCleanupRemovesOnlyKithNetworkState(t *testing.T) {
 		if kithtest.InNamespace(t, ns, func() { err = n.cleanup(t.Context(), nil) }); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(before, sh(dumpStateScript)); diff != "" || !n.result.Verified {
-			t.Errorf("verified: %t (-before +after):\n%s", n.result.Verified, diff)
+		if diff := cmp.Diff(before, sh(dumpStateScript)); diff != "" || !n.result.VerifiedClean {
+			t.Errorf("verified: %t (-before +after):\n%s", n.result.VerifiedClean, diff)
 		}
 	}
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/kithnet/kith/internal/config"
 )
 
-// findDirectories returns the node's install record, extended by the directories that an agent without a record may
+// loadAndExtendRecord returns the node's install record, extended by the directories that an agent without a record may
 // have used. It takes these directories from the request, the defaults, the container runtime's configuration, and the
 // socket path in each conflist.
-func (t *taskRunner) findDirectories(loopback []byte) (installrecord.Record, error) {
+func (t *taskRunner) loadAndExtendRecord(loopbackBinary []byte) (installrecord.Record, error) {
 	r, err := installrecord.Load(t.hostPath(installrecord.Dir))
 	if err != nil {
 		return r, err
 	}
-	t.result.Recorded = r.ActiveStateDir != "" && !r.Damaged
+	t.result.FoundInstallRecord = r.ActiveStateDir != "" && !r.Damaged
 	r.AddConfig(t.cfg)
 	r.AddConfig(config.Default())
 	runtime := t.detectRuntime(t.commandLines())
@@ -45,7 +45,7 @@ func (t *taskRunner) findDirectories(loopback []byte) (installrecord.Record, err
 			}
 		}
 	}
-	if digest := installrecord.Digest(loopback); !slices.Contains(r.LoopbackDigests, digest) {
+	if digest := installrecord.Digest(loopbackBinary); !slices.Contains(r.LoopbackDigests, digest) {
 		r.LoopbackDigests = append(r.LoopbackDigests, digest)
 	}
 	// Set BinDir to the most recent directory that has the portmap plugin, because releaseAttachments runs the plugin
@@ -79,13 +79,13 @@ func (t *taskRunner) withAllRevisions(dirs []string) []string {
 // remove the evidence, and a second run must come to the same conclusion.
 func (t *taskRunner) updateRecord(r *installrecord.Record) error {
 	if r.ActiveStateDir == "" {
-		firewall, err := findKithFirewall() // only an agent creates these rules, unlike the WireGuard devices
+		rules, err := findKithNetfilterRules() // only an agent creates these rules, unlike the WireGuard devices
 		if err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(r.StateDirs, t.containsKeys); i >= 0 {
 			r.ActiveStateDir, r.KeysMissing = r.StateDirs[i], false
-		} else if len(firewall) > 0 || len(t.findConflists(*r)) > 0 {
+		} else if len(rules) > 0 || len(t.findConflists(*r)) > 0 {
 			r.KeysMissing = true
 		}
 	}
@@ -96,8 +96,8 @@ func (t *taskRunner) updateRecord(r *installrecord.Record) error {
 	return nil
 }
 
-// finishRecord deletes the record of a node from which everything else has been removed, and sets the verdict.
-func (t *taskRunner) finishRecord(r installrecord.Record) error {
+// deleteRecord deletes the record of a node from which everything else has been removed, and sets Result.VerifiedClean.
+func (t *taskRunner) deleteRecord(r installrecord.Record) error {
 	if t.KeepState {
 		return nil
 	}
@@ -118,6 +118,6 @@ func (t *taskRunner) finishRecord(r installrecord.Record) error {
 		return err
 	}
 	_ = unix.Rmdir(dir) // fails for a mount point
-	t.result.Verified = !r.Damaged && len(unrecognized) == 0
+	t.result.VerifiedClean = !r.Damaged && len(unrecognized) == 0
 	return nil
 }

@@ -5,10 +5,11 @@ import (
 	"github.com/kithnet/kith/internal/nodetask"
 )
 
-// describe runs nodetask.Describe.
-func (t *taskRunner) describe() nodetask.Description {
+// describeAgent returns the custom resources that this agent supports, and the configuration in the node's install
+// record.
+func (t *taskRunner) describeAgent() nodetask.AgentDescription {
 	record, err := installrecord.Load(t.hostPath(installrecord.Dir))
-	d := nodetask.Description{Kinds: []string{"EgressGateway", "NodeFirewall", "TrafficHistory"}, Config: record.Config}
+	d := nodetask.AgentDescription{Kinds: []string{"EgressGateway", "NodeFirewall", "TrafficHistory"}, Config: record.Config}
 	if err == nil {
 		_, err = nodetask.EncodeMessage(d)
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/google/nftables/xt"
 )
 
-// removeKithFirewall deletes Kith's tables, its rules in iptables' filter table, and portmap's chains if no pod uses
-// them.
-func removeKithFirewall() error {
+// removeKithNetfilterRules deletes Kith's tables, its rules in iptables' filter table, and portmap's chains if no pod
+// uses them.
+func removeKithNetfilterRules() error {
 	return editTables(func(t *tableEditor) {
 		switch {
 		case isKithTable(t.Table):
@@ -44,8 +44,8 @@ func (t *tableEditor) kithRules() []*nftables.Rule {
 	return slices.DeleteFunc(all, func(r *nftables.Rule) bool { return !strings.HasPrefix(ruleComment(r), "kith: ") })
 }
 
-// findKithFirewall describes Kith's tables and its rules in iptables' filter table.
-func findKithFirewall() (found []string, err error) {
+// findKithNetfilterRules describes Kith's tables and its rules in iptables' filter table.
+func findKithNetfilterRules() (found []string, err error) {
 	err = editTables(func(t *tableEditor) {
 		if isKithTable(t.Table) {
 			found = append(found, "the nftables table "+t.Name)
@@ -58,7 +58,7 @@ func findKithFirewall() (found []string, err error) {
 	return slices.Compact(found), err
 }
 
-func removeFlannelFirewall() error {
+func removeFlannelNetfilterRules() error {
 	return editTables(func(t *tableEditor) {
 		switch t.Name {
 		case "flannel-ipv4", "flannel-ipv6":

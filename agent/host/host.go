@@ -42,7 +42,7 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	if n.cfg, err = config.Parse("kith.yaml", []byte(n.Config)); err != nil {
 		return err
 	}
-	loopback, err := os.ReadFile("/loopback")
+	loopbackBinary, err := os.ReadFile("/loopback")
 	if err != nil {
 		return fmt.Errorf("read the image's loopback plugin: %w", err)
 	}
@@ -61,14 +61,14 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	case nodetask.GatherFacts:
 		result, err = n.factsPage(ports)
 	case nodetask.Describe:
-		result = n.describe()
+		result = n.describeAgent()
 	case nodetask.Respond:
 		return respond(ctx, n.Ports)
 	case nodetask.ProbePeers:
 		result = probePeers(ctx, n.Peers)
 		err = ctx.Err() // an interrupted probe says nothing about the port
 	case nodetask.Cleanup:
-		err = n.cleanup(ctx, loopback)
+		err = n.cleanup(ctx, loopbackBinary)
 	case nodetask.DetachPrevious:
 		err = n.detachPreviousPlugin(ctx)
 	case nodetask.RemovePrevious:

@@ -50,9 +50,9 @@ func (t *taskRunner) gatherFacts(wantedPorts, installedPorts cni.ReservedPorts) 
 	f.PodsToNodesProblems = t.podsToNodesProblems()
 	processes := t.commandLines()
 	f.Runtime, f.KubeProxy = t.detectRuntime(processes), runsKubeProxy(processes)
-	f.CNIConfigs, f.Shadowing = t.cniConfigs()
+	f.CNIConfigs, f.ShadowingConfigs = t.cniConfigs()
 	f.KithConfig = len(listMatching(t.hostPath(t.cfg.CNI.ConfDir), conflist.FileName)) > 0
-	f.Listening, f.BusyPorts = t.checkPorts(wantedPorts, installedPorts)
+	f.ListeningPorts, f.BusyPorts = t.checkPorts(wantedPorts, installedPorts)
 	return f, nil
 }
 

@@ -27,7 +27,7 @@ func (t *taskRunner) podsToNodesProblems() []agentapi.Problem {
 	if err := nft.CheckConntrackLabels(); errors.Is(err, unix.EOPNOTSUPP) {
 		return []agentapi.Problem{firewallcheck.MissingKernelFeature(err.Error())}
 	}
-	found, err := t.checkFirewalls()
+	found, err := t.checkHostFirewalls()
 	if err != nil {
 		return []agentapi.Problem{{
 			Code:   problems.PreflightPortsUnchecked,
@@ -37,7 +37,7 @@ func (t *taskRunner) podsToNodesProblems() []agentapi.Problem {
 	return found[:min(len(found), maxPodsToNodesProblems)]
 }
 
-func (t *taskRunner) checkFirewalls() ([]agentapi.Problem, error) {
+func (t *taskRunner) checkHostFirewalls() ([]agentapi.Problem, error) {
 	local, err := new(wireguard.Interfaces).Addresses()
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (t *taskRunner) checkFirewalls() ([]agentapi.Problem, error) {
 		return slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool { return p.Addr == ip && p.IsOnVPN })
 	})
 	routing := overlay.Routing{ExemptPorts: slices.Concat(t.cfg.NodeTraffic.ExemptPorts, t.APIServerPorts), GossipPort: t.cfg.Gossip.Port}
-	guard := compile.NodeGuard{PodTargets: t.PeerIPs}
+	guard := compile.TunneledNodeTraffic{PodTargets: t.PeerIPs}
 	for _, p := range slices.Concat(routing.BypassPorts(t.cfg.WireGuard.Port)) {
 		guard.ExemptPorts = append(guard.ExemptPorts, compile.ProtocolPort{Protocol: p.Protocol, Port: p.Number})
 	}

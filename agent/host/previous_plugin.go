@@ -67,7 +67,7 @@ func (t *taskRunner) removePreviousPlugin() error {
 		deleteRoutes(func(r netlink.Route) bool {
 			return r.Table == unix.RT_TABLE_MAIN && r.Protocol != kithRouteProtocol && slices.Contains(t.PodCIDRs, routeDestination(r))
 		}),
-		removeFlannelFirewall(),
+		removeFlannelNetfilterRules(),
 		removeFiles(slices.Concat(listMatching(dir, "*flannel*"), listMatching(dir, "*canal*"), listMatching(dir, "*kindnet*"), []string{t.hostPath("/run/flannel")})...),
 	)
 }

@@ -60,7 +60,7 @@ func probePeer(ctx context.Context, peer nodetask.Peer) nodetask.Path {
 	var udp []nodetask.Port
 	for i, port := range peer.Ports {
 		if !open[i] {
-			path.Blocked = append(path.Blocked, port)
+			path.BlockedPorts = append(path.BlockedPorts, port)
 		} else if port.Protocol == "udp" {
 			udp = append(udp, port)
 		}

@@ -58,8 +58,8 @@ type Node struct {
 	Pods        []Pod
 	Attachments []cni.Attachment
 	// CIDRs are the node's pod CIDRs, or empty while they are unknown.
-	CIDRs    []netip.Prefix
-	Reserved cni.ReservedPorts
+	CIDRs         []netip.Prefix
+	ReservedPorts cni.ReservedPorts
 }
 
 // attachmentOf returns the attachment that has the pod's name and one of the IPs in the pod's status.
@@ -109,7 +109,7 @@ func (n Node) PortForwards() []PortForward {
 		}
 		for _, port := range p.HostPorts {
 			for _, addr := range a.Addresses {
-				if n.Reserved.ConfigKey(port) == "" && (!port.HostIP.IsValid() || port.HostIP.Is4() == addr.Is4()) {
+				if n.ReservedPorts.ConfigKey(port) == "" && (!port.HostIP.IsValid() || port.HostIP.Is4() == addr.Is4()) {
 					all = append(all, PortForward{HostPort: port, Network: a.Network, ContainerID: a.ContainerID, PodIP: addr})
 				}
 			}
@@ -175,7 +175,7 @@ func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next t
 func (n Node) reservedPortProblems(p Pod) []agentapi.Problem {
 	var all []agentapi.Problem
 	for _, port := range p.HostPorts {
-		if setting := n.Reserved.ConfigKey(port); setting != "" {
+		if setting := n.ReservedPorts.ConfigKey(port); setting != "" {
 			// This is only a warning, because one tenant's manifest must not fail the status of the whole cluster.
 			all = append(all, problems.WithDefaults(agentapi.Problem{
 				Code:   agentapi.CodeHostPortReserved,

@@ -29,7 +29,7 @@ func TestCheckerReportsPodProblemsAfterGracePeriod(t *testing.T) {
 	vpn := Pod{Namespace: "ns", Name: "vpn", NeedsAttachment: true, HostPorts: []cni.HostPort{{Protocol: "udp", Port: 51820}}}
 	n := Node{
 		Pods: []Pod{good, foreign, moved, terminating, vpn}, Attachments: []cni.Attachment{attachmentFor(good), attachmentFor(moved)},
-		Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 51820, ConfigKey: "wireguard.port"}},
+		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, ConfigKey: "wireguard.port"}},
 	}
 	var c Checker
 	start := time.Unix(1000, 0)
@@ -59,7 +59,7 @@ func TestReservedPortsAndUnattachedPodsAreNotForwarded(t *testing.T) {
 	web.Addresses = append(web.Addresses, netip.MustParseAddr("fd00::2"))
 	web.HostPorts = []cni.HostPort{{Protocol: "tcp", Port: 80}, {Protocol: "udp", Port: 80}, {Protocol: "tcp", Port: 81, HostIP: netip.IPv4Unspecified()}}
 	foreign.HostPorts = web.HostPorts
-	n := Node{Pods: []Pod{web, foreign}, Attachments: []cni.Attachment{attachmentFor(web)}, Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 80, ConfigKey: "s"}}}
+	n := Node{Pods: []Pod{web, foreign}, Attachments: []cni.Attachment{attachmentFor(web)}, ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 80, ConfigKey: "s"}}}
 	var got []string
 	for _, f := range n.PortForwards() {
 		got = append(got, fmt.Sprint(f.HostPort, f.PodIP))

@@ -115,7 +115,7 @@ type collector struct {
 
 func newCollector(o Options) *collector {
 	c := &collector{options: o, drops: newDropCounts()}
-	if _, err := o.Drops(); err != nil {
+	if _, err := o.ReadDropCounters(); err != nil {
 		o.Log.Warn("failed to read the initial drop counters; metrics will include drops from before the agent started", "error", err)
 	}
 	return c
@@ -133,7 +133,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	s := metricSink(to)
 	s.emitNodeMetrics(c.snapshot)
-	s.emitDiagnostics(c.snapshot.report.Diagnostics)
+	s.emitProblems(c.snapshot.report.Diagnostics)
 	for _, input := range c.snapshot.report.Inputs {
 		s.gauge(inputAgeDesc, input.AgeSeconds, input.Resource)
 	}
@@ -149,8 +149,8 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	if c.options.FlowOutputs != nil {
 		s.emitFlowOutputs(c.options.FlowOutputs())
 	}
-	if c.options.Resets != nil {
-		for cause, count := range c.options.Resets() {
+	if c.options.ResetCounts != nil {
+		for cause, count := range c.options.ResetCounts() {
 			s.counter(connectionResetsDesc, float64(count), cause)
 		}
 	}
@@ -177,8 +177,8 @@ func (s metricSink) emitNodeFirewall(f *agentapi.NodeFirewall) {
 		s.counter(firewallAuditedDesc, float64(f.WouldDrop[target]), target)
 	}
 	if f.Version != "" {
-		s.gauge(firewallObjectsDesc, float64(len(f.Enforced)), "enforce")
-		s.gauge(firewallObjectsDesc, float64(len(f.Audited)), "audit")
+		s.gauge(firewallObjectsDesc, float64(len(f.EnforcedNames)), "enforce")
+		s.gauge(firewallObjectsDesc, float64(len(f.AuditedNames)), "audit")
 		s.gauge(firewallOpenPortsDesc, float64(len(f.PublicManagementPorts)))
 	}
 }
@@ -206,7 +206,7 @@ func (c *collector) readSnapshot() agentSnapshot {
 
 // updateDropCounts adds the packets that the nftables rules have counted since the last call.
 func (c *collector) updateDropCounts() {
-	counted, err := c.options.Drops()
+	counted, err := c.options.ReadDropCounters()
 	if err != nil {
 		c.options.Log.Warn("failed to read drop counters for metrics", "error", err)
 	}
@@ -232,7 +232,7 @@ func (s metricSink) emit(d *prometheus.Desc, t prometheus.ValueType, value float
 	s <- m
 }
 
-func (s metricSink) emitDiagnostics(all []agentapi.Problem) {
+func (s metricSink) emitProblems(all []agentapi.Problem) {
 	counts := map[[2]string]float64{}
 	for _, p := range all {
 		counts[[2]string{string(p.Code), string(p.Severity)}]++

@@ -42,12 +42,12 @@ type Options struct {
 	PodIPUsage func() []cni.Usage
 	// ConntrackUsage returns the number of conntrack entries and the capacity of the conntrack table.
 	ConntrackUsage func() (count, capacity int, err error)
-	// Drops returns the increase of the nftables rule counters since its last call.
-	Drops func() ([]ruleset.RuleCounter, error)
+	// ReadDropCounters returns the increase of the nftables rule counters since its last call.
+	ReadDropCounters func() ([]ruleset.RuleCounter, error)
 	// FlowOutputs, if set, returns the totals of Events and of the flow export.
 	FlowOutputs func() FlowOutputs
-	// Resets, if set, returns the number of TCP connection ends that the agent has reset, by cause.
-	Resets func() map[string]uint64
+	// ResetCounts, if set, returns the number of TCP connection ends that the agent has reset, by cause.
+	ResetCounts func() map[string]uint64
 }
 
 // FlowOutputs counts what the agent has made of its flow records since it started.

@@ -35,7 +35,7 @@ func sampleReport() agentapi.Report {
 		Inputs:         []agentapi.Input{{Resource: "networkpolicies", AgeSeconds: 2.5}, {Resource: "pods/local", AgeSeconds: 90}},
 		EgressGateways: []agentapi.EgressGateway{{Name: "billing", Accepted: true, Available: true, Pods: 2, Switches: 1}},
 		NodeFirewall: &agentapi.NodeFirewall{
-			Version: "1", Enforced: []string{"web"}, PublicManagementPorts: []uint16{22}, Dropped: map[string]uint64{"served": 3}, WouldDrop: map[string]uint64{"served": 2},
+			Version: "1", EnforcedNames: []string{"web"}, PublicManagementPorts: []uint16{22}, Dropped: map[string]uint64{"served": 3}, WouldDrop: map[string]uint64{"served": 2},
 		},
 		Gossip: agentapi.Gossip{Undecryptable: 4, Dropped: []agentapi.DropCount{
 			{Node: "n2", Cause: "too-many", Count: 2}, {Cause: "too-many", Count: 3}, {Cause: "socket-full", Count: 1},
@@ -64,9 +64,9 @@ func testOptions(report func() agentapi.Report, counted ...ruleset.RuleCounter) 
 		FlowOutputs: func() FlowOutputs {
 			return FlowOutputs{EventsCreated: 4, EventsLimited: 3, EventsFailed: 2, Exported: 90, ExportLost: 1}
 		},
-		Resets:         func() map[string]uint64 { return map[string]uint64{"denied": 2, "pod-deleted": 5} },
+		ResetCounts:    func() map[string]uint64 { return map[string]uint64{"denied": 2, "pod-deleted": 5} },
 		ConntrackUsage: func() (int, int, error) { return 100, 262144, nil },
-		Drops: func() ([]ruleset.RuleCounter, error) {
+		ReadDropCounters: func() ([]ruleset.RuleCounter, error) {
 			if first {
 				first = false
 				return []ruleset.RuleCounter{{Chain: "postrouting", Packets: 1000}}, nil
@@ -208,7 +208,7 @@ func TestUnreadableSourceOmitsOnlyItsMetrics(t *testing.T) {
 	if got := scrape(t, New(o)); strings.Contains(got, "kith_conntrack") || log.Len() > 0 {
 		t.Errorf("without conntrack: got log %q, want no log and no conntrack metrics in\n%s", &log, got)
 	}
-	o.Drops = func() ([]ruleset.RuleCounter, error) { return nil, errors.New("netlink is away") }
+	o.ReadDropCounters = func() ([]ruleset.RuleCounter, error) { return nil, errors.New("netlink is away") }
 	got := scrape(t, New(o))
 	if !strings.Contains(got, "kith_ready 1\n") || !strings.Contains(log.String(), "netlink is away") {
 		t.Errorf("with unreadable counters: got log %q, want the error logged and the other metrics in\n%s", &log, got)

@@ -25,9 +25,9 @@ type DropTracker struct {
 // dropSpan is the time from the first to the last drop of a series.
 type dropSpan struct{ first, last time.Time }
 
-// Diagnostics returns the problem for the lasting drops, if any. read returns the time since the last drop for each
+// Problems returns the problem for the lasting drops, if any. read returns the time since the last drop for each
 // address, and isGuarded reports whether an address is still dropped.
-func (d *DropTracker) Diagnostics(now time.Time, read func() map[netip.Addr]time.Duration, isGuarded func(netip.Addr) bool) []agentapi.Problem {
+func (d *DropTracker) Problems(now time.Time, read func() map[netip.Addr]time.Duration, isGuarded func(netip.Addr) bool) []agentapi.Problem {
 	const maxListed = 3
 	entry := problems.Of(agentapi.CodePodRangeDropsHost)
 	d.mu.Lock()

@@ -26,7 +26,7 @@ func TestOnlyLastingDropsAreAProblem(t *testing.T) {
 		read := func() map[netip.Addr]time.Duration {
 			return map[netip.Addr]time.Duration{host: step.now - step.lastDrop}
 		}
-		got := drops.Diagnostics(start.Add(step.now), read, func(netip.Addr) bool { return !step.hasRoute })
+		got := drops.Problems(start.Add(step.now), read, func(netip.Addr) bool { return !step.hasRoute })
 		if namesHost := len(got) == 1 && strings.Contains(got[0].Detail, host.String()); namesHost != step.wants {
 			t.Errorf("%s: got %v, want a problem that names the host: %t", step.name, got, step.wants)
 		}

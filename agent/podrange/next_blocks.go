@@ -21,9 +21,9 @@ const (
 
 // allocator predicts the pod CIDRs of future Nodes in one IP family.
 type allocator struct {
-	blockBits int            // the prefix length of this node's pod CIDR; a kubelet cannot choose that for other nodes
-	assigned  []netip.Prefix // sorted
-	ranges    []netip.Prefix // empty if unknown
+	blockBits     int            // the prefix length of this node's pod CIDR; a kubelet cannot choose that for other nodes
+	assignedCIDRs []netip.Prefix // sorted
+	ranges        []netip.Prefix // empty if unknown
 	// hasOnlyPods reports whether a prefix shows no sign of hosts other than pods.
 	hasOnlyPods func(netip.Prefix) bool
 }
@@ -33,11 +33,11 @@ func newAllocator(own netip.Prefix, ranges []netip.Prefix, nodes []overlay.Node)
 	for _, n := range nodes {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is4() == own.Addr().Is4() {
-				a.assigned = append(a.assigned, cidr)
+				a.assignedCIDRs = append(a.assignedCIDRs, cidr)
 			}
 		}
 	}
-	slices.SortFunc(a.assigned, func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) })
+	slices.SortFunc(a.assignedCIDRs, func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) })
 	return a
 }
 
@@ -49,7 +49,7 @@ func (a allocator) groupOf(addr netip.Addr) netip.Prefix {
 // nextBlocks returns the addresses from which the allocator will take the next pod CIDRs. They include assigned ones.
 func (a allocator) nextBlocks() *netipx.IPSet {
 	var next netipx.IPSetBuilder
-	for rest := a.assigned; len(rest) > 0; {
+	for rest := a.assignedCIDRs; len(rest) > 0; {
 		group, count := a.groupOf(rest[0].Addr()), 1
 		for count < len(rest) && group.Contains(rest[count].Addr()) {
 			count++
@@ -95,7 +95,7 @@ func (a allocator) estimateRange(cidr, group netip.Prefix) netip.Prefix {
 func (a allocator) isHalfFull(podRange netip.Prefix) bool {
 	const maxRangeBits = 20 // no cluster has that many Nodes
 	used := 0
-	for _, cidr := range a.assigned {
+	for _, cidr := range a.assignedCIDRs {
 		if podRange.Overlaps(cidr) {
 			used++
 		}

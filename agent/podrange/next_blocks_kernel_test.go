@@ -26,13 +26,13 @@ import (
 // When an address is guarded.
 const (
 	always       = "always"
-	withoutLease = "without the lease"
+	withoutTimer = "without the lease"
 	never        = "never"
 )
 
 // clusterOf returns a cluster with one Node for each pod CIDR, oldest first. The first is the local node.
 func clusterOf(cidrs ...string) Cluster {
-	c := Cluster{Config: &config.Config{}, Bounds: overlay.Bounds{Self: "n0"}}
+	c := Cluster{Config: &config.Config{}, Bounds: overlay.PodCIDRBounds{Self: "n0"}}
 	for i, cidr := range cidrs {
 		granted := kithtest.Prefixes(cidr)
 		c.Nodes = append(c.Nodes, overlay.Node{Name: fmt.Sprint("n", i), Created: time.Unix(int64(i), 0), RequestedPodCIDRs: granted, PodCIDRs: granted})
@@ -51,7 +51,7 @@ func (c Cluster) withProxy(podRange string) Cluster {
 }
 
 func (c Cluster) withGateway(ip string) Cluster {
-	c.Bounds.Reserved = []overlay.ReservedRange{overlay.Reserve(netip.MustParseAddr(ip), "the gateway")}
+	c.Bounds.ReservedRanges = []overlay.ReservedRange{overlay.Reserve(netip.MustParseAddr(ip), "the gateway")}
 	return c
 }
 
@@ -67,15 +67,15 @@ func (c Cluster) withRefused(cidr string) Cluster {
 
 func whenGuarded(t *testing.T, tracker *Tracker, c Cluster, ip string) string {
 	t.Helper()
-	guard, err := tracker.Guard(c)
+	guard, err := tracker.GuardedAddresses(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	switch addr := netip.MustParseAddr(ip); {
 	case supernet.AnyContains(guard.Ranges, addr):
 		return always
-	case supernet.AnyContains(guard.NextBlocks, addr):
-		return withoutLease
+	case supernet.AnyContains(guard.NextPodCIDRs, addr):
+		return withoutTimer
 	}
 	return never
 }
@@ -93,30 +93,30 @@ func TestGuardFollowsTheAllocator(t *testing.T) {
 		{name: "kube-proxy's range", cluster: two.withProxy("10.244.0.0/16"), ip: "10.244.200.5", want: always},
 		{name: "kubeadm before kube-proxy", cluster: roomy.withProxy("10.244.0.0/16"), ip: "10.244.200.5", want: never},
 		{name: "kube-proxy with a wrong range", cluster: two.withProxy("10.1.0.0/16"), ip: "10.1.0.5", want: never},
-		{name: "kube-proxy with the node's CIDR", cluster: two.withProxy("10.244.4.0/24"), ip: "10.244.30.5", want: withoutLease},
+		{name: "kube-proxy with the node's CIDR", cluster: two.withProxy("10.244.4.0/24"), ip: "10.244.30.5", want: withoutTimer},
 		{name: "kube-proxy with a home network", cluster: clusterOf("192.168.0.0/24").withProxy("192.168.0.0/16"), ip: "192.168.200.5", want: never},
 		{name: "load balancer in the range", cluster: roomy.withAPIServer("10.244.9.9"), ip: "10.244.9.9", want: never},
 		{name: "beside a load balancer", cluster: roomy.withAPIServer("10.244.9.9"), ip: "10.244.9.10", want: always},
-		{name: "unknown range, next block", cluster: two, ip: "10.244.6.5", want: withoutLease},
-		{name: "unknown range, last next block", cluster: two, ip: "10.244.37.255", want: withoutLease},
+		{name: "unknown range, next block", cluster: two, ip: "10.244.6.5", want: withoutTimer},
+		{name: "unknown range, last next block", cluster: two, ip: "10.244.37.255", want: withoutTimer},
 		{name: "unknown range, later block", cluster: two, ip: "10.244.38.0", want: never},
-		{name: "unknown range, freed block", cluster: two, ip: "10.244.0.5", want: withoutLease},
+		{name: "unknown range, freed block", cluster: two, ip: "10.244.0.5", want: withoutTimer},
 		{name: "unknown range above a gateway", cluster: two.withGateway("10.244.0.1"), ip: "10.244.0.5", want: never},
-		{name: "unknown IPv6 range", cluster: clusterOf("fd00:0:0:1::/64"), ip: "fd00:0:0:2::5", want: withoutLease},
+		{name: "unknown IPv6 range", cluster: clusterOf("fd00:0:0:1::/64"), ip: "fd00:0:0:2::5", want: withoutTimer},
 		{name: "end of the address space", cluster: clusterOf("ffff:ffff:ffff:ffff::/64"), ip: "::1", want: never},
 		{name: "load balancer in the next blocks", cluster: two.withAPIServer("10.244.9.9"), ip: "10.244.9.9", want: never},
-		{name: "home range, next block", cluster: home, ip: "192.168.3.5", want: withoutLease},
+		{name: "home range, next block", cluster: home, ip: "192.168.3.5", want: withoutTimer},
 		{name: "home range, later block", cluster: home, ip: "192.168.178.5", want: never},
 		{name: "home range, gateway", cluster: home.withGateway("192.168.1.1"), ip: "192.168.1.1", want: never},
 		{name: "home range, attached network", cluster: home, ip: "192.168.1.5", want: never, commands: "address add 192.168.1.2/24 dev eth0"},
-		{name: "home range, route for all of it", cluster: home, ip: "192.168.3.5", want: withoutLease, commands: "route add 192.168.0.0/16 via 192.0.2.2"},
+		{name: "home range, route for all of it", cluster: home, ip: "192.168.3.5", want: withoutTimer, commands: "route add 192.168.0.0/16 via 192.0.2.2"},
 		{name: "after a roomy range", cluster: roomy, ip: "10.244.16.5", want: never},
-		{name: "after a range that may soon grow", cluster: halfFull, ip: "10.244.8.5", want: withoutLease},
+		{name: "after a range that may soon grow", cluster: halfFull, ip: "10.244.8.5", want: withoutTimer},
 		{name: "refused CIDR after a filling range", cluster: halfFull.withRefused("10.244.8.0/24"), ip: "10.244.8.5", want: always},
 		{name: "refused CIDR in kube-proxy's range", cluster: roomy.withProxy("10.244.0.0/16").withRefused("10.244.99.0/24"), ip: "10.244.99.5", want: always},
 		{name: "refused CIDR after a roomy range", cluster: roomy.withRefused("10.244.16.0/24"), ip: "10.244.16.5", want: never},
 		{name: "refused CIDR elsewhere", cluster: halfFull.withRefused("10.1.0.0/24"), ip: "10.1.0.5", want: never},
-		{name: "refused CIDR of another size", cluster: halfFull.withRefused("10.244.8.0/21"), ip: "10.244.8.5", want: withoutLease},
+		{name: "refused CIDR of another size", cluster: halfFull.withRefused("10.244.8.0/21"), ip: "10.244.8.5", want: withoutTimer},
 		{name: "refused CIDR with a route", cluster: halfFull.withRefused("10.244.8.0/24"), ip: "10.244.8.5", want: never, commands: "route add 10.244.8.0/21 via 192.0.2.2"},
 	} {
 		kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
@@ -132,8 +132,8 @@ func TestNextBlocksFollowADeletedNode(t *testing.T) {
 	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
 		var tracker Tracker
 		whenGuarded(t, &tracker, clusterOf("10.244.0.0/24", "10.244.100.0/24"), "10.244.101.5")
-		if got := whenGuarded(t, &tracker, clusterOf("10.244.0.0/24"), "10.244.101.5"); got != withoutLease {
-			t.Errorf("got the block after the deleted Node's guarded %s, want %s", got, withoutLease)
+		if got := whenGuarded(t, &tracker, clusterOf("10.244.0.0/24"), "10.244.101.5"); got != withoutTimer {
+			t.Errorf("got the block after the deleted Node's guarded %s, want %s", got, withoutTimer)
 		}
 	})
 }
@@ -162,7 +162,7 @@ func TestPodsAndNodesCauseNoDump(t *testing.T) {
 		}
 		// Without RoutesChanged, only a dump reveals the last route.
 		for _, c := range []Cluster{clusterOf("10.244.0.0/24", "10.244.1.0/24", "10.244.2.0/24"), clusterOf("10.244.0.0/24")} {
-			if whenGuarded(t, &tracker, c, "10.244.10.5") != withoutLease {
+			if whenGuarded(t, &tracker, c, "10.244.10.5") != withoutTimer {
 				t.Errorf("got a dump after the change to %d Nodes, want none", len(c.Nodes))
 			}
 		}

@@ -27,21 +27,21 @@ import (
 // Cluster is what the guard depends on, apart from the node's routes.
 type Cluster struct {
 	Config *config.Config
-	Bounds overlay.Bounds
+	Bounds overlay.PodCIDRBounds
 	Nodes  []overlay.Node // validated
-	// ProxyRanges is the pod range of the node's kube-proxy. Unlike Bounds.PodRanges, it never refuses a Node.
+	// ProxyRanges is the pod range of the node's kube-proxy. Unlike PodCIDRBounds.PodRanges, it never refuses a Node.
 	ProxyRanges []netip.Prefix
 	// APIServers are further addresses at which nodes reach the API server, such as a load balancer's.
 	APIServers []netip.Addr
 }
 
-// Guard has the addresses for which packets must not leave outside the tunnel. The fields do not overlap.
-type Guard struct {
+// GuardedAddresses has the addresses for which packets must not leave outside the tunnel. The fields do not overlap.
+type GuardedAddresses struct {
 	// Ranges are the addresses that only pods can have.
 	Ranges []netip.Prefix
-	// NextBlocks may become pod CIDRs, but may have real hosts until then. They are guarded only while the agent would
+	// NextPodCIDRs may become pod CIDRs, but may have real hosts until then. They are guarded only while the agent would
 	// miss a new Node.
-	NextBlocks []netip.Prefix
+	NextPodCIDRs []netip.Prefix
 }
 
 // homeNetworks is the range of most home and office networks. Many guides for kind and kubeadm also use it as the
@@ -130,7 +130,7 @@ func (c Cluster) knownHosts() (hosts []netip.Prefix) {
 	for _, n := range c.Nodes {
 		add(slices.Concat(n.Addresses, n.UnverifiedIPs, n.SecondaryIPs))
 	}
-	for _, r := range c.Bounds.Reserved {
+	for _, r := range c.Bounds.ReservedRanges {
 		hosts = append(hosts, r.Range)
 	}
 	return hosts

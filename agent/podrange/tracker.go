@@ -16,9 +16,9 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Tracker computes the Guard, and caches the routes that it depends on. The zero value is ready to use.
+// Tracker computes the GuardedAddresses, and caches the routes that it depends on. The zero value is ready to use.
 type Tracker struct {
-	// Changed is notified when the result of Guard may have changed for a reason other than the Nodes.
+	// Changed is notified when the result of GuardedAddresses may have changed for a reason other than the Nodes.
 	Changed task.Signal
 
 	mu sync.Mutex
@@ -38,9 +38,9 @@ type overlappingRoutes struct {
 	podCIDRs map[netip.Prefix]bool
 }
 
-// Guard returns the addresses to guard. If the routes are unreadable, it uses the previous ones, and also returns the
-// error.
-func (t *Tracker) Guard(c Cluster) (g Guard, err error) {
+// GuardedAddresses returns the addresses to guard. If the routes are unreadable, it uses the previous ones, and also
+// returns the error.
+func (t *Tracker) GuardedAddresses(c Cluster) (g GuardedAddresses, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setNodes(c.Nodes)
@@ -67,7 +67,7 @@ func (t *Tracker) Guard(c Cluster) (g Guard, err error) {
 	}
 	exempt := append(c.knownHosts(), t.specificNetworks(c, ranges)...)
 	g.Ranges = without(slices.Concat(ranges, refused), exempt)
-	g.NextBlocks = without(next, slices.Concat(exempt, refused, t.podCIDRs))
+	g.NextPodCIDRs = without(next, slices.Concat(exempt, refused, t.podCIDRs))
 	return g, err
 }
 
@@ -161,7 +161,8 @@ func (t *Tracker) podCIDRContaining(destination netip.Prefix) (netip.Prefix, boo
 	return netip.Prefix{}, false
 }
 
-// IsRelevant reports whether the notification of a route, an interface or an address may change the result of Guard.
+// IsRelevant reports whether the notification of a route, an interface or an address may change the result of
+// GuardedAddresses.
 func (t *Tracker) IsRelevant(m linkwatch.Message) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -182,7 +183,7 @@ func (t *Tracker) IsRelevant(m linkwatch.Message) bool {
 	return isUnicast || t.routes.destinations[destination]
 }
 
-// RoutesChanged makes the next call of Guard read the routes again.
+// RoutesChanged makes the next call of GuardedAddresses read the routes again.
 func (t *Tracker) RoutesChanged() {
 	t.mu.Lock()
 	t.isCurrent = false

@@ -41,13 +41,13 @@ func testNodes() []overlay.Node {
 	}}
 }
 
-func testBounds() overlay.Bounds {
-	return overlay.Bounds{Self: "n1", PodRanges: kithtest.Prefixes("10.244.0.0/16", "192.168.0.0/16", "fd00::/56")}
+func testBounds() overlay.PodCIDRBounds {
+	return overlay.PodCIDRBounds{Self: "n1", PodRanges: kithtest.Prefixes("10.244.0.0/16", "192.168.0.0/16", "fd00::/56")}
 }
 
-func isGuarded(t *testing.T, tracker *Tracker, cfg config.Config, bounds overlay.Bounds, ip string) bool {
+func isGuarded(t *testing.T, tracker *Tracker, cfg config.Config, bounds overlay.PodCIDRBounds, ip string) bool {
 	t.Helper()
-	guard, err := tracker.Guard(Cluster{Config: &cfg, Bounds: bounds, Nodes: testNodes()})
+	guard, err := tracker.GuardedAddresses(Cluster{Config: &cfg, Bounds: bounds, Nodes: testNodes()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,11 +57,11 @@ func isGuarded(t *testing.T, tracker *Tracker, cfg config.Config, bounds overlay
 //kith:quick
 func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 	withGateway := testBounds()
-	withGateway.Reserved = []overlay.ReservedRange{overlay.Reserve(netip.MustParseAddr("10.244.200.1"), "the gateway")}
+	withGateway.ReservedRanges = []overlay.ReservedRange{overlay.Reserve(netip.MustParseAddr("10.244.200.1"), "the gateway")}
 	for _, tt := range []struct {
 		name, ip, commands string
 		cfg                config.Config
-		bounds             *overlay.Bounds
+		bounds             *overlay.PodCIDRBounds
 		want               bool
 	}{
 		{name: "unused part", ip: "10.244.9.5", want: true},
@@ -69,8 +69,8 @@ func TestOnlyAddressesWithoutSignsOfHostsAreGuarded(t *testing.T) {
 		{name: "outside the range", ip: "10.245.9.5"},
 		{name: "a node's external IP", ip: "10.244.88.1"},
 		{name: "a node's secondary IP", ip: "10.244.88.2"},
-		{name: "unknown range", ip: "10.244.9.5", bounds: &overlay.Bounds{}},
-		{name: "range with the nodes", ip: "192.0.9.5", bounds: &overlay.Bounds{PodRanges: kithtest.Prefixes("192.0.0.0/16")}},
+		{name: "unknown range", ip: "10.244.9.5", bounds: &overlay.PodCIDRBounds{}},
+		{name: "range with the nodes", ip: "192.0.9.5", bounds: &overlay.PodCIDRBounds{PodRanges: kithtest.Prefixes("192.0.0.0/16")}},
 		{name: "range with a gateway", ip: "10.244.9.5", bounds: &withGateway},
 		{name: "home network under kubeadm's range", ip: "192.168.9.5"},
 		{name: "home network under podCIDRs", ip: "192.168.9.5", cfg: config.Config{PodCIDRs: testBounds().PodRanges}, want: true},
@@ -143,7 +143,7 @@ func TestNetworkIsNotGuardedOnceTheNodeThatOverlappedItIsDeleted(t *testing.T) {
 		runIP(t, nodeNetwork+"address add 10.244.9.1/24 dev eth1")
 		var tracker Tracker
 		overlapping := overlay.Node{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}
-		if _, err := tracker.Guard(Cluster{Config: &config.Config{}, Bounds: testBounds(), Nodes: append(testNodes(), overlapping)}); err != nil {
+		if _, err := tracker.GuardedAddresses(Cluster{Config: &config.Config{}, Bounds: testBounds(), Nodes: append(testNodes(), overlapping)}); err != nil {
 			t.Fatal(err)
 		}
 		if isGuarded(t, &tracker, config.Config{}, testBounds(), "10.244.9.5") {

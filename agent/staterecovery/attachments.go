@@ -21,8 +21,8 @@ type AttachmentRecovery struct {
 	// CacheDir is the runtime's CNI state directory.
 	CacheDir string
 
-	// unidentified has the IPs of the veths whose pod is unknown, by interface name.
-	unidentified map[string][]netip.Addr
+	// unidentifiedVeths has the IPs of the veths whose pod is unknown, by interface name.
+	unidentifiedVeths map[string][]netip.Addr
 }
 
 // OpenStore opens the IPAM journal in dir, and rebuilds it if necessary. It must return before ReservedIPs is called.
@@ -59,13 +59,13 @@ func (r *AttachmentRecovery) findLost(recorded []cni.Attachment) (lost []cni.Att
 		return nil, nil
 	}
 	cached := readRuntimeCache(r.CacheDir)
-	r.unidentified = map[string][]netip.Addr{}
+	r.unidentifiedVeths = map[string][]netip.Addr{}
 	for _, name := range slices.Sorted(maps.Keys(sides)) {
 		a, found := cached[name]
 		if !found || !agreesWithKernel(a, sides[name], owners) {
-			r.unidentified[name] = kernelIPs(sides[name])
+			r.unidentifiedVeths[name] = kernelIPs(sides[name])
 			r.Log.Warn("neither the IPAM journal nor the runtime has a completed ADD for a veth; its traffic is blocked and its IPs stay reserved",
-				"interface", name, "ips", r.unidentified[name], "cache", r.CacheDir)
+				"interface", name, "ips", r.unidentifiedVeths[name], "cache", r.CacheDir)
 			continue
 		}
 		for _, addr := range a.Addresses {
@@ -79,11 +79,11 @@ func (r *AttachmentRecovery) findLost(recorded []cni.Attachment) (lost []cni.Att
 
 // ReservedIPs returns the IPs of the veths that OpenStore could not recover, for as long as those veths exist.
 func (r *AttachmentRecovery) ReservedIPs() (all []netip.Addr) {
-	if len(r.unidentified) == 0 {
+	if len(r.unidentifiedVeths) == 0 {
 		return nil
 	}
 	existing, err := r.Links.List(context.Background())
-	for name, ips := range r.unidentified {
+	for name, ips := range r.unidentifiedVeths {
 		if err != nil || slices.Contains(existing, name) {
 			all = append(all, ips...)
 		}

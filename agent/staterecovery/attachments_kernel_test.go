@@ -100,12 +100,12 @@ func TestRunningPodsAreRecoveredFromDamagedJournal(t *testing.T) {
 			must(t, damage)
 			n.restartAgent()
 			n.expectOnlyAttachments(when, want)
-			if got := Diagnostics(time.Now(), n.ipamDir); len(got) != 1 {
+			if got := Problems(time.Now(), n.ipamDir); len(got) != 1 {
 				t.Errorf("%s: got the problems %v, want one", when, got)
 			}
 			must(t, os.Remove(n.journalPath()+".damaged"))
 			n.restartAgent()
-			if got := Diagnostics(time.Now(), n.ipamDir); len(got) != 0 {
+			if got := Problems(time.Now(), n.ipamDir); len(got) != 0 {
 				t.Errorf("%s: got the problems %v with the rebuilt journal, want none", when, got)
 			}
 		}

@@ -46,8 +46,8 @@ func LoadKeys(dir disk.Dir) (*wireguard.Keyring, disk.Signer, error) {
 	return keys, signer, err
 }
 
-// Diagnostics returns a problem for each file in the directories that was recently set aside as damaged.
-func Diagnostics(now time.Time, dirs ...string) (all []agentapi.Problem) {
+// Problems returns a problem for each file in the directories that was recently set aside as damaged.
+func Problems(now time.Time, dirs ...string) (all []agentapi.Problem) {
 	for _, dir := range dirs {
 		entries, _ := os.ReadDir(dir) // the directory of the install record need not exist
 		for _, e := range entries {

@@ -81,10 +81,10 @@ func TestDamagedStateFileIsKeptReplacedAndReported(t *testing.T) {
 				if got, err := os.ReadFile(path + ".damaged"); err != nil || !bytes.Equal(got, want) {
 					t.Errorf("got the damaged file %q (%v), want %q", got, err, want)
 				}
-				if got := Diagnostics(time.Now(), dir); len(got) != 1 || got[0].Object != "file "+path {
+				if got := Problems(time.Now(), dir); len(got) != 1 || got[0].Object != "file "+path {
 					t.Errorf("got the problems %v, want one about %s", got, path)
 				}
-				if got := Diagnostics(time.Now().Add(problems.Of(agentapi.CodeStateDamaged).Retention), dir); len(got) != 0 {
+				if got := Problems(time.Now().Add(problems.Of(agentapi.CodeStateDamaged).Retention), dir); len(got) != 0 {
 					t.Errorf("got the problems %v a day later, want none", got)
 				}
 			})
@@ -120,7 +120,7 @@ func TestStateFileOfNewerFormatIsNotDamage(t *testing.T) {
 			t.Errorf("%s: got new keys, want an error", name)
 		}
 		got, _ := os.ReadFile(path)
-		if found := Diagnostics(time.Now(), dir); string(got) != want || len(found) > 0 {
+		if found := Problems(time.Now(), dir); string(got) != want || len(found) > 0 {
 			t.Errorf("%s: got %q and the problems %v, want the file unchanged and no problem", name, got, found)
 		}
 	}

@@ -144,7 +144,7 @@ func healthKey(r agentapi.Report) string {
 	slices.Sort(found)
 	s := r.Summary
 	return fmt.Sprint(r.Ready, r.Reasons, found, r.Apply.Error != "", r.Claim.SigningKey,
-		s.Members, s.MembersAlive, s.Tunnels, s.Confirmed, s.Unconfirmed, s.Unhealthy)
+		s.Members, s.MembersAlive, s.Tunnels, s.Confirmed, s.UnconfirmedPeers, s.Unhealthy)
 }
 
 // write replaces the current Lease, or creates one if current is nil.

@@ -87,9 +87,9 @@ func (s Source) collectPart(ctx context.Context, size int) agentapi.InventoryFil
 	part := agentapi.InventoryFile{Name: s.File, Text: text.String()}
 	switch {
 	case errors.Is(err, errPartTooLarge) || text.truncated:
-		part.Missing = fmt.Sprintf("everything after the first %d KiB", size>>10)
+		part.MissingReason = fmt.Sprintf("everything after the first %d KiB", size>>10)
 	case err != nil:
-		part.Missing = err.Error()
+		part.MissingReason = err.Error()
 	}
 	return part
 }

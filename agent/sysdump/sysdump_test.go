@@ -32,15 +32,15 @@ func TestOversizedOrFailingSourcesYieldPartialFiles(t *testing.T) {
 	}).Files
 	total := 0
 	for i, want := range []agentapi.InventoryFile{
-		{Name: "good", Text: "all\n"}, {Name: "failed", Text: "half", Missing: "broken"},
-		{Name: "large", Text: oversized[:maxPartBytes], Missing: "everything after the first 4096 KiB"},
-		{Name: "careless", Text: oversized[:maxPartBytes], Missing: "everything after the first 4096 KiB"},
+		{Name: "good", Text: "all\n"}, {Name: "failed", Text: "half", MissingReason: "broken"},
+		{Name: "large", Text: oversized[:maxPartBytes], MissingReason: "everything after the first 4096 KiB"},
+		{Name: "careless", Text: oversized[:maxPartBytes], MissingReason: "everything after the first 4096 KiB"},
 		{Name: "json", Text: "[\n  1\n]\n"},
-		{Name: "large again", Text: oversized[:maxPartBytes-16], Missing: "everything after the first 4095 KiB"},
-		{Name: "too late", Missing: "everything after the first 0 KiB"},
+		{Name: "large again", Text: oversized[:maxPartBytes-16], MissingReason: "everything after the first 4095 KiB"},
+		{Name: "too late", MissingReason: "everything after the first 0 KiB"},
 	} {
 		if got[i] != want {
-			t.Errorf("%s: %d bytes, missing %q; want %d, %q", got[i].Name, len(got[i].Text), got[i].Missing, len(want.Text), want.Missing)
+			t.Errorf("%s: %d bytes, missing %q; want %d, %q", got[i].Name, len(got[i].Text), got[i].MissingReason, len(want.Text), want.MissingReason)
 		}
 		total += len(got[i].Text)
 	}
@@ -62,7 +62,7 @@ func TestInventoryIncludesEveryBuiltInFile(t *testing.T) {
 	want := map[string]string{"links.txt": "lo: device", "settings.txt": "net.ipv4.conf.all.rp_filter = ", "system.txt": "Linux version",
 		"goroutines.txt": "sysdump.collect", "routes.txt": "", "neighbours.txt": "neighbours", "counters.txt": "Tcp:"}
 	for _, p := range got.Files {
-		if p.Text == "" && p.Missing == "" || p.Missing == "" && !strings.Contains(p.Text, want[p.Name]) {
+		if p.Text == "" && p.MissingReason == "" || p.MissingReason == "" && !strings.Contains(p.Text, want[p.Name]) {
 			t.Errorf("%s lacks %q:\n%s", p.Name, want[p.Name], p.Text)
 		}
 		delete(want, p.Name)

@@ -17,10 +17,10 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// CompareFirewalls returns a clause for each omission by which after matches more than before.
-func CompareFirewalls(before, after nodefirewall.Object) (findings []string) {
+// CompareNodeFirewalls returns a clause for each omission by which after matches more than before.
+func CompareNodeFirewalls(before, after nodefirewall.NodeFirewall) (findings []string) {
 	if !slices.ContainsFunc(after.Errors, func(e nodefirewall.FieldError) bool { return strings.HasPrefix(e.Field, "spec.nodeSelector") }) {
-		findings = compareSelectors("node", nodefirewall.LabelKeys([]nodefirewall.Object{before}), nodefirewall.LabelKeys([]nodefirewall.Object{after}))
+		findings = compareSelectors("node", nodefirewall.LabelKeys([]nodefirewall.NodeFirewall{before}), nodefirewall.LabelKeys([]nodefirewall.NodeFirewall{after}))
 	}
 	removed, added := without(before.Rules, after.Rules), without(after.Rules, before.Rules)
 	if r, found := lostField(removed, added, func(r rule) bool { return r.From != nil }, samePorts); found {
@@ -67,7 +67,7 @@ func lostField(removed, added []rule, hasField func(rule) bool, sameOtherField f
 }
 
 // CompareGateways returns a clause for each omission by which after matches more than before.
-func CompareGateways(before, after egress.Object) []string {
+func CompareGateways(before, after egress.EgressGateway) []string {
 	findings := slices.Concat(
 		compareSelectors("namespace", labelKeys(before.Subject.NamespaceSelector), labelKeys(after.Subject.NamespaceSelector)),
 		compareSelectors("pod", labelKeys(before.Subject.PodSelector), labelKeys(after.Subject.PodSelector)))
@@ -77,7 +77,7 @@ func CompareGateways(before, after egress.Object) []string {
 	return findings
 }
 
-func hasException(o egress.Object) bool {
+func hasException(o egress.EgressGateway) bool {
 	return slices.ContainsFunc(o.SpecDestinations, func(listed netip.Prefix) bool {
 		return !slices.ContainsFunc(o.Destinations, func(d netip.Prefix) bool { return d.Bits() <= listed.Bits() && d.Overlaps(listed) })
 	})

@@ -18,12 +18,12 @@ func TestOnlyOmissionsCountAsWidening(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	firewall := func(fields string) nodefirewall.Object {
+	firewall := func(fields string) nodefirewall.NodeFirewall {
 		spec := map[string]any{"nodeSelector": map[string]any{}}
 		decode(fields, &spec)
 		return nodefirewall.Parse(&unstructured.Unstructured{Object: map[string]any{"spec": spec}})
 	}
-	gateway := func(fields string) egress.Object {
+	gateway := func(fields string) egress.EgressGateway {
 		spec := egress.Spec{Destinations: []string{"198.51.100.0/24"}, Nodes: []string{"a"}, Addresses: []string{"192.0.2.1"}}
 		decode(fields, &spec)
 		return egress.Parse(spec)
@@ -34,7 +34,7 @@ func TestOnlyOmissionsCountAsWidening(t *testing.T) {
 	}
 	for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n")[1:] {
 		parts := strings.Split(line, "|")
-		got, want := CompareFirewalls(firewall(parts[0]), firewall(parts[1])), strings.TrimSpace(parts[2])
+		got, want := CompareNodeFirewalls(firewall(parts[0]), firewall(parts[1])), strings.TrimSpace(parts[2])
 		if strings.HasPrefix(line, "subject") {
 			got = CompareGateways(gateway(parts[0]), gateway(parts[1]))
 		}

@@ -72,12 +72,12 @@ type topology struct {
 	Timeout time.Duration
 }
 
-// node is a node with its two test pods. The Open pod is never selected by a policy, and the Closed pod is isolated by
+// node is a node with its two test pods. OpenPod is never selected by a policy, and ClosedPod is isolated by
 // the policy checks.
 type node struct {
-	Name         string
-	Addresses    []netip.Addr
-	Open, Closed pod
+	Name               string
+	Addresses          []netip.Addr
+	OpenPod, ClosedPod pod
 
 	podCIDRs []string // from the Node's spec
 }
@@ -191,11 +191,11 @@ func (t topology) podToPodCheck(name, title string, req echo.Request) check {
 	c := check{Name: name, Title: title}
 	for _, from := range t.Nodes {
 		for _, to := range t.Nodes {
-			server := to.Open
+			server := to.OpenPod
 			if from.Name == to.Name {
-				server = to.Closed
+				server = to.ClosedPod
 			}
-			c.Connections = append(c.Connections, t.podConnections(from, to, from.Open, server, req)...)
+			c.Connections = append(c.Connections, t.podConnections(from, to, from.OpenPod, server, req)...)
 		}
 	}
 	return c
@@ -204,7 +204,7 @@ func (t topology) podToPodCheck(name, title string, req echo.Request) check {
 func (t topology) openPodNames() []string {
 	var all []string
 	for _, n := range t.Nodes {
-		all = append(all, n.Open.Name)
+		all = append(all, n.OpenPod.Name)
 	}
 	return all
 }
@@ -214,10 +214,10 @@ func (t topology) openPodNames() []string {
 func (t topology) clusterIPCheck() check {
 	c := check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
 	for _, n := range t.Nodes {
-		for _, a := range destinationsFor(n.Closed, t.ServiceIPs) {
+		for _, a := range destinationsFor(n.ClosedPod, t.ServiceIPs) {
 			for _, network := range []string{"tcp", "udp"} {
 				c.Connections = append(c.Connections, connection{
-					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: t.openPodNames(),
+					From: n.Name, To: "Service " + serviceName, Pod: n.ClosedPod.Name, Servers: t.openPodNames(),
 					Target:  fmt.Sprintf("svc/%s:%d/%s", serviceName, servicePort, strings.ToUpper(network)),
 					Request: t.newRequest(echo.Request{Network: network}, a.String(), servicePort),
 				})
@@ -231,9 +231,9 @@ func (t topology) clusterIPCheck() check {
 func (t topology) hairpinCheck() check {
 	c := check{Name: Hairpin, Title: "pod → ClusterIP → itself"}
 	for _, n := range t.Nodes {
-		for _, a := range destinationsFor(n.Open, t.LocalServiceIPs) {
+		for _, a := range destinationsFor(n.OpenPod, t.LocalServiceIPs) {
 			c.Connections = append(c.Connections, connection{
-				From: n.Name, To: "Service " + localServiceName, Pod: n.Open.Name, Servers: []string{n.Open.Name},
+				From: n.Name, To: "Service " + localServiceName, Pod: n.OpenPod.Name, Servers: []string{n.OpenPod.Name},
 				Target:  fmt.Sprintf("svc/%s:%d", localServiceName, servicePort),
 				Request: t.newRequest(echo.Request{Network: "tcp"}, a.String(), servicePort),
 			})
@@ -249,14 +249,14 @@ func (t topology) nodePortCheck(name, title string, port int) check {
 	for _, from := range t.Nodes {
 		for _, to := range t.Nodes {
 			// The client's node masquerades the connection, so it needs an IP of the family too.
-			addresses := inSharedFamilies(to.Addresses, to.Open.Addresses, from.Closed.Addresses, from.Addresses)
-			servers := []string{to.Open.Name}
+			addresses := inSharedFamilies(to.Addresses, to.OpenPod.Addresses, from.ClosedPod.Addresses, from.Addresses)
+			servers := []string{to.OpenPod.Name}
 			if name == NodePort {
 				addresses, servers = inSharedFamilies(addresses, t.ServiceIPs), t.openPodNames()
 			}
 			for _, a := range addresses {
 				c.Connections = append(c.Connections, connection{
-					From: from.Name, To: to.Name, Target: fmt.Sprintf("node/%s:%d", to.Name, port), Pod: from.Closed.Name,
+					From: from.Name, To: to.Name, Target: fmt.Sprintf("node/%s:%d", to.Name, port), Pod: from.ClosedPod.Name,
 					Request: t.newRequest(echo.Request{Network: "tcp"}, a.String(), port), Servers: servers,
 				})
 			}
@@ -269,7 +269,7 @@ func (t topology) dnsCheck() check {
 	c := check{Name: DNS, Title: "pod → Service by DNS name"}
 	for _, n := range t.Nodes {
 		c.Connections = append(c.Connections, connection{
-			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.Closed.Name,
+			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.ClosedPod.Name,
 			Request: t.newRequest(echo.Request{Network: "tcp"}, serviceName+"."+t.Namespace, servicePort), Servers: t.openPodNames(),
 		})
 	}
@@ -284,7 +284,7 @@ func (t topology) externalCheck() check {
 	for _, n := range t.Nodes {
 		for _, host := range t.ExternalHosts {
 			c.Connections = append(c.Connections, connection{
-				From: n.Name, To: host, Target: host, Pod: n.Closed.Name,
+				From: n.Name, To: host, Target: host, Pod: n.ClosedPod.Name,
 				Request: echo.Request{Kind: echo.Connect, Network: "tcp", Address: host, Timeout: t.Timeout},
 			})
 		}
@@ -296,7 +296,7 @@ func (t topology) externalCheck() check {
 func throughputCheck(t topology) check {
 	from, to := t.Nodes[0], t.Nodes[len(t.Nodes)-1]
 	c := check{Name: Throughput, Title: "throughput of one connection"}
-	if connections := t.podConnections(from, to, from.Open, to.Closed, echo.Request{Kind: echo.MeasureThroughput, Network: "tcp"}); len(connections) > 0 {
+	if connections := t.podConnections(from, to, from.OpenPod, to.ClosedPod, echo.Request{Kind: echo.MeasureThroughput, Network: "tcp"}); len(connections) > 0 {
 		c.Connections = connections[:1]
 	}
 	return c

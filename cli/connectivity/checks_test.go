@@ -26,7 +26,7 @@ func testTopology(nodes int, families ...string) topology {
 	p.ServiceIPs, p.LocalServiceIPs = address(101), address(102)
 	for i := 1; i <= nodes; i++ {
 		p.Nodes = append(p.Nodes, node{Name: fmt.Sprint("n", i), Addresses: address(i),
-			Open: pod{fmt.Sprint("open-", i), address(10 * i)}, Closed: pod{fmt.Sprint("closed-", i), address(10*i + 1)}})
+			OpenPod: pod{fmt.Sprint("open-", i), address(10 * i)}, ClosedPod: pod{fmt.Sprint("closed-", i), address(10*i + 1)}})
 	}
 	return p
 }

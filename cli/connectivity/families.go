@@ -18,7 +18,7 @@ func (t topology) unavailableInFamily(like netip.Addr) (all []check) {
 	family := phrase.Family(like)
 	var withoutPodIP, withoutNodeIP []string
 	for _, n := range t.Nodes {
-		if !hasAddressOfSameFamily(n.Open.Addresses, like) {
+		if !hasAddressOfSameFamily(n.OpenPod.Addresses, like) {
 			withoutPodIP = append(withoutPodIP, n.Name)
 		} else if !hasAddressOfSameFamily(n.Addresses, like) {
 			withoutNodeIP = append(withoutNodeIP, n.Name)
@@ -47,10 +47,10 @@ func (t topology) unavailableInFamily(like netip.Addr) (all []check) {
 func (t topology) unusedPodCIDRs() (all []Failure) {
 	inUse := slices.Clone(t.ServiceIPs)
 	for _, n := range t.Nodes {
-		inUse = slices.Concat(inUse, n.Open.Addresses, n.Closed.Addresses)
+		inUse = slices.Concat(inUse, n.OpenPod.Addresses, n.ClosedPod.Addresses)
 	}
 	for _, n := range t.Nodes {
-		assigned := inSharedFamilies(n.Open.Addresses, n.Closed.Addresses)
+		assigned := inSharedFamilies(n.OpenPod.Addresses, n.ClosedPod.Addresses)
 		for _, text := range n.podCIDRs {
 			cidr, err := netip.ParsePrefix(text)
 			if err == nil && hasAddressOfSameFamily(inUse, cidr.Addr()) && !hasAddressOfSameFamily(assigned, cidr.Addr()) {
@@ -89,7 +89,7 @@ func (t topology) haveSameFamilies(a, b string) bool {
 	byNode := map[string]families{}
 	for _, n := range t.Nodes {
 		byNode[n.Name] = families{
-			pods4: slices.ContainsFunc(n.Open.Addresses, netip.Addr.Is4), pods6: slices.ContainsFunc(n.Open.Addresses, netip.Addr.Is6),
+			pods4: slices.ContainsFunc(n.OpenPod.Addresses, netip.Addr.Is4), pods6: slices.ContainsFunc(n.OpenPod.Addresses, netip.Addr.Is6),
 			node4: slices.ContainsFunc(n.Addresses, netip.Addr.Is4), node6: slices.ContainsFunc(n.Addresses, netip.Addr.Is6),
 		}
 	}

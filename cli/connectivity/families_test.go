@@ -31,7 +31,9 @@ func plannedPairs(p topology, prefix string) map[string]string {
 
 func TestEachStageOfDualStackConversionTestsOnlySharedFamilies(t *testing.T) {
 	const allPairs, ring = "n1>n1 n1>n2 n2>n1 n2>n2", "n1>n2 n2>n1"
-	dropPodFamily := func(n *node) { n.Open.Addresses, n.Closed.Addresses = n.Open.Addresses[:1], n.Closed.Addresses[:1] }
+	dropPodFamily := func(n *node) {
+		n.OpenPod.Addresses, n.ClosedPod.Addresses = n.OpenPod.Addresses[:1], n.ClosedPod.Addresses[:1]
+	}
 	for _, tt := range []struct {
 		name   string
 		change func(*topology)

@@ -96,7 +96,7 @@ func (t *Test) newPod(node, name, role string) *corev1.Pod {
 // allPodsReadyOrFailed reports whether every test pod is either ready or has failed permanently.
 func (t topology) allPodsReadyOrFailed(podsByName map[string]*corev1.Pod) bool {
 	for _, n := range t.Nodes {
-		for _, name := range []string{n.Open.Name, n.Closed.Name} {
+		for _, name := range []string{n.OpenPod.Name, n.ClosedPod.Name} {
 			if pod := podsByName[name]; notReadyReason(pod) != "" && !cannotStart(pod) {
 				return false
 			}
@@ -151,7 +151,7 @@ func (t *Test) lastWarningEvent(ctx context.Context, pod string) string {
 // setPodIPs copies the test pods' IPs from their status into the topology.
 func (t topology) setPodIPs(podsByName map[string]*corev1.Pod) {
 	for i := range t.Nodes {
-		for _, pod := range []*pod{&t.Nodes[i].Open, &t.Nodes[i].Closed} {
+		for _, pod := range []*pod{&t.Nodes[i].OpenPod, &t.Nodes[i].ClosedPod} {
 			for _, ip := range podsByName[pod.Name].Status.PodIPs {
 				pod.Addresses = append(pod.Addresses, parseIPs([]string{ip.IP})...)
 			}

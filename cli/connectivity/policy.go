@@ -52,8 +52,8 @@ func (t topology) ringConnections(port int, kind echo.Kind, pickPods func(from, 
 
 // ingressClientAndServer picks the pods of a connection whose server is isolated, so that the policy's ingress rules
 // apply. egressClientAndServer picks an isolated client, so that the egress rules apply.
-func ingressClientAndServer(from, to node) (client, server pod) { return from.Open, to.Closed }
-func egressClientAndServer(from, to node) (client, server pod)  { return from.Closed, to.Open }
+func ingressClientAndServer(from, to node) (client, server pod) { return from.OpenPod, to.ClosedPod }
+func egressClientAndServer(from, to node) (client, server pod)  { return from.ClosedPod, to.OpenPod }
 
 // policyChecks returns the checks of new connections that run while the test policy is in force.
 func policyChecks(t topology) []check {

@@ -151,8 +151,8 @@ func (t *Test) createObjects(ctx context.Context) error {
 	}
 	for i := range t.topology.Nodes {
 		n := &t.topology.Nodes[i]
-		n.Open.Name, n.Closed.Name = fmt.Sprintf("%s-%d", roleOpen, i+1), fmt.Sprintf("%s-%d", roleClosed, i+1)
-		for _, pod := range []*corev1.Pod{t.newPod(n.Name, n.Open.Name, roleOpen), t.newPod(n.Name, n.Closed.Name, roleClosed)} {
+		n.OpenPod.Name, n.ClosedPod.Name = fmt.Sprintf("%s-%d", roleOpen, i+1), fmt.Sprintf("%s-%d", roleClosed, i+1)
+		for _, pod := range []*corev1.Pod{t.newPod(n.Name, n.OpenPod.Name, roleOpen), t.newPod(n.Name, n.ClosedPod.Name, roleClosed)} {
 			if _, err := core.Pods(namespace).Create(ctx, pod, metav1.CreateOptions{}); err != nil {
 				return fmt.Errorf("create pod %s for node %s: %w", pod.Name, n.Name, err)
 			}
@@ -185,7 +185,7 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 	}
 	r := Result{Check: Start, Title: "pods start on each node", Outcome: Passed}
 	t.topology.Nodes = slices.DeleteFunc(t.topology.Nodes, func(n node) bool {
-		for _, name := range []string{n.Open.Name, n.Closed.Name} {
+		for _, name := range []string{n.OpenPod.Name, n.ClosedPod.Name} {
 			if reason := notReadyReason(podsByName[name]); reason != "" {
 				r.Failures = append(r.Failures, Failure{From: n.Name, Observed: reason + t.lastWarningEvent(ctx, name)})
 				return true

@@ -38,11 +38,11 @@ func (p PolicyChange) readPolicies() (manifest.Manifests, error) {
 // DryRun evaluates a policy change against recorded flows. It needs access only to the namespaces of the changed
 // NetworkPolicies, and sets flows.Namespaces and flows.Pods itself. It returns warnings in DryRunReport.Notes instead
 // of printing them, so that both the CLI and the web UI can show them.
-func DryRun(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
+func DryRun(ctx context.Context, client *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
 	var applied manifest.Manifests
 	var err error
 	if len(p.Apply.Paths) > 0 {
-		settings, _ := k.AgentSettings(ctx) // a user who may not read them gets the default limit
+		settings, _ := client.AgentSettings(ctx) // a user who may not read them gets the default limit
 		p.Apply.MaxElements = settings.ElementLimit()
 		if applied, err = p.readPolicies(); err != nil {
 			return DryRunReport{}, err
@@ -50,14 +50,14 @@ func DryRun(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluste
 	}
 	changed := p.changedPolicies(applied)
 	flows.Namespaces = namespacesOf(changed)
-	snapshot, err := k.Snapshot(ctx, flows.Namespaces...)
+	snapshot, err := client.Snapshot(ctx, flows.Namespaces...)
 	if i := slices.IndexFunc(p.Delete, func(name string) bool { return !strings.Contains(name, "/") }); i >= 0 && apierrors.IsForbidden(err) {
 		return DryRunReport{}, fmt.Errorf("--delete %[1]s names a ClusterNetworkPolicy, which needs access to the whole cluster: for a NetworkPolicy, use NS/%[1]s", p.Delete[i])
 	}
 	if err != nil {
 		return DryRunReport{}, err
 	}
-	found, serviceNotes, err := p.readWithServices(ctx, k, snapshot, flows.Namespaces)
+	found, serviceNotes, err := p.readWithServices(ctx, client, snapshot, flows.Namespaces)
 	if err != nil {
 		return DryRunReport{}, err
 	}
@@ -70,13 +70,13 @@ func DryRun(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluste
 	notes = slices.Concat(notes, limitNotes, serviceNotes)
 	flows.Frontends, flows.Backends = found.Frontends, before.Pods
 	flows.Pods = selectedPods(before, after, slices.Concat(changed, affected))
-	traffic, err := flows.Read(ctx, k)
+	traffic, err := flows.Read(ctx, client)
 	if err != nil {
 		return DryRunReport{}, err
 	}
 	before.Namespaces = traffic.WithPeerNamespaces(snapshot, before.Namespaces)
 	after.Namespaces = before.Namespaces
-	e := evaluation{before: before, after: after, traffic: traffic, changed: changed, unchecked: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
+	e := evaluation{before: before, after: after, traffic: traffic, changedPolicies: changed, missingPermissions: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
 	e.hasDNSCache = found.HasDNSCache()
 	r := e.report()
 	if !traffic.Uses(cluster.FromHistory) { // a history marks the API server, so its real endpoints are not needed
@@ -93,10 +93,10 @@ func DryRun(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluste
 }
 
 // readWithServices parses a snapshot together with the cluster's Services. It returns a note if RBAC forbids those.
-func (p PolicyChange) readWithServices(ctx context.Context, k *cluster.Client, s cluster.Snapshot, namespaces []string) (found manifest.Manifests, notes []string, err error) {
+func (p PolicyChange) readWithServices(ctx context.Context, client *cluster.Client, s cluster.Snapshot, namespaces []string) (found manifest.Manifests, notes []string, err error) {
 	live := manifest.LiveSource(s.Manifests())
 	live.PodCIDRs, live.Lint = p.Apply.PodCIDRs, true
-	live.LiveLists, err = k.ListPermitted(ctx, cluster.Services, namespaces)
+	live.LiveLists, err = client.ListPermitted(ctx, cluster.Services, namespaces)
 	if apierrors.IsForbidden(err) {
 		notes = []string{fmt.Sprintf("not checked: whether a verdict depends on the node that receives an outside client (%v)", err)}
 	} else if err != nil && !apierrors.IsNotFound(err) {

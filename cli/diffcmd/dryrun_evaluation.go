@@ -18,16 +18,16 @@ import (
 
 // evaluation holds the input from which the report of a dry run is computed.
 type evaluation struct {
-	before, after policy.Cluster
-	changed       []policy.Name
-	traffic       cluster.Traffic
-	unchecked     []string                // what the user may not read
-	nodeIPs       map[string][]netip.Addr // IPs of the nodes that run a namespace's pods
-	hasDNSCache   bool                    // the nodes run NodeLocal DNSCache
+	before, after      policy.Cluster
+	changedPolicies    []policy.Name
+	traffic            cluster.Traffic
+	missingPermissions []string                // what the user may not read
+	nodeIPs            map[string][]netip.Addr // IPs of the nodes that run a namespace's pods
+	hasDNSCache        bool                    // the nodes run NodeLocal DNSCache
 }
 
 func (e evaluation) report() DryRunReport {
-	r := DryRunReport{Denied: []Connection{}, Allowed: []Connection{}, Coverage: e.traffic.Coverage, Unchecked: e.unchecked}
+	r := DryRunReport{DeniedConnections: []Connection{}, AllowedConnections: []Connection{}, Coverage: e.traffic.Coverage, MissingPermissions: e.missingPermissions}
 	records := slices.DeleteFunc(slices.Clone(e.traffic.Records), func(x flow.Record) bool { return x.Summary != nil && x.Summary.Scan })
 	if scans := len(e.traffic.Records) - len(records); scans > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("not evaluated: %d series of denied or unanswered attempts on many ports or peers", scans))
@@ -44,7 +44,7 @@ func (e evaluation) report() DryRunReport {
 		r.add(s)
 	}
 	hadDNS := func(pod flow.Endpoint, cache netip.Addr) bool { return mayQueryCache(e.before, pod, cache) }
-	r.Unknown = append(r.Unknown, e.lostDNS(hadDNS)...)
+	r.UnknownConnections = append(r.UnknownConnections, e.lostDNS(hadDNS)...)
 	result := diff.CompareExisting(e.before, e.after)
 	r.Changes = DiffReport{result: result, lineUsage: result.LineUsage(affected)}.changes()
 	r.classifyGaps(changeKinds{
@@ -64,11 +64,11 @@ func (e evaluation) report() DryRunReport {
 func (r *DryRunReport) add(s *diff.RecordedFlow) {
 	switch {
 	case s.Uncertainty != "":
-		r.Unknown = mergeConnection(r.Unknown, s)
+		r.UnknownConnections = mergeConnection(r.UnknownConnections, s)
 	case s.AllowedBefore:
-		r.Denied = mergeConnection(r.Denied, s)
+		r.DeniedConnections = mergeConnection(r.DeniedConnections, s)
 	default:
-		r.Allowed = mergeConnection(r.Allowed, s)
+		r.AllowedConnections = mergeConnection(r.AllowedConnections, s)
 	}
 }
 
@@ -91,7 +91,7 @@ func (e evaluation) isAffected(s *diff.RecordedFlow) bool {
 	switch {
 	case s.CannotRecur || s.Unaffected:
 		return false
-	case s.Uncertainty == "" && s.AllowedBefore && len(e.unchecked) > 0 && s.AlwaysDenied():
+	case s.Uncertainty == "" && s.AllowedBefore && len(e.missingPermissions) > 0 && s.AlwaysDenied():
 		return false // the connection has never worked, probably because of a policy that the user may not read
 	}
 	return s.Uncertainty != "" || s.AllowedBefore != s.AllowedAfter
@@ -134,7 +134,7 @@ func mergeConnection(all []Connection, s *diff.RecordedFlow) []Connection {
 func (e evaluation) unusedRules(flows []*diff.RecordedFlow) (unused []UnusedRule) {
 	c := e.after.AllEnforced()
 	c.Policies = slices.DeleteFunc(c.Policies, func(p policy.Policy) bool {
-		return !slices.ContainsFunc(e.changed, func(n policy.Name) bool { return n == p.Key() || n.Namespace != "" && n.Namespace == p.Namespace })
+		return !slices.ContainsFunc(e.changedPolicies, func(n policy.Name) bool { return n == p.Key() || n.Namespace != "" && n.Namespace == p.Namespace })
 	})
 	slices.SortFunc(c.Policies, policy.Policy.Compare)
 	used, dns := diff.UsedRules(c, flows), c.ClusterDNS()

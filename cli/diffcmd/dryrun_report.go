@@ -18,20 +18,20 @@ import (
 // DryRunReport describes the effect that a policy change would have on recorded connections.
 type DryRunReport struct {
 	// number of recorded connections; a lower bound with a traffic history
-	RecordedCount uint64       `json:"seen"`
-	Since         *time.Time   `json:"since,omitempty"` // time of the oldest record
-	Denied        []Connection `json:"denied"`          // connections that would become denied
-	Allowed       []Connection `json:"allowed"`         // connections that would become allowed
-	Changes       []Change     `json:"changes"`         // all changes, with or without recorded traffic
-	Unknown       []Connection `json:"unsure,omitempty"`
-	Missing       []string     `json:"missing,omitempty"` // the gaps in Coverage that are not minor, as text
-	Notes         []string     `json:"notes,omitempty"`   // warnings about the policies
+	RecordedCount      uint64       `json:"seen"`
+	Since              *time.Time   `json:"since,omitempty"` // time of the oldest record
+	DeniedConnections  []Connection `json:"denied"`          // connections that would become denied
+	AllowedConnections []Connection `json:"allowed"`         // connections that would become allowed
+	Changes            []Change     `json:"changes"`         // all changes, with or without recorded traffic
+	UnknownConnections []Connection `json:"unsure,omitempty"`
+	Missing            []string     `json:"missing,omitempty"` // the gaps in Coverage that are not minor, as text
+	Notes              []string     `json:"notes,omitempty"`   // warnings about the policies
 	// Warnings are those of lint. They do not change the exit code.
 	Warnings []lint.Finding `json:"warnings,omitempty"`
 
-	Coverage    cluster.Coverage `json:"coverage"`
-	UnusedRules []UnusedRule     `json:"unusedRules,omitempty"`
-	Unchecked   []string         `json:"unchecked,omitempty"` // what was left out because the user may not read it
+	Coverage           cluster.Coverage `json:"coverage"`
+	UnusedRules        []UnusedRule     `json:"unusedRules,omitempty"`
+	MissingPermissions []string         `json:"unchecked,omitempty"` // what was left out because the user may not read it
 	// OmittedKinds names Kith's kinds in the manifests that were not evaluated.
 	OmittedKinds []string `json:"omittedKinds,omitempty"`
 }
@@ -74,7 +74,7 @@ func (r DryRunReport) Print(w io.Writer) {
 		fmt.Fprintf(w, "Changes with or without recorded traffic: %d (--details lists them)\n", len(r.Changes))
 	}
 	printLines(w, r.Coverage.Lines(cluster.MaxListedGaps))
-	printLines(w, cluster.UncheckedLines(r.Unchecked))
+	printLines(w, cluster.UncheckedLines(r.MissingPermissions))
 }
 
 // PrintDetails is like Print, but also lists all changes and all gaps.
@@ -87,7 +87,7 @@ func (r DryRunReport) PrintDetails(w io.Writer) {
 	fmt.Fprintln(w, r.Summary())
 	fmt.Fprint(w, kinds.OmittedLine("", r.OmittedKinds))
 	printLines(w, r.Coverage.Lines(len(r.Coverage.Gaps)))
-	printLines(w, cluster.UncheckedLines(r.Unchecked))
+	printLines(w, cluster.UncheckedLines(r.MissingPermissions))
 }
 
 func printLines(w io.Writer, lines []string) {
@@ -100,7 +100,7 @@ func (r DryRunReport) printEffects(w io.Writer) {
 	for _, some := range []struct {
 		title string
 		all   []Connection
-	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Effect unknown:", r.Unknown}} {
+	}{{"Would be denied:", r.DeniedConnections}, {"Would be allowed:", r.AllowedConnections}, {"Effect unknown:", r.UnknownConnections}} {
 		if len(some.all) == 0 {
 			continue
 		}
@@ -127,12 +127,12 @@ func (r DryRunReport) Summary() string {
 	switch {
 	case r.RecordedCount == 0:
 		return "No connections were recorded, so usage is unknown."
-	case len(r.Denied)+len(r.Allowed)+len(r.Unknown) == 0:
+	case len(r.DeniedConnections)+len(r.AllowedConnections)+len(r.UnknownConnections) == 0:
 		return "No recorded connection is affected."
 	}
-	effects := fmt.Sprintf("that would be denied: %d, and allowed: %d", len(r.Denied), len(r.Allowed))
-	if len(r.Unknown) > 0 {
-		effects += fmt.Sprintf("; effect unknown: %d", len(r.Unknown))
+	effects := fmt.Sprintf("that would be denied: %d, and allowed: %d", len(r.DeniedConnections), len(r.AllowedConnections))
+	if len(r.UnknownConnections) > 0 {
+		effects += fmt.Sprintf("; effect unknown: %d", len(r.UnknownConnections))
 	}
 	if r.Coverage.Uses(cluster.FromHistory) {
 		return "Recorded connections " + effects

@@ -28,7 +28,7 @@ type routeTable []string
 
 // gatewayRule is the part of an EgressGateway's destinations that takes one route.
 type gatewayRule struct {
-	object       egress.Object
+	object       egress.EgressGateway
 	destinations []netip.Prefix
 	route        int
 }
@@ -69,10 +69,10 @@ func (r *DiffReport) compareGateways(before, after manifest.Manifests) {
 }
 
 // withCreationTimes returns the objects with the ages that they would have after they were applied over existing.
-func withCreationTimes(objects, existing []egress.Object) (out []egress.Object) {
+func withCreationTimes(objects, existing []egress.EgressGateway) (out []egress.EgressGateway) {
 	now := time.Now()
 	for _, o := range objects {
-		switch i := slices.IndexFunc(existing, func(e egress.Object) bool { return e.Name == o.Name }); {
+		switch i := slices.IndexFunc(existing, func(e egress.EgressGateway) bool { return e.Name == o.Name }); {
 		case !o.Created.IsZero():
 		case i >= 0:
 			o.Created = existing[i].Created
@@ -85,7 +85,7 @@ func withCreationTimes(objects, existing []egress.Object) (out []egress.Object) 
 }
 
 // rulesOf returns the rules of the objects in order of precedence, and adds their routes to t.
-func (t *routeTable) rulesOf(objects []egress.Object) (rules []gatewayRule) {
+func (t *routeTable) rulesOf(objects []egress.EgressGateway) (rules []gatewayRule) {
 	for _, o := range egress.Resolve(objects) {
 		for _, ipv4 := range []bool{true, false} {
 			sources := slices.DeleteFunc(slices.Clone(o.Addresses), func(a netip.Addr) bool { return a.Is4() != ipv4 })

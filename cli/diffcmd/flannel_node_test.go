@@ -48,8 +48,8 @@ func TestDryRunEvaluatesTrafficOfFlannelNode(t *testing.T) {
 			Destination: flow.Endpoint{Address: netip.MustParseAddr(c.server), Port: 5432, Owner: &flow.Owner{Namespace: "data", Pod: "db-0"}},
 		}
 		r := evaluation{before: before, after: after, traffic: cluster.Traffic{Records: []flow.Record{record}}}.report()
-		if len(r.Denied) != c.wantDenied || len(r.Unknown) != c.wantUnknown || len(r.Allowed) != 0 {
-			t.Errorf("%s: got %d denied, %d unknown and %d allowed, want %d, %d and 0", name, len(r.Denied), len(r.Unknown), len(r.Allowed), c.wantDenied, c.wantUnknown)
+		if len(r.DeniedConnections) != c.wantDenied || len(r.UnknownConnections) != c.wantUnknown || len(r.AllowedConnections) != 0 {
+			t.Errorf("%s: got %d denied, %d unknown and %d allowed, want %d, %d and 0", name, len(r.DeniedConnections), len(r.UnknownConnections), len(r.AllowedConnections), c.wantDenied, c.wantUnknown)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // compareFirewalls adds to r how two versions of the NodeFirewalls differ for hosts outside the cluster.
-func (r *DiffReport) compareFirewalls(before, after []nodefirewall.Object, apiServer []netip.AddrPort) {
+func (r *DiffReport) compareFirewalls(before, after []nodefirewall.NodeFirewall, apiServer []netip.AddrPort) {
 	var network nodefirewall.Network
 	for _, endpoint := range apiServer {
 		network.APIServerPorts = append(network.APIServerPorts, endpoint.Port())
@@ -88,7 +88,7 @@ func describeAddresses(cidrs []netip.Prefix, every, noun string) string {
 // firewallsToCompare returns the NodeFirewalls of m, with a note for each one whose effect depends on an annotation. If
 // neither m nor other has a confirmation annotation, every management list counts as confirmed, because the annotations
 // are then presumably kept only in the cluster. So does an edited list whose confirmed version is not in other.
-func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Object, notes []string) {
+func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.NodeFirewall, notes []string) {
 	confirmedInFiles := slices.ContainsFunc(slices.Concat(m.NodeFirewalls, other.NodeFirewalls), func(f manifest.NodeFirewall) bool { return f.Management.Confirmation != "" })
 	for _, f := range m.NodeFirewalls {
 		confirmed := slices.IndexFunc(other.NodeFirewalls, func(o manifest.NodeFirewall) bool {
@@ -108,7 +108,7 @@ func firewallsToCompare(m, other manifest.Manifests) (objects []nodefirewall.Obj
 			f.Management.Confirmation = f.Management.Digest
 			notes = append(notes, fmt.Sprintf("NodeFirewall %s is compared as if its management list were confirmed; that needs kith policy apply, or the annotation %s", f.Name, annotation))
 		}
-		objects = append(objects, f.Object)
+		objects = append(objects, f.NodeFirewall)
 	}
 	return objects, notes
 }

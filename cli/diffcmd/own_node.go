@@ -15,19 +15,19 @@ import (
 
 // OwnNodeDenials reports the recorded connections from pods to their own node that the cluster's NetworkPolicies deny.
 // It sets flows.Pods itself.
-func OwnNodeDenials(ctx context.Context, k *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
-	snapshot, err := k.Snapshot(ctx)
+func OwnNodeDenials(ctx context.Context, client *cluster.Client, p PolicyChange, flows cluster.FlowSource) (DryRunReport, error) {
+	snapshot, err := client.Snapshot(ctx)
 	if err != nil {
 		return DryRunReport{}, err
 	}
-	found, _, err := p.readWithServices(ctx, k, snapshot, nil)
+	found, _, err := p.readWithServices(ctx, client, snapshot, nil)
 	if err != nil {
 		return DryRunReport{}, err
 	}
 	e := withoutEgressIsolation(found.Cluster)
 	e.hasDNSCache = found.HasDNSCache()
-	flows.Pods = selectedPods(e.before, e.after, e.changed)
-	traffic, err := flows.Read(ctx, k)
+	flows.Pods = selectedPods(e.before, e.after, e.changedPolicies)
+	traffic, err := flows.Read(ctx, client)
 	if err != nil {
 		return DryRunReport{}, err
 	}
@@ -41,7 +41,7 @@ func withoutEgressIsolation(c policy.Cluster) evaluation {
 	e.before.Policies = slices.DeleteFunc(slices.Clone(c.Policies), func(p policy.Policy) bool { return isolatesEgress(p) || p.Tier == policy.Baseline })
 	for _, p := range c.Policies {
 		if isolatesEgress(p) {
-			e.changed = append(e.changed, p.Key())
+			e.changedPolicies = append(e.changedPolicies, p.Key())
 		}
 	}
 	return e
@@ -52,7 +52,7 @@ func isolatesEgress(p policy.Policy) bool { return p.Tier == policy.NetworkPolic
 // ownNodeReport is like report, but only for the connections to a pod's own node.
 func (e evaluation) ownNodeReport(traffic cluster.Traffic) DryRunReport {
 	e.traffic = traffic
-	r := DryRunReport{Denied: []Connection{}, Allowed: []Connection{}, Changes: []Change{}, Coverage: traffic.Coverage}
+	r := DryRunReport{DeniedConnections: []Connection{}, AllowedConnections: []Connection{}, Changes: []Change{}, Coverage: traffic.Coverage}
 	var toNode []flow.Record
 	for x := range flow.Deduplicate(e.traffic.Records) {
 		if r.RecordedCount += max(x.Count, 1); r.Since == nil {
@@ -70,7 +70,7 @@ func (e evaluation) ownNodeReport(traffic cluster.Traffic) DryRunReport {
 			r.add(s)
 		}
 	}
-	r.Unknown = append(r.Unknown, e.lostDNS(func(flow.Endpoint, netip.Addr) bool { return true })...)
+	r.UnknownConnections = append(r.UnknownConnections, e.lostDNS(func(flow.Endpoint, netip.Addr) bool { return true })...)
 	r.classifyGaps(changeKinds{narrowsEgress: true})
 	return r
 }

@@ -50,8 +50,8 @@ func TestOwnNodeReportListsOnlyWhatThePoliciesDeny(t *testing.T) {
 		"names without a DNS rule": {connection("172.18.0.1:443", func(r *flow.Record) { r.Destination.Domain = "example.com" }), 0, 1},
 	} {
 		r := withoutEgressIsolation(c).ownNodeReport(cluster.Traffic{Records: []flow.Record{tt.record}})
-		if len(r.Denied) != tt.denied || len(r.Unknown) != tt.unknown || len(r.Allowed) > 0 || r.RecordedCount != 1 {
-			t.Errorf("%s: got denied %v, unknown %v and allowed %v of %d, want %d denied and %d unknown of 1", name, r.Denied, r.Unknown, r.Allowed, r.RecordedCount, tt.denied, tt.unknown)
+		if len(r.DeniedConnections) != tt.denied || len(r.UnknownConnections) != tt.unknown || len(r.AllowedConnections) > 0 || r.RecordedCount != 1 {
+			t.Errorf("%s: got denied %v, unknown %v and allowed %v of %d, want %d denied and %d unknown of 1", name, r.DeniedConnections, r.UnknownConnections, r.AllowedConnections, r.RecordedCount, tt.denied, tt.unknown)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func TestOwnNodeReportMissesNoLoss(t *testing.T) {
 		if policy.Decide(c, f).Allowed {
 			t.Fatalf("%s: the policies allow %s", name, lost)
 		}
-		if len(r.Denied)+len(r.Unknown)+len(r.Missing) == 0 {
+		if len(r.DeniedConnections)+len(r.UnknownConnections)+len(r.Missing) == 0 {
 			t.Errorf("%s: got a clean report, although the pod loses %s", name, lost)
 		}
 	}
@@ -127,12 +127,12 @@ func TestOwnNodeReportIsUncertainOfEveryClientWhereTheCacheRuns(t *testing.T) {
 	egressOfSystem.Namespace = "kube-system"
 	e := withoutEgressIsolation(clusterWithDNS(egressOfShop(toBlock("172.18.0.2/32")), egressOfSystem))
 	traffic := cluster.Traffic{Records: []flow.Record{web, coreDNS}}
-	if r := e.ownNodeReport(traffic); len(r.Unknown) > 0 {
-		t.Errorf("without a cache: got unknown %v, want none", r.Unknown)
+	if r := e.ownNodeReport(traffic); len(r.UnknownConnections) > 0 {
+		t.Errorf("without a cache: got unknown %v, want none", r.UnknownConnections)
 	}
 	e.hasDNSCache = true
-	if r := e.ownNodeReport(traffic); len(r.Unknown) != 1 || r.Unknown[0].From != "shop/web" {
-		t.Errorf("with a cache: got unknown %v, want only the DNS of shop/web", r.Unknown)
+	if r := e.ownNodeReport(traffic); len(r.UnknownConnections) != 1 || r.UnknownConnections[0].From != "shop/web" {
+		t.Errorf("with a cache: got unknown %v, want only the DNS of shop/web", r.UnknownConnections)
 	}
 }
 
@@ -141,13 +141,13 @@ func TestRemovedRuleForTheCacheIsReported(t *testing.T) {
 	traffic := cluster.Traffic{Records: []flow.Record{recordOfWeb("203.0.113.7:443", "example.com")}}
 	for _, cache := range []string{"169.254.20.10/32", "169.254.25.10/32", "10.96.0.10/32"} {
 		with, without := clusterWithDNS(egressOfShop(web, toBlock(cache))), clusterWithDNS(egressOfShop(web))
-		e := evaluation{before: with, after: without, changed: []policy.Name{with.Policies[0].Key()}, traffic: traffic}
-		if r := e.report(); len(r.Unknown) != 1 {
-			t.Errorf("without the rule for %s: got unknown %v, want the pod's DNS", cache, r.Unknown)
+		e := evaluation{before: with, after: without, changedPolicies: []policy.Name{with.Policies[0].Key()}, traffic: traffic}
+		if r := e.report(); len(r.UnknownConnections) != 1 {
+			t.Errorf("without the rule for %s: got unknown %v, want the pod's DNS", cache, r.UnknownConnections)
 		}
 		e.after = with
-		if r := e.report(); len(r.Unknown) > 0 {
-			t.Errorf("with the rule for %s: got unknown %v, want none", cache, r.Unknown)
+		if r := e.report(); len(r.UnknownConnections) > 0 {
+			t.Errorf("with the rule for %s: got unknown %v, want none", cache, r.UnknownConnections)
 		}
 	}
 }

@@ -244,7 +244,7 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 			Missing      []string       `json:"missing,omitempty"`
 			Findings     []lint.Finding `json:"findings,omitempty"`
 			Inconclusive bool           `json:"inconclusive,omitempty"`
-		}{all, r.result.Removed, r.result.Added, r.omissions, r.flowGaps, r.findings, r.inconclusive})
+		}{all, r.result.RemovedEndpoints, r.result.AddedEndpoints, r.omissions, r.flowGaps, r.findings, r.inconclusive})
 	case format == "markdown":
 		r.printMarkdown(w, withoutRepeats(all))
 	default:
@@ -276,11 +276,11 @@ func (r DiffReport) footnotes(all []Change) (out []string) {
 }
 
 func (r DiffReport) notCompared() (out []string) {
-	if len(r.result.Removed) > 0 {
-		out = append(out, "removed from the pod network: "+output.Abbreviate(r.result.Removed))
+	if len(r.result.RemovedEndpoints) > 0 {
+		out = append(out, "removed from the pod network: "+output.Abbreviate(r.result.RemovedEndpoints))
 	}
-	if len(r.result.Added) > 0 {
-		out = append(out, "new nodes and replicas: "+output.Abbreviate(r.result.Added))
+	if len(r.result.AddedEndpoints) > 0 {
+		out = append(out, "new nodes and replicas: "+output.Abbreviate(r.result.AddedEndpoints))
 	}
 	return append(out, r.omissions...)
 }

@@ -24,9 +24,9 @@ type filter struct {
 	always     flow.Matcher
 	conditions []flow.Matcher
 	inverted   bool
-	// unconfirmed lists the names that have been found neither in the cluster nor in a record.
-	unconfirmed []unconfirmedName
-	podFlags    []string // the flags, with their values, that name individual pods
+	// unconfirmedNames lists the names that have been found neither in the cluster nor in a record.
+	unconfirmedNames []unconfirmedName
+	podFlags         []string // the flags, with their values, that name individual pods
 }
 
 // newFilter parses the names in v and looks them up.
@@ -90,7 +90,7 @@ func (f *filter) addPlainFields(ctx context.Context, r lookup.Resolver, q flow.F
 	return nil
 }
 
-func endpointSyntax() names.Syntax { return names.Syntax{Unqualified: names.Namespace} }
+func endpointSyntax() names.Syntax { return names.Syntax{UnqualifiedKind: names.Namespace} }
 
 // addEndpointNames adds the names of --from or --to, one of which must match. It returns the selectors for the agents.
 func (f *filter) addEndpointNames(ctx context.Context, r lookup.Resolver, flag string, texts []string) (selectors []string, err error) {
@@ -136,7 +136,7 @@ func (f *filter) addPod(ctx context.Context, r lookup.Resolver, text string) err
 	if text == "" {
 		return nil
 	}
-	n, err := parseName(ctx, r, text, names.Syntax{Unqualified: names.Pod})
+	n, err := parseName(ctx, r, text, names.Syntax{UnqualifiedKind: names.Pod})
 	if err != nil {
 		return fmt.Errorf("--pod %w", err)
 	}
@@ -154,7 +154,7 @@ func (f *filter) addWorkload(ctx context.Context, r lookup.Resolver, text string
 	if text == "" {
 		return nil
 	}
-	n, err := r.Parse(ctx, text, names.Syntax{Unqualified: names.Workload, Qualified: names.Workload}, names.Catalog{})
+	n, err := r.Parse(ctx, text, names.Syntax{UnqualifiedKind: names.Workload, QualifiedKind: names.Workload}, names.Catalog{})
 	if err != nil {
 		return fmt.Errorf("--workload %w", err)
 	}

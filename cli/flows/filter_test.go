@@ -46,11 +46,11 @@ func shopResolver(t *testing.T, otherStatus int) lookup.Resolver {
 		}
 	}))
 	t.Cleanup(server.Close)
-	k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+	client, err := cluster.New(&rest.Config{Host: server.URL}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return lookup.Resolver{Client: k, Namespace: "shop"}
+	return lookup.Resolver{Client: client, Namespace: "shop"}
 }
 
 // shopRecords returns records whose Node is a label for the tests.

@@ -21,7 +21,7 @@ var testNamespacePattern = regexp.MustCompile(TestNamespaces)
 // newHiddenRecordMatcher returns a function that reports whether a record should be hidden, because it involves a `kith
 // test` namespace that has been deleted. Nothing is hidden if v.IncludeTests is set or the query mentions such a
 // namespace. A namespace that exists, or that the user may not read, is never hidden.
-func (v View) newHiddenRecordMatcher(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
+func (v View) newHiddenRecordMatcher(ctx context.Context, client *cluster.Client) func(flow.Record) bool {
 	q := v.Query
 	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")
 	if v.IncludeTests || strings.Contains(filters, "kith-test") {
@@ -33,7 +33,7 @@ func (v View) newHiddenRecordMatcher(ctx context.Context, k *cluster.Client) fun
 			return false
 		}
 		if _, known := cache[p.Namespace]; !known {
-			n, err := k.API.CoreV1().Namespaces().Get(ctx, p.Namespace, metav1.GetOptions{})
+			n, err := client.API.CoreV1().Namespaces().Get(ctx, p.Namespace, metav1.GetOptions{})
 			cache[p.Namespace] = apierrors.IsNotFound(err) || err == nil && n.DeletionTimestamp != nil
 		}
 		return cache[p.Namespace]

@@ -29,17 +29,17 @@ func TestOnlyDeletedTestNamespacesAreHidden(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+	client, err := cluster.New(&rest.Config{Host: server.URL}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for namespace, want := range map[string]bool{"kith-test-b2c4d": true, "kith-test-going": true, "kith-test-alive": false, "kith-test-other": false, "shop": false} {
 		r := flow.Record{Destination: flow.Endpoint{Owner: &flow.Owner{Namespace: namespace}}}
-		if got := (View{}).newHiddenRecordMatcher(t.Context(), k)(r); got != want {
+		if got := (View{}).newHiddenRecordMatcher(t.Context(), client)(r); got != want {
 			t.Errorf("%s: hidden %t, want %t", namespace, got, want)
 		}
 		for _, v := range []View{{IncludeTests: true}, {Query: flow.Query{Filter: flow.Filter{Namespace: namespace}}}} {
-			if v.newHiddenRecordMatcher(t.Context(), k)(r) {
+			if v.newHiddenRecordMatcher(t.Context(), client)(r) {
 				t.Errorf("%s is hidden although requested", namespace)
 			}
 		}

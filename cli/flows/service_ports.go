@@ -17,14 +17,14 @@ import (
 // restoreServicePorts gives the port of --port to each record whose Service leads from that port to the record's
 // destination port. A traffic history stores only the names of Services. The result lists the Services that could not
 // be read, although they decide whether a record matches.
-func (v View) restoreServicePorts(ctx context.Context, k *cluster.Client, records []flow.Record) (unread []string) {
+func (v View) restoreServicePorts(ctx context.Context, client *cluster.Client, records []flow.Record) (unread []string) {
 	services := map[string]*corev1.Service{} // nil for a Service that cannot be read
 	read := func(service string) *corev1.Service {
 		if object, known := services[service]; known {
 			return object
 		}
 		namespace, name, _ := strings.Cut(service, "/")
-		object, err := k.API.CoreV1().Services(namespace).Get(ctx, name, metav1.GetOptions{})
+		object, err := client.API.CoreV1().Services(namespace).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			object = nil
 		}

@@ -26,12 +26,12 @@ const agentsAsSource = "Source: the agents' recent records"
 
 // Top adds the matching connections of the traffic histories and of the agents to v.Totals, and names the sources on
 // v.Err. It reports whether every node is currently represented, and whether an empty result is certain.
-func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (complete bool, err error) {
+func (v View) Top(ctx context.Context, client *cluster.Client, source TopSource) (complete bool, err error) {
 	if flags := v.agentOnlyFilters(); flags != "" {
 		if source.Only == cluster.FromHistory {
 			return false, fmt.Errorf("the traffic history cannot be filtered by %s", flags)
 		}
-		if complete, err = v.ShowCluster(ctx, k); apierrors.IsForbidden(err) {
+		if complete, err = v.ShowCluster(ctx, client); apierrors.IsForbidden(err) {
 			err = fmt.Errorf("the traffic history cannot be filtered by %s, and you may not query the agents: %w", flags, err)
 		} else if err == nil {
 			fmt.Fprintln(v.Err, agentsAsSource)
@@ -40,15 +40,15 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 	}
 	if source.Only == cluster.FromAgents {
 		fmt.Fprintln(v.Err, agentsAsSource)
-		return v.ShowCluster(ctx, k)
+		return v.ShowCluster(ctx, client)
 	}
-	stored, scope, historyErr := v.readHistory(ctx, k, source.Namespace)
+	stored, scope, historyErr := v.readHistory(ctx, client, source.Namespace)
 	if historyErr != nil && !errors.Is(historyErr, cluster.ErrNoHistory) {
 		return false, historyErr
 	}
 	var agentsErr error
 	if source.Only == "" {
-		_, agentsErr = k.QueryableAgents(ctx)
+		_, agentsErr = client.QueryableAgents(ctx)
 	}
 	useAgents := source.Only == "" && !apierrors.IsForbidden(agentsErr)
 	switch missing := v.filter.missingNames(); {
@@ -58,16 +58,16 @@ func (v View) Top(ctx context.Context, k *cluster.Client, source TopSource) (com
 		return false, cluster.ExplainNoHistory(historyErr, agentsErr)
 	case historyErr != nil:
 		fmt.Fprintln(v.Err, agentsAsSource)
-		return v.ShowCluster(ctx, k)
+		return v.ShowCluster(ctx, client)
 	}
-	unread := v.restoreServicePorts(ctx, k, stored.Records)
+	unread := v.restoreServicePorts(ctx, client, stored.Records)
 	stored.Records = slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return !v.filter.matches(r) })
 	complete = !slices.ContainsFunc(stored.Gaps, func(g cluster.Gap) bool { return !g.From.IsZero() && g.Until.IsZero() })
 	var recent []flow.Record
 	if useAgents {
 		collector := v
 		collector.collect = func(r flow.Record) { recent = append(recent, r) }
-		if complete, err = collector.ShowCluster(ctx, k); err != nil {
+		if complete, err = collector.ShowCluster(ctx, client); err != nil {
 			return false, err
 		}
 		// Drop the history's entries that were last recorded before --since. Such an entry may have been used later,
@@ -119,12 +119,12 @@ func (v View) agentOnlyFilters() string {
 
 // readHistory returns the records of all histories or, if RBAC forbids that, of one namespace. scope is then
 // the name of that namespace.
-func (v View) readHistory(ctx context.Context, k *cluster.Client, namespace string) (t cluster.Traffic, scope string, err error) {
+func (v View) readHistory(ctx context.Context, client *cluster.Client, namespace string) (t cluster.Traffic, scope string, err error) {
 	q := v.Query
-	t, err = k.ReadHistory(ctx, cluster.HistoryQuery{Since: q.Since})
+	t, err = client.ReadHistory(ctx, cluster.HistoryQuery{Since: q.Since})
 	if apierrors.IsForbidden(err) {
 		scope = namespace
-		t, err = k.ReadHistory(ctx, cluster.HistoryQuery{Namespaces: []string{namespace}, Since: q.Since})
+		t, err = client.ReadHistory(ctx, cluster.HistoryQuery{Namespaces: []string{namespace}, Since: q.Since})
 	}
 	if err != nil {
 		return t, scope, err

@@ -22,20 +22,20 @@ type unconfirmedName struct {
 
 func (f *filter) addUnconfirmed(u unconfirmedName) {
 	if u.problem != nil {
-		f.unconfirmed = append(f.unconfirmed, u)
+		f.unconfirmedNames = append(f.unconfirmedNames, u)
 	}
 }
 
 // confirm accepts the names that occur in records.
 func (f *filter) confirm(records []flow.Record) {
-	f.unconfirmed = slices.DeleteFunc(f.unconfirmed, func(u unconfirmedName) bool {
+	f.unconfirmedNames = slices.DeleteFunc(f.unconfirmedNames, func(u unconfirmedName) bool {
 		return slices.ContainsFunc(records, func(r flow.Record) bool { return r.Lost == 0 && u.matches(&r) })
 	})
 }
 
 // confirmBySearch looks for the missing names in all records, regardless of the other filters.
 func (f *filter) confirmBySearch(read func(flow.Query) []flow.Record) {
-	for _, u := range slices.Clone(f.unconfirmed) {
+	for _, u := range slices.Clone(f.unconfirmedNames) {
 		for _, q := range u.searches {
 			if lookup.IsMissing(u.problem) {
 				f.confirm(read(q))
@@ -47,7 +47,7 @@ func (f *filter) confirmBySearch(read func(flow.Query) []flow.Record) {
 // missingNames returns an error for the names that certainly match nothing.
 func (f *filter) missingNames() error {
 	var all []error
-	for _, u := range f.unconfirmed {
+	for _, u := range f.unconfirmedNames {
 		if lookup.IsMissing(u.problem) {
 			all = append(all, fmt.Errorf("%s: %w", u.flag, u.problem))
 		}
@@ -57,7 +57,7 @@ func (f *filter) missingNames() error {
 
 // warnOfUnreadServices prints a warning for each Service whose pods and IPs are unknown.
 func (f *filter) warnOfUnreadServices(w io.Writer) {
-	for _, u := range f.unconfirmed {
+	for _, u := range f.unconfirmedNames {
 		if u.isService && !lookup.IsMissing(u.problem) {
 			fmt.Fprintf(w, "warning: %s: only flows that record the Service's name are shown: %v\n", u.flag, u.problem)
 		}
@@ -66,7 +66,7 @@ func (f *filter) warnOfUnreadServices(w io.Writer) {
 
 // noteUncheckedNames explains an empty result: it lists the names that may be misspelled.
 func (f *filter) noteUncheckedNames(w io.Writer) {
-	for _, u := range f.unconfirmed {
+	for _, u := range f.unconfirmedNames {
 		if !u.isService && !lookup.IsMissing(u.problem) {
 			fmt.Fprintf(w, "note: %s: not checked whether it exists: %v\n", u.flag, u.problem)
 		}
@@ -76,7 +76,7 @@ func (f *filter) noteUncheckedNames(w io.Writer) {
 // prepareToFollow warns of the missing names, which may be created later. It returns an error for a missing Service,
 // because a Service's selector is read only once.
 func (f *filter) prepareToFollow(w io.Writer) error {
-	for _, u := range f.unconfirmed {
+	for _, u := range f.unconfirmedNames {
 		switch {
 		case !lookup.IsMissing(u.problem):
 		case u.isService:

@@ -124,26 +124,26 @@ func (v View) reportNoFlows() {
 }
 
 // NoteFirewallRecords points to --firewall if a query for denied or audited flows leaves out those of a NodeFirewall.
-func (v View) NoteFirewallRecords(ctx context.Context, k *cluster.Client) {
+func (v View) NoteFirewallRecords(ctx context.Context, client *cluster.Client) {
 	if q := v.Query; q.Firewall || !q.Audit && q.Verdict != flow.Denied || q.Namespace != "" {
 		return
 	}
-	if names, _ := k.Names(ctx, cluster.NodeFirewalls()); len(names) > 0 { // a user who may not list them gets no note
+	if names, _ := client.Names(ctx, cluster.NodeFirewalls()); len(names) > 0 { // a user who may not list them gets no note
 		fmt.Fprintln(v.Err, "note: the records of NodeFirewalls are separate; --firewall shows them")
 	}
 }
 
 // follow shows the agents' new records until ctx is done.
-func (v View) follow(ctx context.Context, k *cluster.Client, agents []cluster.Agent) error {
+func (v View) follow(ctx context.Context, client *cluster.Client, agents []cluster.Agent) error {
 	if err := v.filter.prepareToFollow(v.Err); err != nil {
 		return err
 	}
-	hidden := v.newHiddenRecordMatcher(ctx, k)
+	hidden := v.newHiddenRecordMatcher(ctx, client)
 	return v.streamSelected(func(q flow.Query, onRecord func(flow.Record) error) error {
 		if q.Follow {
-			return k.Follow(ctx, agents, q, cluster.Follower{OnRecord: onRecord, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
+			return client.Follow(ctx, agents, q, cluster.Follower{OnRecord: onRecord, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
 		}
-		past, _ := k.AllRecords(ctx, agents, q) // Follow reports the agents that do not respond
+		past, _ := client.AllRecords(ctx, agents, q) // Follow reports the agents that do not respond
 		return each(past, onRecord)
 	}, func(r flow.Record) error {
 		if hidden(r) {
@@ -154,13 +154,13 @@ func (v View) follow(ctx context.Context, k *cluster.Client, agents []cluster.Ag
 }
 
 // readSelected returns the agents' selected records, and each agent's error.
-func (v View) readSelected(ctx context.Context, k *cluster.Client, agents []cluster.Agent) (all []flow.Record, failed []error) {
-	hidden, q := v.newHiddenRecordMatcher(ctx, k), v.filter.agentQuery
-	all, failed = k.AllRecords(ctx, agents, q)
+func (v View) readSelected(ctx context.Context, client *cluster.Client, agents []cluster.Agent) (all []flow.Record, failed []error) {
+	hidden, q := v.newHiddenRecordMatcher(ctx, client), v.filter.agentQuery
+	all, failed = client.AllRecords(ctx, agents, q)
 	if q.Last > 0 && slices.ContainsFunc(all, hidden) {
 		// Hidden records counted toward --last and may have displaced visible ones, so query again without a limit.
 		q.Last = 0
-		all, failed = k.AllRecords(ctx, agents, q)
+		all, failed = client.AllRecords(ctx, agents, q)
 	}
 	v.filter.confirm(all)
 	all = slices.DeleteFunc(all, func(r flow.Record) bool { return !v.filter.matches(r) })
@@ -172,8 +172,8 @@ func (v View) readSelected(ctx context.Context, k *cluster.Client, agents []clus
 }
 
 // ShowCluster shows the records of the selected nodes, and reports whether all of them responded.
-func (v View) ShowCluster(ctx context.Context, k *cluster.Client) (complete bool, err error) {
-	agents, err := k.Agents(ctx)
+func (v View) ShowCluster(ctx context.Context, client *cluster.Client) (complete bool, err error) {
+	agents, err := client.Agents(ctx)
 	if apierrors.IsForbidden(err) && v.collect == nil && v.Totals == nil {
 		return false, fmt.Errorf("%w; with access to one namespace, use kith flows top -n NAMESPACE, or see the pods' PolicyDenied Events", err)
 	}
@@ -184,13 +184,13 @@ func (v View) ShowCluster(ctx context.Context, k *cluster.Client) (complete bool
 		return false, err
 	}
 	if v.Query.Follow {
-		return true, v.follow(ctx, k, agents)
+		return true, v.follow(ctx, client, agents)
 	}
-	all, failed := v.readSelected(ctx, k, agents)
+	all, failed := v.readSelected(ctx, client, agents)
 	complete = errors.Join(failed...) == nil
 	v.filter.confirmBySearch(func(q flow.Query) []flow.Record {
 		q.Firewall = v.Query.Firewall
-		records, _ := k.AllRecords(ctx, agents, q)
+		records, _ := client.AllRecords(ctx, agents, q)
 		return records
 	})
 	if ctx.Err() != nil {

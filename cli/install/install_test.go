@@ -29,11 +29,11 @@ func installerWithout(t *testing.T, resource string, out *strings.Builder) *Inst
 		}
 	}))
 	t.Cleanup(server.Close)
-	k, err := cluster.New(&rest.Config{Host: server.URL}, time.Minute)
+	client, err := cluster.New(&rest.Config{Host: server.URL}, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Installer{Client: k, Out: out}
+	return &Installer{Client: client, Out: out}
 }
 
 func TestOnlyFlowSchemaMayBeForbidden(t *testing.T) {

@@ -45,24 +45,24 @@ type Installation struct {
 }
 
 // Read finds the installation and its settings.
-func Read(ctx context.Context, k *cluster.Client) (c Installation, err error) {
-	set, err := k.Locate(ctx)
+func Read(ctx context.Context, client *cluster.Client) (c Installation, err error) {
+	set, err := client.Locate(ctx)
 	if err == nil {
 		c.readDaemonSet(set)
-		err = c.readStandby(ctx, k)
+		err = c.readStandby(ctx, client)
 	}
 	if err != nil && !errors.Is(err, cluster.ErrNotInstalled) {
 		return c, err
 	}
-	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
+	file, err := client.API.CoreV1().ConfigMaps(client.Namespace).Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return c, c.inferConfig(ctx, k)
+		return c, c.inferConfig(ctx, client)
 	} else if err != nil {
-		return c, fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSetName, err)
+		return c, fmt.Errorf("read ConfigMap %s/%s: %w", client.Namespace, cluster.DaemonSetName, err)
 	}
 	c.configFile = new(file.Data[configKey])
 	if c.Config, c.Migration, err = splitConfig(*c.configFile); err != nil {
-		return c, fmt.Errorf("read ConfigMap %[1]s/%[2]s: %[3]w: correct it with kubectl -n %[1]s edit configmap %[2]s", k.Namespace, cluster.DaemonSetName, err)
+		return c, fmt.Errorf("read ConfigMap %[1]s/%[2]s: %[3]w: correct it with kubectl -n %[1]s edit configmap %[2]s", client.Namespace, cluster.DaemonSetName, err)
 	}
 	return c, nil
 }
@@ -70,9 +70,9 @@ func Read(ctx context.Context, k *cluster.Client) (c Installation, err error) {
 // inferConfig sets Config when the agents' ConfigMap is missing, so that a new configuration cannot turn node
 // encryption off by omission. After kith uninstall, it uses the saved settings. Otherwise it infers encryptNodes from
 // the Nodes' annotations.
-func (c *Installation) inferConfig(ctx context.Context, k *cluster.Client) error {
+func (c *Installation) inferConfig(ctx context.Context, client *cluster.Client) error {
 	if !c.Installed {
-		saved, err := Installer{Client: k}.SavedSettings(ctx)
+		saved, err := Installer{Client: client}.SavedSettings(ctx)
 		if saved.Config != DefaultConfig {
 			c.Config = saved.Config
 		}
@@ -80,7 +80,7 @@ func (c *Installation) inferConfig(ctx context.Context, k *cluster.Client) error
 			return err
 		}
 	}
-	nodes, err := k.LinuxNodes(ctx)
+	nodes, err := client.LinuxNodes(ctx)
 	c.ConfigLost = !c.Installed && slices.ContainsFunc(nodes, hasRunAgent)
 	if NodeTrafficOf(nodes).Encrypted {
 		c.InferredConfig = Values{"encryptNodes": "true"}.String()
@@ -116,10 +116,10 @@ func (c *Installation) readDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-func (c *Installation) readStandby(ctx context.Context, k *cluster.Client) error {
-	set, err := k.API.AppsV1().DaemonSets(k.Namespace).Get(ctx, wireGuardDaemonSet, metav1.GetOptions{})
+func (c *Installation) readStandby(ctx context.Context, client *cluster.Client) error {
+	set, err := client.API.AppsV1().DaemonSets(client.Namespace).Get(ctx, wireGuardDaemonSet, metav1.GetOptions{})
 	if err != nil {
-		return cluster.RequestError("get", cluster.DaemonSets.In(k.Namespace), ignoreNotFound(err))
+		return cluster.RequestError("get", cluster.DaemonSets.In(client.Namespace), ignoreNotFound(err))
 	}
 	c.daemonSets = append(c.daemonSets, set)
 	c.Containers.add(set)

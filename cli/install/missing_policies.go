@@ -14,7 +14,7 @@ import (
 
 // MissingAdmissionPolicies names Kith's admission policies that do not exist or have no binding. It returns none if the
 // agents' DaemonSet is of another version than this CLI, because each version has its own set of policies.
-func MissingAdmissionPolicies(ctx context.Context, k *cluster.Client, set *appsv1.DaemonSet) ([]string, error) {
+func MissingAdmissionPolicies(ctx context.Context, client *cluster.Client, set *appsv1.DaemonSet) ([]string, error) {
 	const versionLabel, optionalPolicy = "app.kubernetes.io/version", "kith-crd"
 	objects, err := decodeManifest(deploy.Manifest())
 	found := map[string]int{}
@@ -29,7 +29,7 @@ func MissingAdmissionPolicies(ctx context.Context, k *cluster.Client, set *appsv
 	wanted, resources := slices.Sorted(maps.Keys(found)), []string{"validatingadmissionpolicies", "validatingadmissionpolicybindings"}
 	for _, resource := range resources {
 		count := func(o *metav1.PartialObjectMetadata) error { found[o.Name]++; return nil }
-		if err := k.EachMetadata(ctx, cluster.NewResource("admissionregistration.k8s.io", resource), metav1.ListOptions{}, count); err != nil {
+		if err := client.EachMetadata(ctx, cluster.NewResource("admissionregistration.k8s.io", resource), metav1.ListOptions{}, count); err != nil {
 			return nil, err
 		}
 	}

@@ -54,7 +54,7 @@ func (i Installer) RecordedConfig(ctx context.Context, image nodepod.Image) (str
 }
 
 func readRecord(ctx context.Context, runner *nodepod.Runner, node string) (string, error) {
-	var d nodetask.Description
+	var d nodetask.AgentDescription
 	_, err := runner.Run(ctx, node, nodetask.Describe, nodetask.Request{}, &d)
 	if d.ConfigError != "" {
 		err = errors.New(d.ConfigError)

@@ -51,26 +51,26 @@ type rollout struct {
 	// revisions holds the hash of each DaemonSet's current ControllerRevision.
 	revisions map[string]string
 	template  corev1.PodTemplateSpec // of the agents
-	// changed holds the nodes that may run the change, and verified those on which it was seen to work.
-	changed  map[string]bool
-	verified []string
-	// unverified holds the nodes that an earlier attempt has reached and may have broken, until this rollout updates
+	// changedNodes holds the nodes that may run the change, and verifiedNodes those on which it was seen to work.
+	changedNodes  map[string]bool
+	verifiedNodes []string
+	// unverifiedNodes holds the nodes that an earlier attempt has reached and may have broken, until this rollout updates
 	// each.
-	unverified map[string]bool
+	unverifiedNodes map[string]bool
 }
 
 // StoppedError means that a change did not reach all nodes. The others keep the previous settings.
 type StoppedError struct {
-	// Changed lists the nodes that may run the change.
-	Changed []string
-	cause   error
+	// ChangedNodes lists the nodes that may run the change.
+	ChangedNodes []string
+	cause        error
 }
 
 func (e *StoppedError) Error() string {
-	if len(e.Changed) == 0 {
+	if len(e.ChangedNodes) == 0 {
 		return fmt.Sprintf("%v\nNo agent was replaced.", e.cause)
 	}
-	return fmt.Sprintf("%v\nThe change was stopped. It has reached %s; the other nodes keep their settings.", e.cause, output.Abbreviate(e.Changed))
+	return fmt.Sprintf("%v\nThe change was stopped. It has reached %s; the other nodes keep their settings.", e.cause, output.Abbreviate(e.ChangedNodes))
 }
 
 func (e *StoppedError) Unwrap() error { return e.cause }
@@ -125,7 +125,7 @@ func (r *rollout) stop(ctx context.Context, cause error) error {
 	}
 	agents, err := r.Agents(ctx)
 	changed := map[string]bool{}
-	maps.Copy(changed, r.changed)
+	maps.Copy(changed, r.changedNodes)
 	for _, a := range agents {
 		if r.isTouched(a) {
 			changed[a.Node] = true
@@ -135,7 +135,7 @@ func (r *rollout) stop(ctx context.Context, cause error) error {
 		r.daemonSets = slices.Sorted(maps.Keys(r.checkpoint.Templates))
 		cause = errors.Join(cause, r.finish(ctx))
 	}
-	return &StoppedError{Changed: slices.Sorted(maps.Keys(changed)), cause: cause}
+	return &StoppedError{ChangedNodes: slices.Sorted(maps.Keys(changed)), cause: cause}
 }
 
 // finish hands the DaemonSets back to their controller, which updates the skipped nodes when they return.
@@ -162,7 +162,7 @@ func (r *rollout) isTouched(a cluster.Agent) bool {
 }
 
 func (r *rollout) run(ctx context.Context) error {
-	r.changed, r.unverified = map[string]bool{}, map[string]bool{}
+	r.changedNodes, r.unverifiedNodes = map[string]bool{}, map[string]bool{}
 	if err := r.Retry(ctx, func() error { return r.readRevisions(ctx) }); err != nil {
 		return err
 	}
@@ -254,7 +254,7 @@ func (r *rollout) plan(ctx context.Context) ([]batch, error) {
 		switch a := agents[n.Name]; {
 		case !outdated[n.Name] || !canRunPods(&n):
 		case r.resumed && r.isTouched(a):
-			touched, r.unverified[n.Name] = append(touched, n.Name), true
+			touched, r.unverifiedNodes[n.Name] = append(touched, n.Name), true
 		case a.Pod == nil || !cluster.PodReady(a.Pod):
 			unready = append(unready, n.Name)
 		default:
@@ -307,7 +307,7 @@ func (r *rollout) update(ctx context.Context, b batch) error {
 		}
 	}
 	for _, node := range nodes {
-		r.changed[node], r.unverified[node] = true, false
+		r.changedNodes[node], r.unverifiedNodes[node] = true, false
 	}
 	b.nodes = nodes
 	for _, name := range r.daemonSets {

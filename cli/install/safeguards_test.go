@@ -21,7 +21,7 @@ import (
 // oneNodeInstaller returns an Installer for a server that accepts every write and stores none. The server has the
 // NodeFirewall web, and the Node n1 with the given Ready condition. The agent of n1 runs the image "new", and a task on
 // n1 returns description.
-func oneNodeInstaller(t *testing.T, ready corev1.ConditionStatus, description nodetask.Description) Installer {
+func oneNodeInstaller(t *testing.T, ready corev1.ConditionStatus, description nodetask.AgentDescription) Installer {
 	t.Helper()
 	message, err := nodetask.EncodeMessage(description)
 	if err != nil {
@@ -61,7 +61,7 @@ func oneNodeInstaller(t *testing.T, ready corev1.ConditionStatus, description no
 
 func TestImageThatLacksAKindInUseIsRefused(t *testing.T) {
 	for kind, want := range map[string]string{"EgressGateway": "NodeFirewall web", "NodeFirewall": "<nil>"} {
-		i := oneNodeInstaller(t, corev1.ConditionTrue, nodetask.Description{Kinds: []string{kind}})
+		i := oneNodeInstaller(t, corev1.ConditionTrue, nodetask.AgentDescription{Kinds: []string{kind}})
 		if err := i.CheckKindsSupported(t.Context(), nodepod.Image{Name: "old"}); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("an image with only %s: got %v, want %q", kind, err, want)
 		}
@@ -70,7 +70,7 @@ func TestImageThatLacksAKindInUseIsRefused(t *testing.T) {
 
 func TestLostConfigurationIsReadFromTheNodes(t *testing.T) {
 	const want = "encryptNodes: true\n"
-	i := oneNodeInstaller(t, corev1.ConditionTrue, nodetask.Description{Config: want})
+	i := oneNodeInstaller(t, corev1.ConditionTrue, nodetask.AgentDescription{Config: want})
 	if got, err := i.RecordedConfig(t.Context(), nodepod.Image{Name: "new"}); err != nil || got != want {
 		t.Errorf("got %q, %v, want %q", got, err, want)
 	}

@@ -88,7 +88,7 @@ func (i Installer) supportedKinds(ctx context.Context, image nodepod.Image) (sup
 }
 
 func queryKinds(ctx context.Context, runner *nodepod.Runner, node string) ([]string, error) {
-	var d nodetask.Description
+	var d nodetask.AgentDescription
 	_, err := runner.Run(ctx, node, nodetask.Describe, nodetask.Request{}, &d)
 	return d.Kinds, err
 }

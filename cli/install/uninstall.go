@@ -152,9 +152,9 @@ func (i Installer) removeStatus(ctx context.Context, r cluster.Resource, empty s
 }
 
 // RemoveNodeMarkers removes Kith's annotations and its NetworkUnavailable condition from a Node.
-func RemoveNodeMarkers(ctx context.Context, k *cluster.Client, name string) error {
+func RemoveNodeMarkers(ctx context.Context, client *cluster.Client, name string) error {
 	hasCondition := false
-	err := k.EditNode(ctx, name, func(n *corev1.Node) {
+	err := client.EditNode(ctx, name, func(n *corev1.Node) {
 		maps.DeleteFunc(n.Annotations, func(key, _ string) bool { return strings.HasPrefix(key, "kith.network/") })
 		delete(n.Labels, MigratedLabel)
 		hasCondition = slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return strings.HasPrefix(c.Reason, "Kith") })
@@ -163,7 +163,7 @@ func RemoveNodeMarkers(ctx context.Context, k *cluster.Client, name string) erro
 		return ignoreNotFound(err)
 	}
 	patch := `{"status":{"conditions":[{"type":"NetworkUnavailable","$patch":"delete"}]}}`
-	if _, err := k.API.CoreV1().Nodes().PatchStatus(ctx, name, []byte(patch)); err != nil && !apierrors.IsNotFound(err) {
+	if _, err := client.API.CoreV1().Nodes().PatchStatus(ctx, name, []byte(patch)); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("remove the condition NetworkUnavailable of node %s: %w", name, err)
 	}
 	return nil

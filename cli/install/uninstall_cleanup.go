@@ -143,9 +143,9 @@ func (r cleanupReport) print(i Installer) (err error) {
 		for _, note := range result.Notes {
 			i.Printf("warning: node %s: %s", n.Name, note)
 		}
-		if ok && !result.Verified {
+		if ok && !result.VerifiedClean {
 			unverified = append(unverified, n.Name)
-		} else if ok && !result.Recorded && n.Annotations[claim.SigningKeyAnnotation] != "" {
+		} else if ok && !result.FoundInstallRecord && n.Annotations[claim.SigningKeyAnnotation] != "" {
 			unrecorded = append(unrecorded, n.Name)
 		}
 	}

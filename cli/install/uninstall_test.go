@@ -34,14 +34,14 @@ func annotatedNode(name, key, value string) corev1.Node {
 
 func TestCleanupReportClaimsOnlyVerifiedNodes(t *testing.T) {
 	nodes := []corev1.Node{annotatedNode("a", claim.SigningKeyAnnotation, "key"), annotatedNode("b", claim.SigningKeyAnnotation, "key")}
-	clean := nodetask.Result{Verified: true, Recorded: true}
+	clean := nodetask.Result{VerifiedClean: true, FoundInstallRecord: true}
 	for _, tt := range []struct {
 		name, config     string
 		b                *nodetask.Result
 		wantOut, wantErr string
 	}{
 		{"clean", "", &clean, "Cleaned up all 2 nodes.", ""},
-		{"no record", "", &nodetask.Result{Verified: true}, "the agents on b kept no record", ""},
+		{"no record", "", &nodetask.Result{VerifiedClean: true}, "the agents on b kept no record", ""},
 		{"old image", DefaultConfig, &nodetask.Result{}, "Cleaned up 1 of 2 nodes.\nwarning: the cleanup ran on b, but did not verify", ""},
 		{"old image without a configuration", "", &nodetask.Result{}, "Cleaned up 1 of 2", "keys may remain"},
 		{"dead node", "", nil, "Cleaned up 1 of 2", "  b: the node is unreachable\nwait until"},

@@ -26,14 +26,14 @@ var ErrUnreachableNodes = errors.New("these are unreachable")
 // observation is the state of the nodes that should run an agent.
 type observation struct {
 	waitState
-	// reachable lists the nodes that can run pods, and unreachable the others.
-	reachable, unreachable []string
+	// reachableNodes lists the nodes that can run pods, and unreachableNodes the others.
+	reachableNodes, unreachableNodes []string
 	// ready lists the reachable nodes whose Node and agent pod are ready.
 	ready []string
-	// undecided has a pending check for each pod that may turn out to have no network.
-	undecided []status.PendingCheck
-	// unrelated has the errors of kith status that do not fail the verification.
-	unrelated []status.Problem
+	// pendingChecks has a pending check for each pod that may turn out to have no network.
+	pendingChecks []status.PendingCheck
+	// unrelatedProblems has the errors of kith status that do not fail the verification.
+	unrelatedProblems []status.Problem
 	// missingFamilies has a warning for each IP family in which some nodes cannot be tested.
 	missingFamilies []status.Problem
 }
@@ -79,10 +79,10 @@ func (i Installer) observe(ctx context.Context, only []string) (o observation, e
 		if n == nil {
 			continue // the Node was deleted
 		} else if !canRunPods(n) {
-			o.unreachable = append(o.unreachable, a.Node)
+			o.unreachableNodes = append(o.unreachableNodes, a.Node)
 			continue
 		}
-		o.reachable = append(o.reachable, a.Node)
+		o.reachableNodes = append(o.reachableNodes, a.Node)
 		if a.Pod != nil && cluster.PodReady(a.Pod) && notReadyReason(n) == "" {
 			o.ready = append(o.ready, a.Node)
 		}
@@ -120,18 +120,18 @@ func (i Installer) addReports(ctx context.Context, o *observation, nodes []strin
 		return nil
 	}
 	detail := cluster.Full
-	if len(o.reachable) > cluster.MaxFullReports {
+	if len(o.reachableNodes) > cluster.MaxFullReports {
 		detail = cluster.Summarized
 	}
 	reports, err := i.Reports(ctx, detail, nodes...)
 	if err != nil {
 		return err
 	}
-	o.checks = append(o.checks, status.PendingChecks(reports, o.reachable)...)
+	o.checks = append(o.checks, status.PendingChecks(reports, o.reachableNodes)...)
 	found := status.New(reports).Problems
 	for _, p := range found {
 		if p.Severity == agentapi.SeverityUnknown && p.Code == agentapi.CodePodNotAttached {
-			o.undecided = append(o.undecided, status.PendingCheck{Kind: status.NodeCheck, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})
+			o.pendingChecks = append(o.pendingChecks, status.PendingCheck{Kind: status.NodeCheck, Node: p.Nodes[0], Detail: "the agent is checking the existing pods"})
 		}
 		if p.Code == problems.CodePodCIDRFamilyMissing {
 			o.missingFamilies = append(o.missingFamilies, p)
@@ -147,11 +147,11 @@ func (i Installer) addErrors(o *observation, found []status.Problem) {
 	for _, p := range found {
 		about, _ := p.NodeName()
 		switch {
-		case p.Severity != agentapi.SeverityError || slices.Contains(o.unreachable, about):
+		case p.Severity != agentapi.SeverityError || slices.Contains(o.unreachableNodes, about):
 		case problems.IsNetworkError(p.Problem) || slices.ContainsFunc(i.changes, func(c Change) bool { return c.canCause(p.Code) }):
 			o.problems = append(o.problems, p)
 		default:
-			o.unrelated = append(o.unrelated, p)
+			o.unrelatedProblems = append(o.unrelatedProblems, p)
 		}
 	}
 }
@@ -184,11 +184,11 @@ func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []stat
 	var last observation
 	err := r.await(ctx, func() (_ waitState, err error) {
 		last, err = r.observe(ctx, nodes)
-		if j := slices.IndexFunc(nodes, func(node string) bool { return slices.Contains(last.unreachable, node) }); j >= 0 {
+		if j := slices.IndexFunc(nodes, func(node string) bool { return slices.Contains(last.unreachableNodes, node) }); j >= 0 {
 			return last.waitState, cluster.Permanent(fmt.Errorf("node %s became unreachable after its update", nodes[j]))
 		}
 		last.checks = slices.DeleteFunc(last.checks, func(check status.PendingCheck) bool {
-			if check.Kind == status.TunnelCheck && (r.probePortChanges || r.unverified[check.Peer] || check.Peer != "" && !slices.Contains(last.ready, check.Peer)) {
+			if check.Kind == status.TunnelCheck && (r.probePortChanges || r.unverifiedNodes[check.Peer] || check.Peer != "" && !slices.Contains(last.ready, check.Peer)) {
 				return true
 			}
 			return check.Kind == status.GossipCheck || existed[status.PendingCheck{Kind: check.Kind, Node: check.Node, Peer: check.Peer}]
@@ -201,8 +201,8 @@ func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []stat
 	// Test pods only where they could have worked before. Prefer a verified node as the other end.
 	clients := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return faulty[node] && !slices.Contains(last.ready, node) })
 	var servers []string
-	for _, node := range slices.Concat(r.verified, last.ready) {
-		if len(servers) == 0 && !faulty[node] && !r.unverified[node] && !slices.Contains(nodes, node) && slices.Contains(last.ready, node) {
+	for _, node := range slices.Concat(r.verifiedNodes, last.ready) {
+		if len(servers) == 0 && !faulty[node] && !r.unverifiedNodes[node] && !slices.Contains(nodes, node) && slices.Contains(last.ready, node) {
 			servers = []string{node}
 		}
 	}
@@ -213,10 +213,10 @@ func (r *rollout) verifyBatch(ctx context.Context, nodes []string, before []stat
 	if _, err := r.checkPods(ctx, targets); err != nil {
 		return err
 	}
-	if _, err := r.verifyNodePaths(ctx, nodes, r.unverified); err != nil {
+	if _, err := r.verifyNodePaths(ctx, nodes, r.unverifiedNodes); err != nil {
 		return err
 	}
-	r.verified = append(r.verified, clients...)
+	r.verifiedNodes = append(r.verifiedNodes, clients...)
 	return nil
 }
 
@@ -261,9 +261,9 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 	var last observation
 	err = i.await(ctx, func() (_ waitState, err error) {
 		if last, err = i.observe(ctx, nil); err == nil && len(last.checks) == 0 {
-			err = i.checkAgentsUpdated(ctx, len(last.unreachable))
+			err = i.checkAgentsUpdated(ctx, len(last.unreachableNodes))
 		}
-		last.checks = append(last.checks, last.undecided...)
+		last.checks = append(last.checks, last.pendingChecks...)
 		for _, p := range last.problems {
 			// Do not wait for PodNotAttached to clear, because it lasts until the operator recreates the pod.
 			if len(last.checks) == 0 && p.Code != agentapi.CodePodNotAttached {
@@ -275,7 +275,7 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 	if err != nil {
 		return false, err
 	}
-	if len(last.reachable) == 0 {
+	if len(last.reachableNodes) == 0 {
 		return false, errors.New("no reachable Linux node runs Kith, so nothing was verified")
 	}
 	if len(last.missingFamilies) > 0 {
@@ -283,7 +283,7 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 		i.Printf("\nPods are tested only in the IP families that their nodes share.")
 	}
 	i.Printf("Verifying the pod network.")
-	untested, err := i.checkPods(ctx, ring(last.reachable))
+	untested, err := i.checkPods(ctx, ring(last.reachableNodes))
 	if err == nil {
 		err = i.verifyAllNodePaths(ctx)
 	}
@@ -300,18 +300,18 @@ func (i Installer) Verify(ctx context.Context, applied Settings) (complete bool,
 	if len(untested) > 0 {
 		i.Printf("warning: connections between pods are not verified on\n  %s", strings.Join(status.DescribePending(untested), "\n  "))
 	}
-	if len(last.unrelated) > 0 {
-		status.PrintProblems(i.Out, last.unrelated)
+	if len(last.unrelatedProblems) > 0 {
+		status.PrintProblems(i.Out, last.unrelatedProblems)
 		i.Printf("\nwarning: the pod network works, but kith status exits with 1 until the errors above are corrected.")
 	}
 	if len(last.problems) > 0 {
 		status.PrintProblems(i.Out, last.problems)
 		return false, errors.New("new pods work, but those above have no network: recreate them, and then run kith status --wait")
 	}
-	if len(last.unreachable) > 0 {
+	if len(last.unreachableNodes) > 0 {
 		return false, fmt.Errorf("the installation works on the %d reachable %s, but %w: %s\n"+
 			"Kubernetes updates a node when it returns; then run kith status --wait. If it will not return, delete its Node",
-			len(last.reachable), phrase.Plural(len(last.reachable), "node"), ErrUnreachableNodes, output.Abbreviate(last.unreachable))
+			len(last.reachableNodes), phrase.Plural(len(last.reachableNodes), "node"), ErrUnreachableNodes, output.Abbreviate(last.unreachableNodes))
 	}
 	return len(untested) == 0, nil
 }

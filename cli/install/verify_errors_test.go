@@ -26,8 +26,8 @@ func TestLostProtectionFailsOnlyTheChangeThatAskedForIt(t *testing.T) {
 		var o observation
 		i := Installer{changes: Changes("", tt.config)}
 		i.addErrors(&o, []status.Problem{{Problem: agentapi.Problem{Code: tt.code, Severity: agentapi.SeverityError}}})
-		if (len(o.problems) == 1) != tt.fails || (len(o.unrelated) == 1) == tt.fails {
-			t.Errorf("%+v: got failures %v and unrelated errors %v", tt, o.problems, o.unrelated)
+		if (len(o.problems) == 1) != tt.fails || (len(o.unrelatedProblems) == 1) == tt.fails {
+			t.Errorf("%+v: got failures %v and unrelated errors %v", tt, o.problems, o.unrelatedProblems)
 		}
 	}
 }

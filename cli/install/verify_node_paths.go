@@ -16,7 +16,7 @@ const nodePathAdvice = "Check the nodes' firewalls. With encryptNodes or sites, 
 // and to the given nodes, or all paths if nodes is nil, and returns their last results. It omits the paths of the
 // nodes in except.
 func (i Installer) verifyNodePaths(ctx context.Context, nodes []string, except map[string]bool) (last []nodepaths.Result, err error) {
-	selection := nodepaths.Selection{Path: func(r nodepaths.Result) bool {
+	selection := nodepaths.Selection{IncludesPath: func(r nodepaths.Result) bool {
 		return r.Routed && !except[r.From] && !except[r.To] && (nodes == nil || slices.Contains(nodes, r.From) || slices.Contains(nodes, r.To))
 	}}
 	var lost []nodepaths.Result

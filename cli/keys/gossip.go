@@ -144,8 +144,8 @@ func (r gossipRotation) awaitNodes(ctx context.Context, want func([]string) bool
 
 // RotateGossip replaces the gossip key and writes its progress to out. An interrupted rotation resumes on the next
 // call.
-func RotateGossip(ctx context.Context, k *cluster.Client, out io.Writer) error {
-	return gossipRotation{keyringStore: secretStore{k}, out: out, pollInterval: time.Second}.run(ctx)
+func RotateGossip(ctx context.Context, client *cluster.Client, out io.Writer) error {
+	return gossipRotation{keyringStore: secretStore{client}, out: out, pollInterval: time.Second}.run(ctx)
 }
 
 // secretStore is the keyringStore of a real cluster.

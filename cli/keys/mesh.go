@@ -22,12 +22,12 @@ import (
 const acceptedKeyPrefix = "node."
 
 // Accept records the signing key of the named node's agent in the gossip Secret, and returns that key.
-func Accept(ctx context.Context, k *cluster.Client, name string) (string, error) {
-	nodes, err := k.Reports(ctx, cluster.Full, name)
+func Accept(ctx context.Context, client *cluster.Client, name string) (string, error) {
+	nodes, err := client.Reports(ctx, cluster.Full, name)
 	if err != nil {
 		return "", err
 	}
-	node, err := k.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+	node, err := client.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return "", fmt.Errorf("get node %s: %w", name, err)
 	}
@@ -36,21 +36,21 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 		return "", err
 	}
 	if nodes[0].Published {
-		if err := checkPublicationsProtected(ctx, k); err != nil {
+		if err := checkPublicationsProtected(ctx, client); err != nil {
 			return "", fmt.Errorf("exec does not reach the agent on %s, and the key that it published cannot be trusted: %w", name, err)
 		}
 	}
-	if _, err := k.API.CoreV1().Secrets(k.Namespace).Patch(ctx, gossipSecret, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-		return "", fmt.Errorf("update secret %s/%s: %w", k.Namespace, gossipSecret, err)
+	if _, err := client.API.CoreV1().Secrets(client.Namespace).Patch(ctx, gossipSecret, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return "", fmt.Errorf("update secret %s/%s: %w", client.Namespace, gossipSecret, err)
 	}
 	return key, nil
 }
 
 // checkPublicationsProtected returns an error unless the admission policy that lets only an agent write its own Lease
 // is installed and enforced. Without it, any other node could publish a key under this node's name.
-func checkPublicationsProtected(ctx context.Context, k *cluster.Client) error {
+func checkPublicationsProtected(ctx context.Context, client *cluster.Client) error {
 	const name = "kith-status"
-	api := k.API.AdmissionregistrationV1()
+	api := client.API.AdmissionregistrationV1()
 	if _, err := api.ValidatingAdmissionPolicies().Get(ctx, name, metav1.GetOptions{}); err != nil {
 		return fmt.Errorf("get the admission policy: %w", err)
 	}
@@ -81,9 +81,9 @@ func acceptKeyPatch(node *corev1.Node, n cluster.NodeStatus) (key string, patch 
 }
 
 // RotateMesh requests a rotation of the WireGuard keys from the first agent that responds.
-func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, error) {
+func RotateMesh(ctx context.Context, client *cluster.Client) (agentapi.Rotation, error) {
 	var rotation agentapi.Rotation
-	agents, err := k.Agents(ctx)
+	agents, err := client.Agents(ctx)
 	if err != nil {
 		return rotation, err
 	}
@@ -92,7 +92,7 @@ func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, erro
 		if a.Pod == nil || cluster.NotRunningReason(a.Pod) != "" {
 			continue
 		}
-		err = k.RunOnAgent(ctx, a, &rotation, "mesh", "rotate", "--local", "--output", "json")
+		err = client.RunOnAgent(ctx, a, &rotation, "mesh", "rotate", "--local", "--output", "json")
 		if err == nil {
 			break
 		}

@@ -6,25 +6,25 @@ import (
 )
 
 // agentConfig returns the configuration file if a ConfigMap is that of Kith's agents, and otherwise "".
-func agentConfig(at objectLocation) string {
-	meta, data := valueAt(at.node, "metadata"), valueAt(at.node, "data")
+func agentConfig(src sourceObject) string {
+	meta, data := valueAtKeys(src.node, "metadata"), valueAtKeys(src.node, "data")
 	if meta == nil || data == nil || stringField(meta, "name") != "kith" {
 		return ""
 	}
 	// A list from the API server may have any tenant's ConfigMap of this name. Package cluster passes the real settings
 	// in a ConfigMap without a namespace.
-	if at.fromAPIServer && stringField(meta, "namespace") != "" {
+	if src.fromAPIServer && stringField(meta, "namespace") != "" {
 		return ""
 	}
 	return stringField(data, "kith.yaml")
 }
 
 // readAgentConfig reads the settings of the agents that change which rules they enforce.
-func (r *reader) readAgentConfig(at objectLocation) {
-	values, err := configvalues.Parse(agentConfig(at))
+func (r *reader) readAgentConfig(src sourceObject) {
+	values, err := configvalues.Parse(agentConfig(src))
 	if err != nil {
 		defer r.decoder.setOutcome(len(r.decoder.validationErrors), objectStored)
-		r.decoder.addFieldError(at, "data", "kith.yaml: "+withoutQuotedInput(err))
+		r.decoder.addFieldError(src, "data", "kith.yaml: "+withoutQuotedInput(err))
 	}
 	r.objects.cluster.IgnoreTenantAudit = r.objects.cluster.IgnoreTenantAudit || values.IgnoresTenantAudit()
 	r.objects.maxElements = max(r.objects.maxElements, values.ElementLimit())

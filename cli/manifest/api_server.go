@@ -14,8 +14,8 @@ import (
 
 // readEndpoints reads the EndpointSlice or the Endpoints object default/kubernetes, and ignores all others. The slice
 // takes precedence.
-func (r *reader) readEndpoints(at objectLocation, kind string) {
-	name := strings.TrimPrefix(kindAndName(at.node, kind), kind+" ")
+func (r *reader) readEndpoints(src sourceObject, kind string) {
+	name := strings.TrimPrefix(kindAndName(src.node, kind), kind+" ")
 	if !strings.Contains(name, "/") {
 		name = r.decoder.defaultNamespace + "/" + name
 	}
@@ -24,12 +24,12 @@ func (r *reader) readEndpoints(at objectLocation, kind string) {
 		r.notes.ignoredKinds[kind]++
 	case kind == "EndpointSlice":
 		var o discoveryv1.EndpointSlice
-		if r.decoder.decodeObject(&at, kind, &o) {
+		if r.decoder.decodeObject(&src, kind, &o) {
 			cluster.APIServer = policykube.APIServerEndpoints(&o)
 		}
 	case len(cluster.APIServer) == 0:
 		var o apiendpoints.Endpoints
-		if r.decoder.decodeObject(&at, kind, &o) {
+		if r.decoder.decodeObject(&src, kind, &o) {
 			cluster.APIServer = policykube.APIServerEndpoints(apiendpoints.AsSlice(&o))
 		}
 	}

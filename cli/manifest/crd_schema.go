@@ -72,16 +72,16 @@ func (d *objectDecoder) clusterPolicySchema() *crdSchema {
 
 // validateSpec reports the schema violations in the object's spec. To avoid duplicate errors, it skips fields for which
 // one was recorded at or after index since of d.validationErrors.
-func (d *objectDecoder) validateSpec(at objectLocation, l *crdSchema, since int) {
+func (d *objectDecoder) validateSpec(src sourceObject, l *crdSchema, since int) {
 	var violations []ValidationError
-	_, spec := childNode(at.node, "spec")
+	_, spec := childNode(src.node, "spec")
 	l.validate("spec", spec, func(field, problem string) {
 		if !d.alreadyReported(field, since) {
 			violations = append(violations, ValidationError{Field: field, Problem: problem})
 		}
 	})
 	for _, m := range violations {
-		d.addFieldError(at, m.Field, m.Problem)
+		d.addFieldError(src, m.Field, m.Problem)
 	}
 }
 
@@ -108,14 +108,14 @@ func (s *crdSchema) validate(field string, node *yaml.Node, fail func(field, pro
 		}
 		seen := map[string]bool{}
 		for i, entry := range node.Content {
-			at := fmt.Sprintf("%s[%d]", field, i)
+			src := fmt.Sprintf("%s[%d]", field, i)
 			if value := resolveAlias(entry).Value; s.ListType == "set" && seen[value] {
-				fail(at, fmt.Sprintf("%q is a duplicate entry", value))
+				fail(src, fmt.Sprintf("%q is a duplicate entry", value))
 			} else {
 				seen[value] = true
 			}
 			if s.Items != nil {
-				s.Items.validate(at, entry, fail)
+				s.Items.validate(src, entry, fail)
 			}
 		}
 	case yaml.ScalarNode:

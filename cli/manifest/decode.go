@@ -25,7 +25,7 @@ type strictDecoder struct {
 	onUnknownField func(line int, field string)
 	fail           func(line int, field, problem string)
 	prunes         bool // the other unknown fields are no errors, and are collected in pruned
-	pruned         []unknownField
+	prunedFields   []unknownField
 	// These counters guard against YAML aliases that expand a small text enormously. aliasDepth is the number of
 	// aliases that enclose the current value, and aliasedValues counts the values decoded through any alias.
 	aliasDepth, aliasedValues int
@@ -130,7 +130,7 @@ func (d *strictDecoder) decodeStruct(field string, node *yaml.Node, to reflect.V
 		case d.isLenient(field):
 			d.onUnknownField(key.Line, full)
 		case d.prunes && !containsPlaceholder(key):
-			d.pruned = append(d.pruned, unknownField{node, key, full})
+			d.prunedFields = append(d.prunedFields, unknownField{node, key, full})
 		default:
 			d.fail(key.Line, full, "unknown field; "+suggestField(normalizeKey(key), known))
 		}

@@ -11,9 +11,9 @@ import (
 // rejectDuplicateKeys reports duplicate mapping keys in an object of any kind. If a --- separator is missing, the keys
 // of two objects end up in one mapping, and many YAML parsers silently keep only the last value. If the object is a
 // List, list is its items node, which is skipped because each item is checked separately.
-func (d *objectDecoder) rejectDuplicateKeys(at objectLocation, list *yaml.Node) {
+func (d *objectDecoder) rejectDuplicateKeys(src sourceObject, list *yaml.Node) {
 	since := len(d.validationErrors)
-	d.checkKeysBelow(at, nil, at.node, list)
+	d.checkKeysBelow(src, nil, src.node, list)
 	d.setOutcome(since, objectStored) // kubectl sends only the last value
 }
 
@@ -35,13 +35,13 @@ func (p *fieldPath) String() string {
 	return strings.TrimPrefix(p.parent.String()+"."+p.key, ".")
 }
 
-func (d *objectDecoder) checkKeysBelow(at objectLocation, parent *fieldPath, node, except *yaml.Node) {
+func (d *objectDecoder) checkKeysBelow(src sourceObject, parent *fieldPath, node, except *yaml.Node) {
 	if node == except {
 		return
 	}
 	if node.Kind == yaml.SequenceNode {
 		for i, n := range node.Content {
-			d.checkKeysBelow(at, &fieldPath{parent: parent, index: i}, n, except)
+			d.checkKeysBelow(src, &fieldPath{parent: parent, index: i}, n, except)
 		}
 	}
 	if node.Kind != yaml.MappingNode {
@@ -53,12 +53,12 @@ func (d *objectDecoder) checkKeysBelow(at objectLocation, parent *fieldPath, nod
 		name := normalizeKey(key)
 		if first, isDuplicate := lines[name]; isDuplicate && key.Kind == yaml.ScalarNode {
 			full := &fieldPath{parent: parent, key: name}
-			d.addErrorAtLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
+			d.addErrorAtLine(src, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", src.lineOffset+first, missingSeparatorHint(parent.String(), name)))
 			continue
 		}
 		lines[name] = key.Line
 		if value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode {
-			d.checkKeysBelow(at, &fieldPath{parent: parent, key: name}, value, except)
+			d.checkKeysBelow(src, &fieldPath{parent: parent, key: name}, value, except)
 		}
 	}
 }

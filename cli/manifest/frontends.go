@@ -33,13 +33,13 @@ type portReference struct {
 }
 
 // collectFrontends records an object if it is a Service or a route.
-func (r *reader) collectFrontends(at objectLocation, t metav1.TypeMeta) {
+func (r *reader) collectFrontends(src sourceObject, t metav1.TypeMeta) {
 	switch group := t.GroupVersionKind().Group; {
 	case group == "" && t.Kind == "Service":
-		r.frontends.ports = append(r.frontends.ports, r.lintObject(at, t.Kind).servicePorts()...)
+		r.frontends.ports = append(r.frontends.ports, r.lintObject(src, t.Kind).servicePorts()...)
 	case t.Kind == "Ingress" || t.Kind == "VirtualService" || strings.Contains(t.Kind, "Route"):
-		for _, b := range r.lintObject(at, t.Kind).backends(group) {
-			r.frontends.routed[portReference{b.Namespace, b.Service, b.Port.Name, b.Port.First}] = b.Code == lint.RouteDenied
+		for _, b := range r.lintObject(src, t.Kind).backends(group) {
+			r.frontends.routed[portReference{b.Namespace, b.Service, b.Port.Name, b.Port.First}] = b.DenialCode == lint.RouteDenied
 		}
 	}
 }

@@ -22,37 +22,37 @@ func mayBeKithKind(t metav1.TypeMeta) bool {
 
 // readKithKind reads an object for which mayBeKithKind is true. The object is returned to the caller, reported as an
 // error, or listed as an omission.
-func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
+func (r *reader) readKithKind(src sourceObject, t metav1.TypeMeta) (evaluated bool) {
 	isKnown := t.APIVersion == kinds.APIVersion && slices.Contains(kinds.Names(), t.Kind)
 	onlyValidates := !r.evaluatesFirewalls && r.unevaluated == nil
-	if isKnown && onlyValidates && containsPlaceholder(at.node) {
-		at.allowsPlaceholders = true
-		r.notes.withPlaceholders = append(r.notes.withPlaceholders, at.describe(t.Kind))
+	if isKnown && onlyValidates && containsPlaceholder(src.node) {
+		src.allowsPlaceholders = true
+		r.notes.withPlaceholders = append(r.notes.withPlaceholders, src.describe(t.Kind))
 	}
 	switch {
 	case !isKnown && r.evaluatesFirewalls:
 		// An unknown type is an error for this caller, because the object may be a mistyped NodeFirewall.
-		at.name = kindAndName(at.node, t.Kind)
-		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not supported: use %s with one of the kinds %s",
+		src.name = kindAndName(src.node, t.Kind)
+		r.decoder.addFieldError(src, "apiVersion", fmt.Sprintf("%s %s is not supported: use %s with one of the kinds %s",
 			t.APIVersion, t.Kind, kinds.APIVersion, strings.Join(kinds.Names(), ", ")))
 	case !isKnown:
 		// Remove line breaks, because commands print the type in a YAML comment.
-		r.notes.omit(strings.Join(strings.Fields(t.APIVersion+" "+t.Kind), " "), at.describe(t.Kind))
+		r.notes.omit(strings.Join(strings.Fields(t.APIVersion+" "+t.Kind), " "), src.describe(t.Kind))
 	case t.Kind == kinds.NodeFirewall && r.evaluatesFirewalls:
-		if firewall, decoded := r.decoder.decodeNodeFirewall(at, t); decoded {
+		if firewall, decoded := r.decoder.decodeNodeFirewall(src, t); decoded {
 			r.objects.firewalls = append(r.objects.firewalls, firewall)
 		}
 		return true
-	case t.Kind == kinds.NodeFirewall && !isTemplate(at.node):
+	case t.Kind == kinds.NodeFirewall && !isTemplate(src.node):
 		since := len(r.decoder.validationErrors)
-		r.decoder.decodeNodeFirewall(at, t)
-		if valueAt(at.node, "metadata", "uid") != nil && valueAt(at.node, "metadata", "resourceVersion") != nil {
+		r.decoder.decodeNodeFirewall(src, t)
+		if valueAtKeys(src.node, "metadata", "uid") != nil && valueAtKeys(src.node, "metadata", "resourceVersion") != nil {
 			r.decoder.downgradeToNotes(since)
 		}
-		r.notes.omit(t.Kind, at.describe(t.Kind))
+		r.notes.omit(t.Kind, src.describe(t.Kind))
 	case t.Kind == kinds.EgressGateway:
 		duplicates := r.notes.duplicateCount
-		gateway, valid := r.decoder.decodeEgressGateway(at)
+		gateway, valid := r.decoder.decodeEgressGateway(src)
 		if r.notes.duplicateCount > duplicates {
 			return true
 		}
@@ -60,15 +60,15 @@ func (r *reader) readKithKind(at objectLocation, t metav1.TypeMeta) (evaluated b
 			r.objects.gateways = append(r.objects.gateways, gateway)
 			return true
 		}
-		r.notes.omit(t.Kind, at.describe(t.Kind))
+		r.notes.omit(t.Kind, src.describe(t.Kind))
 	default:
-		r.notes.omit(t.Kind, at.describe(t.Kind))
+		r.notes.omit(t.Kind, src.describe(t.Kind))
 	}
 	return false
 }
 
 // decodeEgressGateway validates an EgressGateway as the API server and the agents would.
-func (d *objectDecoder) decodeEgressGateway(at objectLocation) (parsed egress.Object, valid bool) {
+func (d *objectDecoder) decodeEgressGateway(src sourceObject) (parsed egress.EgressGateway, valid bool) {
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
@@ -77,17 +77,17 @@ func (d *objectDecoder) decodeEgressGateway(at objectLocation) (parsed egress.Ob
 		Spec              egress.Spec   `json:"spec"`
 		Status            egress.Status `json:"status"`
 	}
-	if isTemplate(at.node) || d.rejectExplicitInSpec(at, kinds.EgressGateway) || !d.decodeObject(&at, kinds.EgressGateway, &o, "status") {
+	if isTemplate(src.node) || d.rejectExplicitInSpec(src, kinds.EgressGateway) || !d.decodeObject(&src, kinds.EgressGateway, &o, "status") {
 		return parsed, false
 	}
 	before := len(d.validationErrors)
-	d.rejectNullSelectorFields(at, before)
-	e := explicitRules{d, at, o.Explicit, o.MatchAll}
+	d.rejectNullSelectorFields(src, before)
+	e := explicitRules{d, src, o.Explicit, o.MatchAll}
 	e.checkMatchAll("namespaces", "pods")
 	if s := o.Spec.Subject; s.Pods != nil {
 		for _, field := range []string{"namespaceSelector", "podSelector"} {
-			if pods := valueAt(at.node, "spec", "subject", "pods"); pods != nil && !hasField(pods, field) {
-				d.addFieldError(at, "spec.subject.pods."+field, "is missing")
+			if pods := valueAtKeys(src.node, "spec", "subject", "pods"); pods != nil && !hasField(pods, field) {
+				d.addFieldError(src, "spec.subject.pods."+field, "is missing")
 			}
 		}
 		e.checkSelector("spec.subject.pods.namespaceSelector", "namespaces", s.Pods.NamespaceSelector)
@@ -95,15 +95,15 @@ func (d *objectDecoder) decodeEgressGateway(at objectLocation) (parsed egress.Ob
 	} else if s.Namespaces != nil {
 		e.checkSelector("spec.subject.namespaces", "namespaces", *s.Namespaces)
 	} else {
-		d.addFieldError(at, "spec.subject", "must have either namespaces or pods")
+		d.addFieldError(src, "spec.subject", "must have either namespaces or pods")
 	}
-	if at.allowsPlaceholders {
-		o.Spec = withoutPlaceholders(o.Spec, at.node)
+	if src.allowsPlaceholders {
+		o.Spec = withoutPlaceholders(o.Spec, src.node)
 	}
 	parsed = egress.Parse(o.Spec)
 	parsed.Name, parsed.Created = o.Name, o.CreationTimestamp.Time
 	if !parsed.Accepted() && len(d.validationErrors) == before {
-		d.addErrorAtLine(at, lineOf(at.node, "spec"), "", parsed.Message)
+		d.addErrorAtLine(src, lineOf(src.node, "spec"), "", parsed.Message)
 		if isFromAPIServer(&o) {
 			d.downgradeToNotes(before)
 		} else if d.readsOldVersion && isStorableGateway(o.Spec) {

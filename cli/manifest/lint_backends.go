@@ -14,12 +14,12 @@ import (
 )
 
 // backends returns the declared backends that lint can check.
-func (o lintObject) backends(group string) []lint.Backend {
-	return slices.DeleteFunc(o.declaredBackends(group), func(b lint.Backend) bool { return b.IsSkipped })
+func (o lintObject) backends(group string) []lint.BackendRef {
+	return slices.DeleteFunc(o.declaredBackends(group), func(b lint.BackendRef) bool { return b.IsSkipped })
 }
 
 // declaredBackends returns the ports to which the object sends a controller, the API server or a scraper.
-func (o lintObject) declaredBackends(group string) (all []lint.Backend) {
+func (o lintObject) declaredBackends(group string) (all []lint.BackendRef) {
 	code, refs := lint.RouteDenied, []*yaml.Node(nil)
 	switch node := o.at.node; group {
 	case "networking.k8s.io":
@@ -43,7 +43,7 @@ func (o lintObject) declaredBackends(group string) (all []lint.Backend) {
 	}
 	gateways, isForMesh := o.parentGateways()
 	for _, ref := range refs {
-		b := lint.Backend{Location: o.locate(ref.Line), Code: code, Namespace: cmp.Or(textAt(ref, "namespace"), o.Namespace), Service: textAt(ref, "name")}
+		b := lint.BackendRef{Location: o.locate(ref.Line), DenialCode: code, Namespace: cmp.Or(textAt(ref, "namespace"), o.Namespace), Service: textAt(ref, "name")}
 		b.Class = o.routeClass(group, gateways)
 		b.HasOtherGateways = slices.ContainsFunc(gateways, func(name string) bool { return name != b.Class })
 		b.IsForTraefik = strings.HasPrefix(cmp.Or(textAt(o.at.node, "spec.ingressClassName"), group), "traefik")
@@ -88,7 +88,7 @@ func (o lintObject) parentGateways() (names []string, isForMesh bool) {
 	return names, len(parents) > 0 && len(names) == 0
 }
 
-// routeClass returns lint.Backend.Class for a route.
+// routeClass returns lint.BackendRef.Class for a route.
 func (o lintObject) routeClass(group string, gateways []string) string {
 	switch node := o.at.node; {
 	case group == "networking.k8s.io":
@@ -100,17 +100,17 @@ func (o lintObject) routeClass(group string, gateways []string) string {
 }
 
 // unreadBackends returns a skipped backend for a route or monitor whose fields lint does not know.
-func (o lintObject) unreadBackends() []lint.Backend {
+func (o lintObject) unreadBackends() []lint.BackendRef {
 	for suffix, code := range lint.UnreadBackendKinds() {
 		if strings.HasSuffix(o.Kind, suffix) {
-			return []lint.Backend{{Location: o.locate(o.at.node.Line), Code: code, Namespace: o.Namespace, IsSkipped: true}}
+			return []lint.BackendRef{{Location: o.locate(o.at.node.Line), DenialCode: code, Namespace: o.Namespace, IsSkipped: true}}
 		}
 	}
 	return nil
 }
 
 // gatewayDestinations returns the Services to which a VirtualService sends traffic. Only that of a gateway is checked.
-func (o lintObject) gatewayDestinations() (all []lint.Backend) {
+func (o lintObject) gatewayDestinations() (all []lint.BackendRef) {
 	for _, rule := range nodesAt(o.at.node, "spec.http", "spec.tls", "spec.tcp") {
 		gateways := nodesAt(rule, "match.gateways")
 		if len(gateways) == 0 {
@@ -122,8 +122,8 @@ func (o lintObject) gatewayDestinations() (all []lint.Backend) {
 			host, _, _ := strings.Cut(textAt(route, "destination.host")+".", ".svc.")
 			name, namespace, _ := strings.Cut(strings.TrimSuffix(host, "."), ".")
 			if len(routes) == 1 || cmp.Or(textAt(route, "weight"), "0") != "0" {
-				all = append(all, lint.Backend{
-					Location: o.locate(route.Line), Code: lint.RouteDenied, Namespace: cmp.Or(namespace, o.Namespace),
+				all = append(all, lint.BackendRef{
+					Location: o.locate(route.Line), DenialCode: lint.RouteDenied, Namespace: cmp.Or(namespace, o.Namespace),
 					Class: "istio", Service: name, Port: portAt(route, "destination.port.number"), IsSkipped: isForMesh,
 				})
 			}
@@ -133,10 +133,10 @@ func (o lintObject) gatewayDestinations() (all []lint.Backend) {
 }
 
 // monitoredPorts returns the targets of an object of the Prometheus operator.
-func (o lintObject) monitoredPorts() (all []lint.Backend) {
+func (o lintObject) monitoredPorts() (all []lint.BackendRef) {
 	node := o.at.node
 	if o.Kind == "Probe" || o.Kind == "ScrapeConfig" {
-		return []lint.Backend{{Location: o.locate(node.Line), Code: lint.ScrapeDenied, IsSkipped: true}}
+		return []lint.BackendRef{{Location: o.locate(node.Line), DenialCode: lint.ScrapeDenied, IsSkipped: true}}
 	}
 	selector, isValid := selectorOf(conditionsAt(node, "spec.selector"))
 	namespaces := nodesAt(node, "spec.namespaceSelector.matchNames")
@@ -148,7 +148,7 @@ func (o lintObject) monitoredPorts() (all []lint.Backend) {
 	}
 	isBroad := isEverywhere || len(nodesAt(node, "spec.selector.matchExpressions")) > 0
 	for _, endpoint := range nodesAt(node, "spec.endpoints", "spec.podMetricsEndpoints") {
-		b := lint.Backend{Location: o.locate(endpoint.Line), Code: lint.ScrapeDenied, Services: selector, Port: portAt(endpoint, "port", "portNumber", "targetPort")}
+		b := lint.BackendRef{Location: o.locate(endpoint.Line), DenialCode: lint.ScrapeDenied, Services: selector, Port: portAt(endpoint, "port", "portNumber", "targetPort")}
 		if b.IsContainerPort = textAt(endpoint, "port") == ""; o.Kind == "PodMonitor" {
 			b.Services, b.Pods = nil, selector
 		}
@@ -171,7 +171,7 @@ func hasAny(nodes []*yaml.Node, values ...string) bool {
 }
 
 // annotatedPorts returns the port that the annotations of a Service or a pod template ask Prometheus to scrape.
-func (o lintObject) annotatedPorts() []lint.Backend {
+func (o lintObject) annotatedPorts() []lint.BackendRef {
 	annotations, pods := "spec.template.metadata.annotations", "spec.template.metadata.labels"
 	if o.Kind == "Service" {
 		annotations, pods = "metadata.annotations", "spec.selector"
@@ -181,25 +181,25 @@ func (o lintObject) annotatedPorts() []lint.Backend {
 	if values["prometheus.io/scrape"] != "true" || len(selector) == 0 {
 		return nil
 	}
-	return []lint.Backend{{
-		Location: o.locate(lineOf(o.at.node, annotations+".prometheus.io/port")), Code: lint.ScrapeDenied, Namespace: o.Namespace,
+	return []lint.BackendRef{{
+		Location: o.locate(lineOf(o.at.node, annotations+".prometheus.io/port")), DenialCode: lint.ScrapeDenied, Namespace: o.Namespace,
 		Pods: selector.AsSelector(), Port: policy.Port{Protocol: identity.TCP, First: uint16(n), Last: uint16(n)}, IsSkipped: err != nil,
 	}}
 }
 
 // exposedPorts returns the ports that a Service has for scrapers, or on a load balancer.
-func (o lintObject) exposedPorts() (all []lint.Backend) {
+func (o lintObject) exposedPorts() (all []lint.BackendRef) {
 	if o.Kind != "Service" {
 		return nil
 	}
 	for _, port := range nodesAt(o.at.node, "spec.ports") {
-		b := lint.Backend{Location: o.locate(port.Line), Code: lint.RouteDenied, Namespace: o.Namespace, Service: o.Name, Port: portAt(port, "port")}
+		b := lint.BackendRef{Location: o.locate(port.Line), DenialCode: lint.RouteDenied, Namespace: o.Namespace, Service: o.Name, Port: portAt(port, "port")}
 		if strings.Contains(textAt(port, "name"), "metrics") {
-			b.Code = lint.ScrapeDenied
+			b.DenialCode = lint.ScrapeDenied
 		} else {
 			b.IsLoadBalancer = textAt(o.at.node, "spec.type") == "LoadBalancer"
 		}
-		if b.Code == lint.ScrapeDenied || b.IsLoadBalancer {
+		if b.DenialCode == lint.ScrapeDenied || b.IsLoadBalancer {
 			all = append(all, b)
 		}
 	}

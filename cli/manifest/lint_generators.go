@@ -17,13 +17,13 @@ func (o lintObject) podGenerators(group string) []lint.PodGenerator {
 	}
 	hasSuffix := slices.ContainsFunc(lint.ConfigurationKindSuffixes(), func(word string) bool { return strings.HasSuffix(o.Kind, word) })
 	const commonFields = 3 // apiVersion, kind and metadata
-	hasSettingsWithoutSpec := valueAt(node, "spec") == nil && len(node.Content)/2 > commonFields
-	isConfiguration := hasSuffix || hasSettingsWithoutSpec || len(nodesAt(node, lint.ConfigurationFields()...)) > 0
+	hasSettingsWithoutSpec := valueAtKeys(node, "spec") == nil && len(node.Content)/2 > commonFields
+	isConfiguration := hasSuffix || hasSettingsWithoutSpec || len(nodesAt(node, lint.RouteAndAutoscalerFields()...)) > 0
 	if isConfiguration && !hasContainers(node) {
 		return nil
 	}
 	// An operator labels its pods with the resource's name or kind, with its own name, and with labels from the spec.
-	substrings := append(labelValuesBelow(valueAt(node, "spec")), o.Name, o.Kind)
+	substrings := append(labelValuesBelow(valueAtKeys(node, "spec")), o.Name, o.Kind)
 	for word := range strings.SplitSeq(group, ".") {
 		if len(word) > len("k8s") { // shorter words are top-level domains, or occur in common label keys
 			substrings = append(substrings, word)

@@ -21,30 +21,30 @@ func newLintInput(s Source) *lint.Input {
 	}
 	return &lint.Input{
 		Policies: map[policy.Name]lint.PolicySource{}, ConfigMaps: map[lint.Object][]lint.Address{}, ChartValues: map[string][]lint.Address{},
-		Ignored: map[lint.Object]string{}, PodGenerators: map[string][]lint.PodGenerator{}, HasChart: map[string]bool{}, ClusterHosts: map[string]bool{},
+		IgnoreAnnotations: map[lint.Object]string{}, PodGenerators: map[string][]lint.PodGenerator{}, ChartNamespaces: map[string]bool{}, ClusterHosts: map[string]bool{},
 		IngressClasses: map[string]string{},
-		Roles:          map[lint.Object][]lint.Object{}, ConfigReaders: map[lint.Object]bool{}, WithoutToken: map[lint.Object]bool{}, Endpoints: map[lint.Object][]lint.ServiceEndpoint{},
+		Roles:          map[lint.Object][]lint.Object{}, ConfigReaderRoles: map[lint.Object]bool{}, TokenlessAccounts: map[lint.Object]bool{}, Endpoints: map[lint.Object][]lint.ServiceEndpoint{},
 	}
 }
 
 // collectPolicy records the source of a policy for package lint. np is nil for a ClusterNetworkPolicy.
-func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkingv1.NetworkPolicy) {
+func (r *reader) collectPolicy(src sourceObject, p policy.Policy, np *networkingv1.NetworkPolicy) {
 	if r.lint == nil {
 		return
 	}
-	o := r.lintObject(at, "ClusterNetworkPolicy")
-	source := lint.PolicySource{Locate: func(field string) lint.Location { return o.locate(lineOf(at.node, field)) }}
+	o := r.lintObject(src, "ClusterNetworkPolicy")
+	source := lint.PolicySource{Locate: func(field string) lint.Location { return o.locate(lineOf(src.node, field)) }}
 	if np != nil {
-		o = r.lintObject(at, "NetworkPolicy")
-		source.Labels, source.LacksNamespace = np.Labels, textAt(at.node, "metadata.namespace") == ""
-		source.NullLabels, _ = nullSelectorFields(at.node)
-		source.EmptyLists = emptyRuleLists(at.node)
+		o = r.lintObject(src, "NetworkPolicy")
+		source.Labels, source.LacksNamespace = np.Labels, textAt(src.node, "metadata.namespace") == ""
+		source.NullLabels, _ = nullSelectorFields(src.node)
+		source.EmptyLists = emptyRuleLists(src.node)
 		for d, rules := range map[policy.Direction]int{policy.Ingress: len(np.Spec.Ingress), policy.Egress: len(np.Spec.Egress)} {
 			if rules > 0 && p.RulesFor(d) == nil {
 				withDefaultTypes := *np
 				withDefaultTypes.Spec.PolicyTypes = nil
 				whole, _ := policykube.Translate(&withDefaultTypes)
-				source.Omitted = map[policy.Direction]policy.Rules{d: *whole.RulesFor(d)}
+				source.InactiveRules = map[policy.Direction]policy.Rules{d: *whole.RulesFor(d)}
 			}
 		}
 	}
@@ -55,19 +55,19 @@ func (r *reader) collectPolicy(at objectLocation, p policy.Policy, np *networkin
 func emptyRuleLists(object *yaml.Node) (fields []string) {
 	isNull := func(node *yaml.Node) bool { return node != nil && resolveAlias(node).Tag == "!!null" }
 	for _, direction := range []string{"ingress", "egress"} {
-		rules := valueAt(object, "spec", direction)
+		rules := valueAtKeys(object, "spec", direction)
 		for i, rule := range itemsOf(rules) {
 			if isNull(rule) && !isNull(rules) {
 				fields = append(fields, fmt.Sprintf("spec.%s[%d]", direction, i))
 			}
-			ports := valueAt(resolveAlias(rule), "ports")
+			ports := valueAtKeys(resolveAlias(rule), "ports")
 			for j, port := range itemsOf(ports) {
-				if isNull(port) && !isNull(ports) || isNull(valueAt(resolveAlias(port), "port")) {
+				if isNull(port) && !isNull(ports) || isNull(valueAtKeys(resolveAlias(port), "port")) {
 					fields = append(fields, fmt.Sprintf("spec.%s[%d].ports[%d]", direction, i, j))
 				}
 			}
 			for _, key := range []string{"from", "to", "ports"} {
-				if list := valueAt(resolveAlias(rule), key); list != nil && len(resolveAlias(list).Content) == 0 {
+				if list := valueAtKeys(resolveAlias(rule), key); list != nil && len(resolveAlias(list).Content) == 0 {
 					fields = append(fields, fmt.Sprintf("spec.%s[%d].%s", direction, i, key))
 				}
 			}
@@ -77,18 +77,18 @@ func emptyRuleLists(object *yaml.Node) (fields []string) {
 }
 
 // podDeclarations returns what the spec of a Pod or of a workload's template declares, or nil without Source.Lint.
-func (r *reader) podDeclarations(at objectLocation, kind string) *lint.Workload {
+func (r *reader) podDeclarations(src sourceObject, kind string) *lint.Workload {
 	if r.lint == nil {
 		return nil
 	}
-	o := r.lintObject(at, kind)
-	spec := append(nodesAt(at.node, "spec.jobTemplate.spec.template.spec", "spec.template.spec", "spec"), at.node)[0]
+	o := r.lintObject(src, kind)
+	spec := append(nodesAt(src.node, "spec.jobTemplate.spec.template.spec", "spec.template.spec", "spec"), src.node)[0]
 	w := &lint.Workload{
-		Location: o.locate(at.node.Line), HasRealIP: textAt(at.node, "status.podIP", "status.podIPs.ip") != "",
+		Location: o.locate(src.node.Line), HasRealIP: textAt(src.node, "status.podIP", "status.podIPs.ip") != "",
 		CustomDNS: slices.Contains([]string{"None", "Default"}, textAt(spec, "dnsPolicy")) || textAt(spec, "dnsConfig.nameservers") != "",
-		NodeIP:    textAt(at.node, "status.hostIP"), MountsToken: isYAML11True(textAt(spec, "automountServiceAccountToken")),
+		NodeIP:    textAt(src.node, "status.hostIP"), MountsToken: isYAML11True(textAt(spec, "automountServiceAccountToken")),
 	}
-	w.Replicated = !slices.Contains([]string{"", "0", "1"}, textAt(at.node, "spec.replicas"))
+	w.Replicated = !slices.Contains([]string{"", "0", "1"}, textAt(src.node, "spec.replicas"))
 	if account := textAt(spec, "serviceAccountName"); account != "default" && !isFalseAt(spec, "automountServiceAccountToken") {
 		w.ServiceAccount = account
 	}
@@ -99,7 +99,7 @@ func (r *reader) podDeclarations(at objectLocation, kind string) *lint.Workload 
 		w.Addresses = append(w.Addresses, o.containerAddresses(container)...)
 		for _, name := range nodesAt(container, "envFrom.configMapRef.name") {
 			for _, variable := range nodesAt(container, "env.name") {
-				w.Overridden = append(w.Overridden, lint.ConfigMapUse{Name: name.Value, Key: variable.Value})
+				w.OverriddenKeys = append(w.OverriddenKeys, lint.ConfigMapUse{Name: name.Value, Key: variable.Value})
 			}
 		}
 		for _, ref := range nodesAt(container, "envFrom.configMapRef", "env.valueFrom.configMapKeyRef") {
@@ -150,7 +150,7 @@ func (r *reader) finishLint(assumed []string) lint.Input {
 	in.Cluster, in.Workloads = r.objects.cluster, r.lintWorkloads()
 	in.Cluster.Namespaces = slices.DeleteFunc(slices.Clone(in.Cluster.Namespaces), func(ns identity.Namespace) bool { return slices.Contains(assumed, ns.Name) })
 	slices.SortStableFunc(in.Services, func(a, b lint.Service) int { return cmp.Compare(a.Object.Name, b.Object.Name) })
-	slices.SortStableFunc(in.Backends, func(a, b lint.Backend) int { return cmp.Compare(a.Object.String(), b.Object.String()) })
+	slices.SortStableFunc(in.Backends, func(a, b lint.BackendRef) int { return cmp.Compare(a.Object.String(), b.Object.String()) })
 	in.ForeignPolicies = slices.DeleteFunc(in.ForeignPolicies, func(f lint.ForeignPolicy) bool {
 		_, wasRead := in.Policies[policy.Name{Namespace: cmp.Or(f.Object.Namespace, r.decoder.defaultNamespace), Name: f.Object.Name}]
 		return f.File != "" && f.Object.Kind == "NetworkPolicy" && wasRead // the file is a backup or the policy's template
@@ -161,7 +161,7 @@ func (r *reader) finishLint(assumed []string) lint.Input {
 	unread.addList("workloads of an unknown form", slices.Sorted(slices.Values(r.notes.unreadWorkloads)))
 	unread.addList("kinds", r.notes.omittedKinds())
 	unread.addList("invalid objects", r.notes.toleratedErrors)
-	in.Unread, in.OtherPluginPolicies = unread, len(r.notes.foreignPolicies)
+	in.UnreadInputs, in.ForeignPolicyCount = unread, len(r.notes.foreignPolicies)
 	withObjects := *r.notes
 	withObjects.unreadFiles = nil
 	in.HasUnreadObjects = len(withObjects.omissions()) > 0

@@ -18,21 +18,21 @@ import (
 // lintObject is an object from which declarations are collected for package lint. An invalid field declares nothing.
 type lintObject struct {
 	lint.Object
-	at objectLocation
+	at sourceObject
 }
 
-func (r *reader) lintObject(at objectLocation, kind string) lintObject {
-	o := lint.Object{Kind: kind, Name: cmp.Or(textAt(at.node, "metadata.name"), strings.TrimRight(textAt(at.node, "metadata.generateName"), "-"))}
+func (r *reader) lintObject(src sourceObject, kind string) lintObject {
+	o := lint.Object{Kind: kind, Name: cmp.Or(textAt(src.node, "metadata.name"), strings.TrimRight(textAt(src.node, "metadata.generateName"), "-"))}
 	isClusterScoped := isClusterScopedKind(kind)
-	if o.Namespace = textAt(at.node, "metadata.namespace"); isClusterScoped && strings.HasSuffix(kind, "Policy") {
+	if o.Namespace = textAt(src.node, "metadata.namespace"); isClusterScoped && strings.HasSuffix(kind, "Policy") {
 		o.Namespace = ""
 	} else if !isClusterScoped {
 		o.Namespace = cmp.Or(o.Namespace, r.decoder.defaultNamespace)
 	}
 	if r.lintFileName != nil {
-		at.file = r.lintFileName(at.file)
+		src.file = r.lintFileName(src.file)
 	}
-	return lintObject{o, at}
+	return lintObject{o, src}
 }
 
 func isClusterScopedKind(kind string) bool {
@@ -49,10 +49,10 @@ func (o lintObject) locate(line int) lint.Location {
 }
 
 // collectForLint records what an object of any type declares. Pods and policies are recorded after they are decoded.
-func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
-	in, o, group := r.lint, r.lintObject(at, t.Kind), t.GroupVersionKind().Group
-	if codes := valueAt(at.node, "metadata", "annotations", lint.IgnoreKey); codes != nil {
-		in.Ignored[o.Object] = resolveAlias(codes).Value
+func (r *reader) collectForLint(src sourceObject, t metav1.TypeMeta) {
+	in, o, group := r.lint, r.lintObject(src, t.Kind), t.GroupVersionKind().Group
+	if codes := valueAtKeys(src.node, "metadata", "annotations", lint.IgnoreKey); codes != nil {
+		in.IgnoreAnnotations[o.Object] = resolveAlias(codes).Value
 	}
 	for _, b := range o.declaredBackends(group) {
 		if b.IsSkipped {
@@ -69,40 +69,40 @@ func (r *reader) collectForLint(at objectLocation, t metav1.TypeMeta) {
 	case group == "" && t.Kind == "Service":
 		in.Services = append(in.Services, o.service())
 	case group == "" && t.Kind == "ConfigMap":
-		in.ConfigMaps[o.Object] = o.settingAddresses(maps.Collect(entriesAt(at.node, "data")))
+		in.ConfigMaps[o.Object] = o.settingAddresses(maps.Collect(entriesAt(src.node, "data")))
 	case group == "" && t.Kind == "ServiceAccount":
-		in.WithoutToken[o.Object] = isFalseAt(at.node, "automountServiceAccountToken")
+		in.TokenlessAccounts[o.Object] = isFalseAt(src.node, "automountServiceAccountToken")
 	case t.Kind == "IngressClass":
-		in.IngressClasses[o.Name] = textAt(at.node, "spec.controller")
-		if labelsAt(at.node, "metadata.annotations")["ingressclass.kubernetes.io/is-default-class"] == "true" {
+		in.IngressClasses[o.Name] = textAt(src.node, "spec.controller")
+		if labelsAt(src.node, "metadata.annotations")["ingressclass.kubernetes.io/is-default-class"] == "true" {
 			in.IngressClasses[""] = in.IngressClasses[o.Name]
 		}
 	case t.Kind == "Endpoints" || t.Kind == "EndpointSlice":
-		service := lint.Object{Kind: "Service", Namespace: o.Namespace, Name: cmp.Or(labelsAt(at.node, "metadata.labels")["kubernetes.io/service-name"], o.Name)}
+		service := lint.Object{Kind: "Service", Namespace: o.Namespace, Name: cmp.Or(labelsAt(src.node, "metadata.labels")["kubernetes.io/service-name"], o.Name)}
 		in.Endpoints[service] = append(in.Endpoints[service], o.endpoints()...)
 	case group == "rbac.authorization.k8s.io" && t.Kind == "Role":
-		in.ConfigReaders[o.Object] = hasOnly(nodesAt(at.node, "rules.resources", "rules.verbs"), "configmaps", "secrets", "get", "list", "watch")
-	case group == "rbac.authorization.k8s.io" && !lint.IsAdmissionRole(textAt(at.node, "roleRef.name")):
-		for _, s := range nodesAt(at.node, "subjects") {
+		in.ConfigReaderRoles[o.Object] = hasOnly(nodesAt(src.node, "rules.resources", "rules.verbs"), "configmaps", "secrets", "get", "list", "watch")
+	case group == "rbac.authorization.k8s.io" && !lint.IsPodSecurityRole(textAt(src.node, "roleRef.name")):
+		for _, s := range nodesAt(src.node, "subjects") {
 			account := lint.Object{Kind: textAt(s, "kind"), Namespace: cmp.Or(textAt(s, "namespace"), o.Namespace), Name: textAt(s, "name")}
-			in.Roles[account] = append(in.Roles[account], lint.Object{Kind: textAt(at.node, "roleRef.kind"), Namespace: o.Namespace, Name: textAt(at.node, "roleRef.name")})
+			in.Roles[account] = append(in.Roles[account], lint.Object{Kind: textAt(src.node, "roleRef.kind"), Namespace: o.Namespace, Name: textAt(src.node, "roleRef.name")})
 		}
 	case t.Kind == "EgressFirewall": // it cannot allow what a NetworkPolicy denies
 	case isForeignPolicy(group, t.Kind) || strings.HasSuffix(t.Kind, "AdminNetworkPolicy"):
 		in.ForeignPolicies = append(in.ForeignPolicies, o.foreignPolicies()...)
 	case mayCreatePods(t):
-		namespace := cmp.Or(textAt(at.node, "spec.targetNamespace", "spec.destination.namespace", "spec.template.spec.destination.namespace"), o.Namespace)
+		namespace := cmp.Or(textAt(src.node, "spec.targetNamespace", "spec.destination.namespace", "spec.template.spec.destination.namespace"), o.Namespace)
 		in.PodGenerators[namespace] = append(in.PodGenerators[namespace], o.podGenerators(group)...)
-		if len(nodesAt(at.node, "spec.chart", "spec.chartRef", "spec.source.chart", "spec.sources.chart")) > 0 {
-			in.HasChart[namespace] = true
-			for _, values := range nodesAt(at.node, "spec.values", "spec.source.helm.valuesObject", "spec.sources.helm.valuesObject") {
+		if len(nodesAt(src.node, "spec.chart", "spec.chartRef", "spec.source.chart", "spec.sources.chart")) > 0 {
+			in.ChartNamespaces[namespace] = true
+			for _, values := range nodesAt(src.node, "spec.values", "spec.source.helm.valuesObject", "spec.sources.helm.valuesObject") {
 				in.ChartValues[namespace] = append(in.ChartValues[namespace], o.valueAddresses("", values)...)
 			}
 		} else if group == "postgresql.cnpg.io" && t.Kind == "Cluster" {
-			pods := labels.Merge(labelsAt(at.node, "spec.inheritedMetadata.labels"), labels.Set{lint.DatabaseLabel: o.Name})
-			in.Databases = append(in.Databases, lint.Database{Location: o.locate(at.node.Line), Labels: pods, Replicated: cmp.Or(textAt(at.node, "spec.instances"), "1") != "1"})
+			pods := labels.Merge(labelsAt(src.node, "spec.inheritedMetadata.labels"), labels.Set{lint.CNPGClusterLabel: o.Name})
+			in.CNPGClusters = append(in.CNPGClusters, lint.CNPGCluster{Location: o.locate(src.node.Line), Labels: pods, Replicated: cmp.Or(textAt(src.node, "spec.instances"), "1") != "1"})
 		}
-		if embedsPolicy(at.node) {
+		if embedsPolicy(src.node) {
 			for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 				in.ForeignPolicies = append(in.ForeignPolicies, lint.ForeignPolicy{Object: o.Object, Namespace: namespace, Pods: labels.Everything(), Direction: d})
 			}
@@ -115,7 +115,7 @@ func mayCreatePods(t metav1.TypeMeta) bool {
 	group := t.GroupVersionKind().Group
 	isBuiltIn := !strings.Contains(group, ".") || strings.HasSuffix(group, ".k8s.io") && t.Kind != "Gateway"
 	configuresProxy := strings.HasPrefix(group, "traefik.") || group == "networking.istio.io" || group == "security.istio.io"
-	return !isBuiltIn && !configuresProxy && !isIrrelevant(t) && !mayBeKithKind(t) && !strings.Contains(t.Kind, "Secret")
+	return !isBuiltIn && !configuresProxy && !cannotAffectConnections(t) && !mayBeKithKind(t) && !strings.Contains(t.Kind, "Secret")
 }
 
 func (o lintObject) service() lint.Service {

@@ -21,9 +21,9 @@ func (o lintObject) addPluginEvidence(evidence *lint.PluginEvidence, group strin
 		}
 	case group == "" && o.Kind == "ConfigMap":
 		if agentConfig(o.at) != "" {
-			evidence.Installed |= lint.Kith
+			evidence.InstalledPlugins |= lint.Kith
 		} else if o.Name == "amazon-vpc-cni" && textAt(node, "data.enable-network-policy-controller") == "true" {
-			evidence.Installed |= lint.AmazonVPC // EKS Auto Mode has no DaemonSet
+			evidence.InstalledPlugins |= lint.AmazonVPC // EKS Auto Mode has no DaemonSet
 		}
 	case strings.Contains(group, "."):
 		for _, chart := range nodesAt(node, "spec.chart", "spec.chart.spec.chart", "spec.chartRef.name", "spec.source.chart", "spec.sources.chart") {
@@ -37,5 +37,5 @@ func (o lintObject) addPluginEvidence(evidence *lint.PluginEvidence, group strin
 			plugin &^= lint.AmazonVPC
 		}
 	}
-	evidence.Installed |= plugin
+	evidence.InstalledPlugins |= plugin
 }

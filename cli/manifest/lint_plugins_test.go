@@ -15,7 +15,7 @@ func TestOnlyAScheduledDaemonSetShowsTheClustersPlugin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := found.Lint.PluginEvidence; got.Installed != want || !got.HasSystemDaemonSets {
+		if got := found.Lint.PluginEvidence; got.InstalledPlugins != want || !got.HasSystemDaemonSets {
 			t.Errorf("with %s pods, got %+v, want the plugins %d and HasSystemDaemonSets", scheduled, got, want)
 		}
 	}

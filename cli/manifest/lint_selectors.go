@@ -79,9 +79,9 @@ func (o lintObject) foreignPolicies() (all []lint.ForeignPolicy) {
 // subjects returns the alternative sets of pods to which a policy's spec applies.
 func (o lintObject) subjects(spec *yaml.Node) (all []subject) {
 	switch {
-	case valueAt(spec, "nodeSelector") != nil:
+	case valueAtKeys(spec, "nodeSelector") != nil:
 		return nil
-	case valueAt(spec, "endpointSelector") != nil:
+	case valueAtKeys(spec, "endpointSelector") != nil:
 		return ciliumSubjects(conditionsAt(spec, "endpointSelector"))
 	case strings.Contains(textAt(o.at.node, "apiVersion"), "projectcalico.org/"):
 		return []subject{calicoSubject(textAt(spec, "namespaceSelector"), textAt(spec, "selector"))}

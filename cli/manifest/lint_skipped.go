@@ -89,7 +89,7 @@ func skippedPolicies(document string) (all []lint.ForeignPolicy) {
 	}
 	hasDirectives := templateLine.MatchString(document)
 	for _, node := range nodes {
-		o := lintObject{lint.Object{Kind: textAt(node, "kind"), Name: textAt(node, "metadata.name")}, objectLocation{node: node}}
+		o := lintObject{lint.Object{Kind: textAt(node, "kind"), Name: textAt(node, "metadata.name")}, sourceObject{node: node}}
 		// The tool that applies the file may supply the namespace, and a directive may choose between two.
 		namespace := textAt(node, "metadata.namespace")
 		mayVary := hasDirectives && strings.Count(text, "namespace:") > 1

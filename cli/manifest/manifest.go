@@ -96,7 +96,7 @@ type Manifests struct {
 	// NodeFirewalls is sorted by name, and set only with Source.NodeFirewalls.
 	NodeFirewalls []NodeFirewall
 	// EgressGateways is set only by ReadVersions. Read lists them as omissions.
-	EgressGateways []egress.Object
+	EgressGateways []egress.EgressGateway
 	// UnevaluatedChanges names the documents and files that differ from the other version, and whose effect the other
 	// fields do not show. ReadVersions sets it. The first version lists only what the second does not.
 	UnevaluatedChanges []string
@@ -200,7 +200,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 func (r *reader) loadFiles(s Source, files []inputFile, pipes pipeCache) error {
 	r.readLiveObjects(s.LiveLists)
 	for _, o := range s.Objects {
-		r.readObject(objectLocation{file: o.File, node: o.Node, lineOffset: o.LineOffset}, o.TypeMeta)
+		r.readObject(sourceObject{file: o.File, node: o.Node, lineOffset: o.LineOffset}, o.TypeMeta)
 	}
 	for _, f := range files {
 		if f.skipped {

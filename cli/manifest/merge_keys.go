@@ -18,9 +18,9 @@ const (
 	mergeDone
 )
 
-func (d *objectDecoder) expandMergeKeys(at objectLocation) {
-	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { d.addErrorAtLine(at, line, "", problem) }}
-	m.expand(at.node)
+func (d *objectDecoder) expandMergeKeys(src sourceObject) {
+	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { d.addErrorAtLine(src, line, "", problem) }}
+	m.expand(src.node)
 }
 
 // expand expands the merge keys in node recursively. A mapping is expanded before it is merged into another.

@@ -13,12 +13,12 @@ import (
 
 // NodeFirewall is a valid NodeFirewall with its manifest.
 type NodeFirewall struct {
-	nodefirewall.Object
+	nodefirewall.NodeFirewall
 	Manifest unstructured.Unstructured
 }
 
 // decodeNodeFirewall validates a NodeFirewall as the API server and the agents would.
-func (d *objectDecoder) decodeNodeFirewall(at objectLocation, t metav1.TypeMeta) (f NodeFirewall, decoded bool) {
+func (d *objectDecoder) decodeNodeFirewall(src sourceObject, t metav1.TypeMeta) (f NodeFirewall, decoded bool) {
 	var o struct {
 		metav1.TypeMeta   `json:",inline"`
 		metav1.ObjectMeta `json:"metadata"`
@@ -27,7 +27,7 @@ func (d *objectDecoder) decodeNodeFirewall(at objectLocation, t metav1.TypeMeta)
 		Spec              json.RawMessage `json:"spec"`
 		Status            json.RawMessage `json:"status"`
 	}
-	if d.rejectExplicitInSpec(at, t.Kind) || !d.decodeObject(&at, nodefirewall.Kind, &o) {
+	if d.rejectExplicitInSpec(src, t.Kind) || !d.decodeObject(&src, nodefirewall.Kind, &o) {
 		return f, false
 	}
 	var spec any
@@ -45,17 +45,17 @@ func (d *objectDecoder) decodeNodeFirewall(at objectLocation, t metav1.TypeMeta)
 	delete(o.Annotations, nodefirewall.LastAppliedAnnotation)
 	u.SetAnnotations(o.Annotations)
 	f = NodeFirewall{nodefirewall.Parse(&u), u}
-	f.Errors = slices.DeleteFunc(f.Errors, func(e nodefirewall.FieldError) bool { return at.skipsValue(e.Field) })
+	f.Errors = slices.DeleteFunc(f.Errors, func(e nodefirewall.FieldError) bool { return src.skipsValue(e.Field) })
 	const maxErrors = 20
 	for _, e := range f.Errors[:min(len(f.Errors), maxErrors)] {
 		since := len(d.validationErrors)
-		d.addFieldError(at, e.Field, e.Message)
-		if isFromAPIServer(&o) || isStorableFirewallField(at.node, e.Field) {
+		d.addFieldError(src, e.Field, e.Message)
+		if isFromAPIServer(&o) || isStorableFirewallField(src.node, e.Field) {
 			d.setOutcome(since, objectStored)
 		}
 	}
 	if len(f.Errors) == 0 {
-		explicitRules{d, at, o.Explicit, o.MatchAll}.checkFirewall(f)
+		explicitRules{d, src, o.Explicit, o.MatchAll}.checkFirewall(f)
 	}
 	return f, true
 }

@@ -39,53 +39,53 @@ func newObjectDecoder(defaultNamespace string, notes *inputNotes) *objectDecoder
 	}
 }
 
-func (d *objectDecoder) addFieldError(at objectLocation, field, problem string) {
-	if !at.skipsValue(field) {
-		d.addErrorAtLine(at, lineOf(at.node, field), field, problem)
+func (d *objectDecoder) addFieldError(src sourceObject, field, problem string) {
+	if !src.skipsValue(field) {
+		d.addErrorAtLine(src, lineOf(src.node, field), field, problem)
 	}
 }
 
-func (d *objectDecoder) addErrorAtLine(at objectLocation, line int, field, problem string) {
-	d.validationErrors = append(d.validationErrors, &ValidationError{File: at.file, Line: at.lineOffset + max(line, 1), Object: at.name, Field: field, Problem: problem})
+func (d *objectDecoder) addErrorAtLine(src sourceObject, line int, field, problem string) {
+	d.validationErrors = append(d.validationErrors, &ValidationError{File: src.file, Line: src.lineOffset + max(line, 1), Object: src.name, Field: field, Problem: problem})
 }
 
 // rejectNonManifest handles a document that is not a Kubernetes object. This is an error if the file was named
 // explicitly or the document looks like a policy or one of Kith's kinds. Otherwise it only causes a note, because
 // repositories also contain patches and Helm values.
-func (d *objectDecoder) rejectNonManifest(at objectLocation, field, problem string) {
-	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
+func (d *objectDecoder) rejectNonManifest(src sourceObject, field, problem string) {
+	t := metav1.TypeMeta{APIVersion: stringField(src.node, "apiVersion"), Kind: stringField(src.node, "kind")}
 	isPolicy := policyGroup.MatchString(t.APIVersion) || strings.HasSuffix(t.Kind, "NetworkPolicy") || isPolicyKind(t.Kind)
-	if !at.inDirectory || isPolicy || mayBeKithKind(t) {
-		if at.node.Kind == yaml.ScalarNode && containsPlaceholder(at.node) {
+	if !src.inDirectory || isPolicy || mayBeKithKind(t) {
+		if src.node.Kind == yaml.ScalarNode && containsPlaceholder(src.node) {
 			defer d.setOutcome(len(d.validationErrors), objectUnknown)
 		}
-		d.addFieldError(at, field, problem)
+		d.addFieldError(src, field, problem)
 		return
 	}
-	d.notes.nonManifests = append(d.notes.nonManifests, fmt.Sprintf("%s:%d", at.file, at.lineOffset+at.node.Line))
+	d.notes.nonManifests = append(d.notes.nonManifests, fmt.Sprintf("%s:%d", src.file, src.lineOffset+src.node.Line))
 }
 
 // decodeObject decodes and validates an object, and reports whether the caller should use it. Unknown fields are
 // errors, except inside the top-level fields listed in lenient. For an identical duplicate of an earlier object, it
 // returns false without recording an error.
-func (d *objectDecoder) decodeObject(at *objectLocation, kind string, to metav1.Object, lenient ...string) bool {
+func (d *objectDecoder) decodeObject(src *sourceObject, kind string, to metav1.Object, lenient ...string) bool {
 	before := len(d.validationErrors)
-	at.name = kindAndName(at.node, kind)
+	src.name = kindAndName(src.node, kind)
 	strict := strictDecoder{
-		fieldCache: d.fieldCache, lenientFields: lenient, allowsPlaceholders: at.allowsPlaceholders, showsValues: mayShowValues(kind),
-		prunes: d.readsOldVersion && !at.fromAPIServer,
-		fail:   func(line int, field, problem string) { d.addErrorAtLine(*at, line, field, problem) },
+		fieldCache: d.fieldCache, lenientFields: lenient, allowsPlaceholders: src.allowsPlaceholders, showsValues: mayShowValues(kind),
+		prunes: d.readsOldVersion && !src.fromAPIServer,
+		fail:   func(line int, field, problem string) { d.addErrorAtLine(*src, line, field, problem) },
 		onUnknownField: func(line int, field string) {
 			field = kind + " " + withoutIndex(field)
 			if _, whole := to.(*workloadObject); !whole && d.notes.unknownFields[field] == "" {
-				d.notes.unknownFields[field] = fmt.Sprintf("%s:%d", at.file, at.lineOffset+line)
+				d.notes.unknownFields[field] = fmt.Sprintf("%s:%d", src.file, src.lineOffset+line)
 			}
 		},
 	}
-	strict.decode(at.node, to)
-	d.prune(*at, strict.pruned)
-	duplicate := d.validateMetadata(*at, kind, to, before)
-	return !duplicate && (at.fromAPIServer || d.isUsable(before))
+	strict.decode(src.node, to)
+	d.prune(*src, strict.prunedFields)
+	duplicate := d.validateMetadata(*src, kind, to, before)
+	return !duplicate && (src.fromAPIServer || d.isUsable(before))
 }
 
 // mayShowValues reports whether errors in an object of this kind may quote its values. Only policies qualify, because
@@ -107,7 +107,7 @@ func withoutIndex(field string) string {
 // validateMetadata validates an object's metadata as the API server would, sets its default namespace, and records it
 // in d.seenObjects. It reports whether the object is an identical duplicate of an earlier one. Errors from index since
 // of d.validationErrors onward are not repeated.
-func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav1.Object, since int) (duplicate bool) {
+func (d *objectDecoder) validateMetadata(src sourceObject, kind string, o metav1.Object, since int) (duplicate bool) {
 	_, makesPods := o.(*workloadObject)
 	generated := makesPods && o.GetName() == "" && o.GetGenerateName() != ""
 	if generated {
@@ -115,19 +115,19 @@ func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav
 	}
 	if o.GetName() == "" {
 		if !d.alreadyReported("metadata.name", since) {
-			d.addFieldError(at, "metadata.name", "is missing")
+			d.addFieldError(src, "metadata.name", "is missing")
 		}
 		return false
 	}
 	if problems := validation.IsDNS1123Subdomain(o.GetName()); len(problems) > 0 {
-		d.addFieldError(at, "metadata.name", problems[0])
+		d.addFieldError(src, "metadata.name", problems[0])
 	}
 	d.setNamespace(kind, o)
 	if problems := validation.IsDNS1123Label(o.GetNamespace()); o.GetNamespace() != "" && len(problems) > 0 {
-		d.addFieldError(at, "metadata.namespace", problems[0])
+		d.addFieldError(src, "metadata.namespace", problems[0])
 	}
-	d.validateLabels(at, kind, o.GetLabels())
-	here := seenObject{location: fmt.Sprintf("%s:%d", at.file, at.lineOffset+at.node.Line), hash: contentHash(d.hashSeed, at.node)}
+	d.validateLabels(src, kind, o.GetLabels())
+	here := seenObject{location: fmt.Sprintf("%s:%d", src.file, src.lineOffset+src.node.Line), hash: contentHash(d.hashSeed, src.node)}
 	key := objectKey(kind, o.GetNamespace(), o.GetName())
 	first, isDuplicate := d.seenObjects[key]
 	switch {
@@ -138,7 +138,7 @@ func (d *objectDecoder) validateMetadata(at objectLocation, kind string, o metav
 		return true
 	default:
 		defer d.setOutcome(len(d.validationErrors), objectStored)
-		d.addFieldError(at, "", "is already defined at "+first.location)
+		d.addFieldError(src, "", "is already defined at "+first.location)
 	}
 	return false
 }
@@ -166,15 +166,15 @@ func (d *objectDecoder) setNamespace(kind string, o metav1.Object) {
 	}
 }
 
-func (d *objectDecoder) validateLabels(at objectLocation, kind string, labels map[string]string) {
-	_, meta := childNode(at.node, "metadata")
+func (d *objectDecoder) validateLabels(src sourceObject, kind string, labels map[string]string) {
+	_, meta := childNode(src.node, "metadata")
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		problems := append(validation.IsQualifiedName(key), validation.IsValidLabelValue(labels[key])...)
-		isPlaceholder := at.allowsPlaceholders && placeholderPattern.MatchString(key+"="+labels[key])
+		isPlaceholder := src.allowsPlaceholders && placeholderPattern.MatchString(key+"="+labels[key])
 		if len(problems) == 0 || isPlaceholder {
 			continue
 		}
-		line := at.node.Line
+		line := src.node.Line
 		if _, all := childNode(meta, "labels"); all != nil {
 			if name, _ := childNode(all, key); name != nil {
 				line = name.Line
@@ -184,20 +184,20 @@ func (d *objectDecoder) validateLabels(at objectLocation, kind string, labels ma
 		if mayShowValues(kind) {
 			label = fmt.Sprintf("%s=%q", key, labels[key])
 		}
-		d.addErrorAtLine(at, line, "metadata.labels", label+": "+problems[0])
+		d.addErrorAtLine(src, line, "metadata.labels", label+": "+problems[0])
 	}
 }
 
-func (d *objectDecoder) validateCIDR(at objectLocation, field, s string) {
+func (d *objectDecoder) validateCIDR(src sourceObject, field, s string) {
 	if _, err := netip.ParsePrefix(s); err != nil {
-		d.addFieldError(at, field, "is not a CIDR: use the form 10.244.1.0/24")
+		d.addFieldError(src, field, "is not a CIDR: use the form 10.244.1.0/24")
 	}
 }
 
-func (d *objectDecoder) appendParsedIP(at objectLocation, field, s string, to []netip.Addr) []netip.Addr {
+func (d *objectDecoder) appendParsedIP(src sourceObject, field, s string, to []netip.Addr) []netip.Addr {
 	a, err := netip.ParseAddr(s)
 	if err != nil {
-		d.addFieldError(at, field, "is not an address")
+		d.addFieldError(src, field, "is not an address")
 		return to
 	}
 	return append(to, a.Unmap())

@@ -19,19 +19,19 @@ type objectSet struct {
 	workloads  []workload
 	services   []serviceManifest
 	firewalls  []NodeFirewall
-	gateways   []egress.Object
+	gateways   []egress.EgressGateway
 	autoscaled map[string]bool // set of the workloads, by objectKey, that an autoscaler may scale above one pod
 
-	sources                map[policy.Name][]byte         // see Manifests.Sources
-	invalidPolicies        map[policy.Name]string         // see Manifests.InvalidPolicies
-	limitedPolicyLocations map[policy.Name]objectLocation // of the policies that are large or have domain names
-	maxElements            int                            // policy.maxElements in the agents' ConfigMap; 0 if it is not set
+	sources                map[policy.Name][]byte       // see Manifests.Sources
+	invalidPolicies        map[policy.Name]string       // see Manifests.InvalidPolicies
+	limitedPolicyLocations map[policy.Name]sourceObject // of the policies that are large or have domain names
+	maxElements            int                          // policy.maxElements in the agents' ConfigMap; 0 if it is not set
 }
 
 func newObjectSet() *objectSet {
 	return &objectSet{
 		autoscaled: map[string]bool{}, sources: map[policy.Name][]byte{}, invalidPolicies: map[policy.Name]string{},
-		limitedPolicyLocations: map[policy.Name]objectLocation{},
+		limitedPolicyLocations: map[policy.Name]sourceObject{},
 	}
 }
 

@@ -52,19 +52,19 @@ func (d *objectDecoder) isUsable(since int) bool {
 }
 
 // readOldObject is like readByKind, but leaves out an object that the API server would reject.
-func (r *reader) readOldObject(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
+func (r *reader) readOldObject(src sourceObject, t metav1.TypeMeta) (evaluated bool) {
 	d, since, without := r.decoder, len(r.decoder.validationErrors), *r.objects
-	isEncrypted := valueAt(at.node, "sops") != nil                                     // readByKind prunes the field
-	if spec := valueAt(at.node, "spec"); t.Kind == kinds.NodeFirewall && spec != nil { // the decoder has no type for its spec
-		d.prune(at, firewallSchema().unknownFields("spec", spec))
+	isEncrypted := valueAtKeys(src.node, "sops") != nil                                     // readByKind prunes the field
+	if spec := valueAtKeys(src.node, "spec"); t.Kind == kinds.NodeFirewall && spec != nil { // the decoder has no type for its spec
+		d.prune(src, firewallSchema().unknownFields("spec", spec))
 	}
-	evaluated = r.readByKind(at, t)
+	evaluated = r.readByKind(src, t)
 	for _, err := range d.validationErrors[since:] {
-		if m, ok := err.(*ValidationError); ok && (isEncrypted || isCausedByPlaceholder(m, at.node, t.Kind)) {
+		if m, ok := err.(*ValidationError); ok && (isEncrypted || isCausedByPlaceholder(m, src.node, t.Kind)) {
 			d.outcomes[err] = objectUnknown
 		}
 	}
-	if !at.fromAPIServer && !d.isUsable(since) {
+	if !src.fromAPIServer && !d.isUsable(since) {
 		*r.objects = without // readByKind only appends to the lists
 	}
 	return evaluated
@@ -77,11 +77,11 @@ type unknownField struct {
 }
 
 // prune removes unknown fields from an object, so that validation sees what the API server validates.
-func (d *objectDecoder) prune(at objectLocation, fields []unknownField) {
+func (d *objectDecoder) prune(src sourceObject, fields []unknownField) {
 	for _, f := range fields {
 		if i := slices.IndexFunc(f.mapping.Content, func(n *yaml.Node) bool { return resolveAlias(n) == f.key }); i >= 0 && i%2 == 0 {
 			f.mapping.Content = slices.Delete(f.mapping.Content, i, i+2)
-			d.prunedFields = append(d.prunedFields, fmt.Sprintf("%s:%d: %s: %s", at.file, at.lineOffset+f.key.Line, kindAndName(at.node, stringField(at.node, "kind")), f.path))
+			d.prunedFields = append(d.prunedFields, fmt.Sprintf("%s:%d: %s: %s", src.file, src.lineOffset+f.key.Line, kindAndName(src.node, stringField(src.node, "kind")), f.path))
 		}
 	}
 }
@@ -114,12 +114,12 @@ func (s *crdSchema) unknownFields(field string, node *yaml.Node) (all []unknownF
 // isCausedByPlaceholder reports whether the invalid field of an object has a placeholder.
 func isCausedByPlaceholder(m *ValidationError, object *yaml.Node, kind string) bool {
 	_, value := closestField(object, m.Field)
-	if m.Field == "" && valueAt(object, "spec") != nil { // an EgressGateway's errors name no field
-		value = valueAt(object, "spec")
+	if m.Field == "" && valueAtKeys(object, "spec") != nil { // an EgressGateway's errors name no field
+		value = valueAtKeys(object, "spec")
 	}
 	// Text that only contains a placeholder, such as "echo $HOME", never becomes a list or a mapping.
 	if strings.HasSuffix(m.Problem, "want a list") || strings.HasSuffix(m.Problem, "want a mapping") {
-		if at := placeholderPattern.FindStringIndex(value.Value); at != nil && at[0] > 0 {
+		if src := placeholderPattern.FindStringIndex(value.Value); src != nil && src[0] > 0 {
 			return false
 		}
 	}
@@ -164,7 +164,7 @@ func (o *objectSet) keepLastDefinitions() {
 	o.cluster.Namespaces = lastOfEach(o.cluster.Namespaces, func(ns identity.Namespace) string { return ns.Name })
 	o.cluster.Nodes = lastOfEach(o.cluster.Nodes, func(n policy.Node) string { return n.Name })
 	o.firewalls = lastOfEach(o.firewalls, func(f NodeFirewall) string { return f.Name })
-	o.gateways = lastOfEach(o.gateways, func(g egress.Object) string { return g.Name })
+	o.gateways = lastOfEach(o.gateways, func(g egress.EgressGateway) string { return g.Name })
 	o.pods = lastOfEach(o.pods, parsedPod.Key)
 	generated := 0
 	o.workloads = lastOfEach(o.workloads, func(w workload) string {

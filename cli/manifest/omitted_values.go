@@ -36,7 +36,7 @@ func nullSelectorFields(object *yaml.Node) (labels, lists []string) {
 			}
 		}
 	}
-	if spec := valueAt(object, "spec"); spec != nil {
+	if spec := valueAtKeys(object, "spec"); spec != nil {
 		walk("spec", spec)
 	}
 	return labels, lists
@@ -44,24 +44,24 @@ func nullSelectorFields(object *yaml.Node) (labels, lists []string) {
 
 // rejectNullSelectorFields reports the result of nullSelectorFields, except for the fields that have an error at or
 // after index since of d.validationErrors.
-func (d *objectDecoder) rejectNullSelectorFields(at objectLocation, since int) {
-	labels, lists := nullSelectorFields(at.node)
+func (d *objectDecoder) rejectNullSelectorFields(src sourceObject, since int) {
+	labels, lists := nullSelectorFields(src.node)
 	for _, field := range labels {
-		d.addFieldError(at, field, nullLabelProblem)
+		d.addFieldError(src, field, nullLabelProblem)
 	}
 	for _, field := range lists {
 		if !d.alreadyReported(field, since) {
-			d.addFieldError(at, field, "has no value: set one, or remove the field")
+			d.addFieldError(src, field, "has no value: set one, or remove the field")
 		}
 	}
 }
 
 // rejectExplicitInSpec reports whether the fields explicit or matchAll are misplaced, and records an error if so.
-func (d *objectDecoder) rejectExplicitInSpec(at objectLocation, kind string) (misplaced bool) {
-	at.name = kindAndName(at.node, kind)
+func (d *objectDecoder) rejectExplicitInSpec(src sourceObject, kind string) (misplaced bool) {
+	src.name = kindAndName(src.node, kind)
 	for _, field := range []string{"explicit", "matchAll"} {
-		if valueAt(at.node, "spec", field) != nil && !d.readsOldVersion { // the API server prunes it
-			d.addFieldError(at, "spec."+field, "belongs beside spec, at the top level of the object")
+		if valueAtKeys(src.node, "spec", field) != nil && !d.readsOldVersion { // the API server prunes it
+			d.addFieldError(src, "spec."+field, "belongs beside spec, at the top level of the object")
 			misplaced = true
 		}
 	}
@@ -71,7 +71,7 @@ func (d *objectDecoder) rejectExplicitInSpec(at objectLocation, kind string) (mi
 // explicitRules applies an object's fields explicit and matchAll as the CRDs do.
 type explicitRules struct {
 	decoder  *objectDecoder
-	at       objectLocation
+	at       sourceObject
 	explicit bool
 	matchAll []string
 }

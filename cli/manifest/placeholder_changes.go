@@ -35,11 +35,11 @@ type verdictField struct {
 }
 
 // addVerdictFields records the verdictFields of an object of any type.
-func (u *unevaluatedInput) addVerdictFields(at objectLocation, t metav1.TypeMeta) {
-	if u == nil || at.fromAPIServer {
+func (u *unevaluatedInput) addVerdictFields(src sourceObject, t metav1.TypeMeta) {
+	if u == nil || src.fromAPIServer {
 		return
 	}
-	fields, object := &u.verdictFields, kindAndName(at.node, t.Kind)
+	fields, object := &u.verdictFields, kindAndName(src.node, t.Kind)
 	fields.objects[object] = true
 	add := func(name string, f verdictField, nodes ...*yaml.Node) {
 		list := &yaml.Node{Kind: yaml.SequenceNode, Content: slices.DeleteFunc(nodes, func(n *yaml.Node) bool { return n == nil })}
@@ -50,10 +50,10 @@ func (u *unevaluatedInput) addVerdictFields(at objectLocation, t metav1.TypeMeta
 				f.placeholderSum += hash
 			}
 		}
-		f.description = escapeNewlines(name + " of " + at.describe(t.Kind))
+		f.description = escapeNewlines(name + " of " + src.describe(t.Kind))
 		fields.byName[object+" "+name] = f
 	}
-	spec, isService := valueAt(at.node, "spec"), t.APIVersion == "v1" && t.Kind == "Service"
+	spec, isService := valueAtKeys(src.node, "spec"), t.APIVersion == "v1" && t.Kind == "Service"
 	isPolicy := isPolicyKind(t.Kind) || t.APIVersion == kinds.APIVersion
 	if isPolicy || isService {
 		hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
@@ -66,23 +66,23 @@ func (u *unevaluatedInput) addVerdictFields(at objectLocation, t metav1.TypeMeta
 		}
 	}
 	if isPolicy || t.Kind == "Namespace" {
-		annotation := func(key string) *yaml.Node { return valueAt(at.node, "metadata", "annotations", key) }
+		annotation := func(key string) *yaml.Node { return valueAtKeys(src.node, "metadata", "annotations", key) }
 		add("the enforcement", verdictField{isMode: true}, annotation(identity.ModeKey), annotation(policy.EnforceFromKey), annotation(policy.EnforceUntilKey))
 	}
 	switch {
 	case isPolicy && t.Kind == kinds.EgressGateway:
 		add("the spec", verdictField{}, spec)
 	case t.Kind == "Pod":
-		add("the ports", verdictField{workload: object}, nodesAt(at.node, "spec.containers.ports", "spec.initContainers.ports")...)
+		add("the ports", verdictField{workload: object}, nodesAt(src.node, "spec.containers.ports", "spec.initContainers.ports")...)
 	case isService:
-		add("the target", verdictField{needsBoth: true}, append(nodesAt(at.node, "spec.ports.port", "spec.ports.targetPort", "spec.ports.protocol"), valueAt(at.node, "spec", "selector"))...)
+		add("the target", verdictField{needsBoth: true}, append(nodesAt(src.node, "spec.ports.port", "spec.ports.targetPort", "spec.ports.protocol"), valueAtKeys(src.node, "spec", "selector"))...)
 	}
-	for _, pod := range nodesAt(at.node, "spec.template", "spec.jobTemplate.spec.template") {
-		if valueAt(pod, "spec", "containers") == nil {
+	for _, pod := range nodesAt(src.node, "spec.template", "spec.jobTemplate.spec.template") {
+		if valueAtKeys(pod, "spec", "containers") == nil {
 			continue
 		}
 		add("the ports", verdictField{workload: object}, nodesAt(pod, "spec.containers.ports", "spec.initContainers.ports")...)
-		if labels := valueAt(pod, "metadata", "labels"); labels != nil && resolveAlias(labels).Kind == yaml.MappingNode {
+		if labels := valueAtKeys(pod, "metadata", "labels"); labels != nil && resolveAlias(labels).Kind == yaml.MappingNode {
 			for entry := range slices.Chunk(resolveAlias(labels).Content, 2) {
 				add("the label "+entry[0].Value, verdictField{workload: object, label: entry[0].Value}, entry[1])
 			}

@@ -28,14 +28,14 @@ func containsPlaceholder(node *yaml.Node) bool {
 }
 
 // skipsValue reports whether a field's value is exempt from validation, because it is an allowed placeholder.
-func (at objectLocation) skipsValue(field string) bool {
-	if !at.allowsPlaceholders {
+func (src sourceObject) skipsValue(field string) bool {
+	if !src.allowsPlaceholders {
 		return false
 	}
 	if field == "spec.nodeSelector" { // its errors do not name a single value
-		return containsPlaceholder(valueAt(at.node, "spec", "nodeSelector"))
+		return containsPlaceholder(valueAtKeys(src.node, "spec", "nodeSelector"))
 	}
-	_, value := closestField(at.node, field)
+	_, value := closestField(src.node, field)
 	return placeholderPattern.MatchString(resolveAlias(value).Value)
 }
 
@@ -43,7 +43,7 @@ func (at objectLocation) skipsValue(field string) bool {
 // egress.Parse reports only the remaining errors.
 func withoutPlaceholders(spec egress.Spec, object *yaml.Node) egress.Spec {
 	replace := func(field string, values []string, replacements ...string) []string {
-		if !containsPlaceholder(valueAt(object, "spec", field)) {
+		if !containsPlaceholder(valueAtKeys(object, "spec", field)) {
 			return values
 		}
 		if len(values) == 0 { // the whole list is one placeholder
@@ -61,7 +61,7 @@ func withoutPlaceholders(spec egress.Spec, object *yaml.Node) egress.Spec {
 	spec.Nodes = replace("nodes", spec.Nodes, "node")
 	spec.Except = replace("except", spec.Except, "0.0.0.0/32")
 	spec.ProbeTargets = slices.DeleteFunc(spec.ProbeTargets, placeholderPattern.MatchString) // no target fits both IP families
-	if containsPlaceholder(valueAt(object, "spec", "subject")) {
+	if containsPlaceholder(valueAtKeys(object, "spec", "subject")) {
 		spec.Subject = egress.Subject{Namespaces: &metav1.LabelSelector{}}
 	}
 	return spec

@@ -35,27 +35,27 @@ func (p parsedPod) secondReplica() identity.Pod {
 	return p.Pod
 }
 
-func (r *reader) readPod(at objectLocation) {
+func (r *reader) readPod(src sourceObject) {
 	var o corev1.Pod
-	if !r.decoder.decodeObject(&at, "Pod", &o, "spec", "status") {
+	if !r.decoder.decodeObject(&src, "Pod", &o, "spec", "status") {
 		return
 	}
 	var addresses []netip.Addr
 	for i, ip := range o.Status.PodIPs {
-		addresses = r.decoder.appendParsedIP(at, fmt.Sprintf("status.podIPs[%d].ip", i), ip.IP, addresses)
+		addresses = r.decoder.appendParsedIP(src, fmt.Sprintf("status.podIPs[%d].ip", i), ip.IP, addresses)
 	}
 	if o.Status.PodIP != "" && len(o.Status.PodIPs) == 0 {
-		addresses = r.decoder.appendParsedIP(at, "status.podIP", o.Status.PodIP, addresses)
+		addresses = r.decoder.appendParsedIP(src, "status.podIP", o.Status.PodIP, addresses)
 	}
 	p, err := convertPod(&o)
 	if err != nil {
-		r.decoder.addFieldError(at, "", err.Error())
+		r.decoder.addFieldError(src, "", err.Error())
 		return
 	}
 	if p.hostNetwork {
 		p.hostIPs = addresses
 	}
-	p.fromAPIServer, p.declared = at.fromAPIServer, r.podDeclarations(at, "Pod")
+	p.fromAPIServer, p.declared = src.fromAPIServer, r.podDeclarations(src, "Pod")
 	r.objects.pods = append(r.objects.pods, p)
 }
 

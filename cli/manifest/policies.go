@@ -18,10 +18,10 @@ func isPolicyKind(kind string) bool {
 	return strings.EqualFold(kind, "NetworkPolicy") || strings.EqualFold(kind, "ClusterNetworkPolicy")
 }
 
-func (r *reader) readNetworkPolicy(at objectLocation) {
+func (r *reader) readNetworkPolicy(src sourceObject) {
 	var o networkingv1.NetworkPolicy
 	before := len(r.decoder.validationErrors)
-	if !r.decoder.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
+	if !r.decoder.decodeObject(&src, "NetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
 		return
 	}
 	if isFromAPIServer(&o) {
@@ -29,40 +29,40 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 	}
 	p, problems := policykube.Translate(&o)
 	decoded := len(r.decoder.validationErrors)
-	r.addPolicy(at, p, problems, before)
+	r.addPolicy(src, p, problems, before)
 	if len(problems) > 0 && isStorableNetworkPolicy(&o) {
 		r.decoder.setOutcome(decoded, objectStored)
 	}
-	r.objects.recordLimitedPolicy(at, p, &o)
-	r.collectPolicy(at, p, &o)
+	r.objects.recordLimitedPolicy(src, p, &o)
+	r.collectPolicy(src, p, &o)
 	// The default deny that replaces such a policy keeps its label if the client only adds labels.
 	if o.Labels[suggest.ModeLabel] == suggest.ModeNamespace && len(p.AllRules()) > 0 {
 		r.suggest.NamespacePolicies[p.Key()] = true
 	}
-	r.decoder.validateStrictly(at, &o)
-	labels, _ := nullSelectorFields(at.node)
+	r.decoder.validateStrictly(src, &o)
+	labels, _ := nullSelectorFields(src.node)
 	for _, field := range labels {
 		r.notes.nullLabels = append(r.notes.nullLabels, p.Key().String()+" "+field)
 	}
 }
 
-func (r *reader) readClusterNetworkPolicy(at objectLocation) {
+func (r *reader) readClusterNetworkPolicy(src sourceObject) {
 	if d := r.decoder; d.readsOldVersion {
 		since := len(d.validationErrors)
-		at.name = kindAndName(at.node, "ClusterNetworkPolicy")
-		d.rejectNullSelectorFields(at, since)
+		src.name = kindAndName(src.node, "ClusterNetworkPolicy")
+		d.rejectNullSelectorFields(src, since)
 		d.setOutcome(since, objectStored)
-		dropNullFields(at.node)
+		dropNullFields(src.node)
 	}
 	var o policyv1alpha2.ClusterNetworkPolicy
 	before := len(r.decoder.validationErrors)
-	if !r.decoder.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
+	if !r.decoder.decodeObject(&src, "ClusterNetworkPolicy", &o, "status") && len(r.decoder.validationErrors) == before {
 		return
 	}
-	_, spec := childNode(at.node, "spec")
+	_, spec := childNode(src.node, "spec")
 	for _, field := range []string{"tier", "priority", "subject"} {
 		if spec == nil || !hasField(spec, field) {
-			r.decoder.addFieldError(at, "spec."+field, "is missing")
+			r.decoder.addFieldError(src, "spec."+field, "is missing")
 		}
 	}
 	if isFromAPIServer(&o) {
@@ -70,12 +70,12 @@ func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	}
 	p, problems := policykube.TranslateCluster(&o)
 	decoded := len(r.decoder.validationErrors)
-	r.addPolicy(at, p, problems, before)
-	r.objects.recordLimitedPolicy(at, p, &o)
-	r.collectPolicy(at, p, nil)
+	r.addPolicy(src, p, problems, before)
+	r.objects.recordLimitedPolicy(src, p, &o)
+	r.collectPolicy(src, p, nil)
 	if spec != nil {
-		r.decoder.validateSpec(at, r.decoder.clusterPolicySchema(), before)
-		r.decoder.rejectNullSelectorFields(at, before)
+		r.decoder.validateSpec(src, r.decoder.clusterPolicySchema(), before)
+		r.decoder.rejectNullSelectorFields(src, before)
 		if len(r.decoder.validationErrors) > decoded && r.decoder.isStorableClusterPolicy(spec, problems) {
 			r.decoder.setOutcome(decoded, objectStored)
 		}
@@ -89,7 +89,7 @@ func hasField(node *yaml.Node, field string) bool {
 
 // addPolicy adds a translated policy to the cluster, and reports its problems. To avoid duplicate errors, it skips
 // fields for which one was recorded at or after index since of r.decoder.validationErrors.
-func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
+func (r *reader) addPolicy(src sourceObject, p policy.Policy, problems []policykube.Problem, since int) {
 	var unreported []policykube.Problem
 	for _, problem := range problems {
 		switch {
@@ -104,13 +104,13 @@ func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policy
 		}
 	}
 	for _, problem := range unreported {
-		r.decoder.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
+		r.decoder.addFieldError(src, problem.Field, problem.Message+"; "+problem.Fix)
 	}
 	if len(unreported) > 0 {
 		r.objects.invalidPolicies[p.Key()] = unreported[0].Field + ": " + unreported[0].Message + "; " + unreported[0].Fix
 	}
 	r.objects.cluster.Policies = append(r.objects.cluster.Policies, p)
-	if text, err := yaml.Marshal(at.node); err == nil && r.keepSources {
+	if text, err := yaml.Marshal(src.node); err == nil && r.keepSources {
 		r.objects.sources[p.Key()] = text
 	}
 }

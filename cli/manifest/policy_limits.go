@@ -36,11 +36,11 @@ func (r *reader) reportDomainLimit() {
 // reportLimitProblems records errors for a policy in a manifest, and notes for one that is already in a cluster.
 func (r *reader) reportLimitProblems(p policy.Policy, problems []policykube.Problem) {
 	for _, problem := range problems {
-		at, before := r.objects.limitedPolicyLocations[p.Key()], len(r.decoder.validationErrors)
-		r.decoder.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
+		src, before := r.objects.limitedPolicyLocations[p.Key()], len(r.decoder.validationErrors)
+		r.decoder.addFieldError(src, problem.Field, problem.Message+"; "+problem.Fix)
 		r.decoder.setOutcome(before, objectStored)
 		r.objects.invalidPolicies[p.Key()] = cmp.Or(r.objects.invalidPolicies[p.Key()], problem.Field+": "+problem.Message+"; "+problem.Fix)
-		if at.fromAPIServer {
+		if src.fromAPIServer {
 			r.decoder.downgradeToNotes(before)
 		}
 	}
@@ -48,9 +48,9 @@ func (r *reader) reportLimitProblems(p policy.Policy, problems []policykube.Prob
 
 // recordLimitedPolicy saves the location of a policy that may exceed a limit. Other locations are not saved, because
 // each one keeps its YAML in memory. stored is the policy's metadata.
-func (o *objectSet) recordLimitedPolicy(at objectLocation, p policy.Policy, stored metav1.Object) {
+func (o *objectSet) recordLimitedPolicy(src sourceObject, p policy.Policy, stored metav1.Object) {
 	if _, closed := p.WithinSizeLimit(configvalues.MinElementLimit); len(closed) > 0 || p.HasDomainPeer() {
-		at.fromAPIServer = at.fromAPIServer || isFromAPIServer(stored)
-		o.limitedPolicyLocations[p.Key()] = at
+		src.fromAPIServer = src.fromAPIServer || isFromAPIServer(stored)
+		o.limitedPolicyLocations[p.Key()] = src
 	}
 }

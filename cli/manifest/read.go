@@ -21,8 +21,8 @@ import (
 	"github.com/kithnet/kith/policy/suggest"
 )
 
-// objectLocation is an object's YAML node, and where it came from.
-type objectLocation struct {
+// sourceObject is an object's YAML node, and where it came from.
+type sourceObject struct {
 	file          string
 	inDirectory   bool // the file was found by walking a directory
 	fromAPIServer bool // the object was read from an API server
@@ -87,14 +87,14 @@ func (r *reader) readFile(f inputFile, data []byte) {
 func (r *reader) readDocuments(f inputFile, data []byte) {
 	for p := range parseChunks(data) {
 		if p.tooLarge != nil {
-			r.decoder.addErrorAtLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
+			r.decoder.addErrorAtLine(sourceObject{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
 		}
 		for _, node := range p.documents {
-			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.impliedType == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
+			src := sourceObject{file: f.name, inDirectory: f.inDirectory && p.impliedType == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
 			if bytes.Contains(p.text, []byte("<<")) {
-				r.decoder.expandMergeKeys(at)
+				r.decoder.expandMergeKeys(src)
 			}
-			r.readDocument(at, p.impliedType)
+			r.readDocument(src, p.impliedType)
 		}
 		if p.err != nil {
 			m := yamlSyntaxError(f.name, p.text, p.err)
@@ -116,12 +116,12 @@ func (r *reader) readLiveObjects(data []byte) {
 }
 
 // readDocument reads an object or a list of objects. It skips an empty document.
-func (r *reader) readDocument(at objectLocation, impliedType metav1.TypeMeta) {
+func (r *reader) readDocument(src sourceObject, impliedType metav1.TypeMeta) {
 	switch {
-	case r.intercept != nil && isBareList(at.node):
-		r.readList(at, at.node, impliedType)
-	case at.node.Tag != "!!null" || impliedType.APIVersion != "":
-		r.readObject(at, impliedType)
+	case r.intercept != nil && isBareList(src.node):
+		r.readList(src, src.node, impliedType)
+	case src.node.Tag != "!!null" || impliedType.APIVersion != "":
+		r.readObject(src, impliedType)
 	}
 }
 
@@ -135,65 +135,65 @@ func isBareList(node *yaml.Node) bool {
 
 // readObject reads one object or list. impliedType is the item type of the enclosing list, if any, and applies if the
 // object specifies no type.
-func (r *reader) readObject(at objectLocation, impliedType metav1.TypeMeta) {
-	if at.node.Kind == yaml.AliasNode {
-		r.decoder.addFieldError(at, "", "is a YAML alias: replace it with the object")
+func (r *reader) readObject(src sourceObject, impliedType metav1.TypeMeta) {
+	if src.node.Kind == yaml.AliasNode {
+		r.decoder.addFieldError(src, "", "is a YAML alias: replace it with the object")
 		return
 	}
-	if at.node.Kind != yaml.MappingNode {
-		r.decoder.rejectNonManifest(at, "", "is "+describeType(at.node)+", want an object")
-		r.unevaluated.addDocument(at, metav1.TypeMeta{})
+	if src.node.Kind != yaml.MappingNode {
+		r.decoder.rejectNonManifest(src, "", "is "+describeType(src.node)+", want an object")
+		r.unevaluated.addDocument(src, metav1.TypeMeta{})
 		return
 	}
-	t := metav1.TypeMeta{APIVersion: stringField(at.node, "apiVersion"), Kind: stringField(at.node, "kind")}
+	t := metav1.TypeMeta{APIVersion: stringField(src.node, "apiVersion"), Kind: stringField(src.node, "kind")}
 	if t == (metav1.TypeMeta{}) {
 		t = impliedType
 	}
-	_, items := childNode(at.node, "items")
+	_, items := childNode(src.node, "items")
 	if !strings.HasSuffix(t.Kind, "List") {
 		items = nil
 	}
-	named := at
-	named.name = kindAndName(at.node, t.Kind)
+	named := src
+	named.name = kindAndName(src.node, t.Kind)
 	since := len(r.decoder.validationErrors)
 	r.decoder.rejectDuplicateKeys(named, items)
 	if r.decoder.readsOldVersion && len(r.decoder.validationErrors) > since {
-		keepLastKeys(at.node)
-		r.readObject(at, impliedType) // its type may have changed
+		keepLastKeys(src.node)
+		r.readObject(src, impliedType) // its type may have changed
 		return
 	}
 	switch {
-	case t == (metav1.TypeMeta{}) && at.inDirectory && embedsPolicy(at.node):
-		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.file)
-	case t == (metav1.TypeMeta{}) && at.inDirectory:
+	case t == (metav1.TypeMeta{}) && src.inDirectory && embedsPolicy(src.node):
+		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, src.file)
+	case t == (metav1.TypeMeta{}) && src.inDirectory:
 		r.notes.ignoredKinds["documents without kind"]++
 	case t.Kind == "":
-		r.decoder.rejectNonManifest(at, "kind", "is missing")
+		r.decoder.rejectNonManifest(src, "kind", "is missing")
 	case t.APIVersion == "":
-		r.decoder.rejectNonManifest(at, "apiVersion", "is missing")
+		r.decoder.rejectNonManifest(src, "apiVersion", "is missing")
 	case items != nil:
 		inside, _ := listItemType(t)
-		r.readList(at, items, inside)
+		r.readList(src, items, inside)
 		return
 	case t == (metav1.TypeMeta{APIVersion: "v1", Kind: "List"}) || isPolicyKind(strings.TrimSuffix(t.Kind, "List")) && strings.HasSuffix(t.Kind, "List"):
-		r.decoder.addFieldError(at, "items", "is missing")
+		r.decoder.addFieldError(src, "items", "is missing")
 	default:
-		r.collectFrontends(at, t)
-		r.collectPodCIDRs(at, t)
+		r.collectFrontends(src, t)
+		r.collectPodCIDRs(src, t)
 		if r.lint != nil {
-			r.collectForLint(at, t)
+			r.collectForLint(src, t)
 		}
-		r.unevaluated.addVerdictFields(at, t)
+		r.unevaluated.addVerdictFields(src, t)
 		read := r.readByKind
 		if r.decoder.readsOldVersion {
 			read = r.readOldObject
 		}
-		if evaluated := read(at, t); evaluated {
-			r.unevaluated.addUncomparedParts(at, t)
+		if evaluated := read(src, t); evaluated {
+			r.unevaluated.addUncomparedParts(src, t)
 			return
 		}
 	}
-	r.unevaluated.addDocument(at, t)
+	r.unevaluated.addDocument(src, t)
 }
 
 // kindAndName returns an object's kind and name, for messages.
@@ -205,13 +205,13 @@ func kindAndName(node *yaml.Node, kind string) string {
 	return strings.TrimSuffix(kind+" "+strings.TrimPrefix(stringField(meta, "namespace")+"/"+stringField(meta, "name"), "/"), " ")
 }
 
-func (r *reader) readList(at objectLocation, items *yaml.Node, impliedType metav1.TypeMeta) {
+func (r *reader) readList(src sourceObject, items *yaml.Node, impliedType metav1.TypeMeta) {
 	if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
-		r.decoder.addFieldError(at, "items", "is "+describeType(items)+", want a list (not an alias)")
+		r.decoder.addFieldError(src, "items", "is "+describeType(items)+", want a list (not an alias)")
 		return
 	}
 	for _, item := range items.Content {
-		r.readObject(objectLocation{file: at.file, fromAPIServer: at.fromAPIServer, node: item, lineOffset: at.lineOffset}, impliedType)
+		r.readObject(sourceObject{file: src.file, fromAPIServer: src.fromAPIServer, node: item, lineOffset: src.lineOffset}, impliedType)
 	}
 }
 
@@ -225,50 +225,50 @@ func stringField(node *yaml.Node, field string) string {
 
 // readByKind reads an object if its kind affects policy verdicts, and counts it as ignored otherwise. It reports
 // whether the result accounts for the object, as a part of the model or as an error.
-func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
+func (r *reader) readByKind(src sourceObject, t metav1.TypeMeta) (evaluated bool) {
 	group, version, _ := strings.Cut(t.APIVersion, "/")
-	if !at.fromAPIServer && affectsVerdicts(t, group) && isTemplate(at.node) {
-		r.decoder.addFieldError(at, "", templateProblem)
+	if !src.fromAPIServer && affectsVerdicts(t, group) && isTemplate(src.node) {
+		r.decoder.addFieldError(src, "", templateProblem)
 		return true
 	}
 	switch {
 	case strings.HasPrefix(t.Kind, "ENC["):
 		defer r.decoder.setOutcome(len(r.decoder.validationErrors), objectUnknown)
-		r.decoder.addFieldError(at, "", "is encrypted with SOPS: decrypt it first")
-	case r.intercept != nil && r.intercept(Object{t, at.file, at.lineOffset, at.node}):
+		r.decoder.addFieldError(src, "", "is encrypted with SOPS: decrypt it first")
+	case r.intercept != nil && r.intercept(Object{t, src.file, src.lineOffset, src.node}):
 	case t.APIVersion == "v1" && t.Kind == "Namespace":
-		r.readNamespace(at)
+		r.readNamespace(src)
 	case t.APIVersion == "v1" && t.Kind == "Pod":
-		r.readPod(at)
+		r.readPod(src)
 	case t.APIVersion == "v1" && t.Kind == "Node":
-		r.readNode(at)
+		r.readNode(src)
 	case t.APIVersion == "networking.k8s.io/v1" && t.Kind == "NetworkPolicy":
-		r.readNetworkPolicy(at)
+		r.readNetworkPolicy(src)
 	case group == policykube.ClusterGroup && slices.Contains(policykube.ClusterVersions(), version) && t.Kind == "ClusterNetworkPolicy":
-		r.readClusterNetworkPolicy(at)
-	case t.APIVersion == "v1" && t.Kind == "ConfigMap" && agentConfig(at) != "":
-		r.readAgentConfig(at)
+		r.readClusterNetworkPolicy(src)
+	case t.APIVersion == "v1" && t.Kind == "ConfigMap" && agentConfig(src) != "":
+		r.readAgentConfig(src)
 		return false // the model has only two of the settings
 	case mayBeKithKind(t):
-		return r.readKithKind(at, t)
+		return r.readKithKind(src, t)
 	case isForeignPolicy(group, t.Kind):
-		r.notes.foreignPolicies = append(r.notes.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))
+		r.notes.foreignPolicies = append(r.notes.foreignPolicies, src.describe(t.APIVersion+" "+t.Kind))
 		return false
 	case group == "kustomize.config.k8s.io":
-		r.decoder.validationErrors = append(r.decoder.validationErrors, kustomizationError(at.file))
+		r.decoder.validationErrors = append(r.decoder.validationErrors, kustomizationError(src.file))
 	case isPolicyKind(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(nonPolicyNetworkingKinds(), t.Kind):
-		at.name = t.Kind
-		r.decoder.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
+		src.name = t.Kind
+		r.decoder.addFieldError(src, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
 	case t.APIVersion == "v1" && t.Kind == "Service":
-		return r.readService(at)
+		return r.readService(src)
 	case t.APIVersion == "discovery.k8s.io/v1" && t.Kind == "EndpointSlice", t.APIVersion == "v1" && t.Kind == "Endpoints":
-		r.readEndpoints(at, t.Kind)
+		r.readEndpoints(src, t.Kind)
 	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":
-		r.readAutoscaler(at)
+		r.readAutoscaler(src)
 	case isWorkload(t):
-		r.readWorkload(at, t.Kind)
+		r.readWorkload(src, t.Kind)
 	default:
-		return r.readOtherKind(at, t)
+		return r.readOtherKind(src, t)
 	}
 	return true
 }
@@ -287,14 +287,14 @@ func affectsVerdicts(t metav1.TypeMeta, group string) bool {
 
 const supportedPoliciesHint = "Kith supports networking.k8s.io/v1 NetworkPolicy and policy.networking.k8s.io/v1beta1 or v1alpha2 ClusterNetworkPolicy"
 
-func (r *reader) readNamespace(at objectLocation) {
+func (r *reader) readNamespace(src sourceObject) {
 	var o corev1.Namespace
-	if !r.decoder.decodeObject(&at, "Namespace", &o, "spec", "status") {
+	if !r.decoder.decodeObject(&src, "Namespace", &o, "spec", "status") {
 		return
 	}
 	ns, err := identitykube.ConvertNamespace(&o)
 	if err != nil {
-		r.decoder.addFieldError(at, "", err.Error())
+		r.decoder.addFieldError(src, "", err.Error())
 		return
 	}
 	if _, known := policy.ParseMode(ns.Mode); ns.Mode != "" && !known {
@@ -303,21 +303,21 @@ func (r *reader) readNamespace(at objectLocation) {
 	r.objects.cluster.Namespaces = append(r.objects.cluster.Namespaces, ns)
 }
 
-func (r *reader) readNode(at objectLocation) {
+func (r *reader) readNode(src sourceObject) {
 	var o corev1.Node
-	if !r.decoder.decodeObject(&at, "Node", &o, "spec", "status") {
+	if !r.decoder.decodeObject(&src, "Node", &o, "spec", "status") {
 		return
 	}
 	// Report invalid addresses here, because the agent would silently ignore them.
 	for i, cidr := range o.Spec.PodCIDRs {
-		r.decoder.validateCIDR(at, fmt.Sprintf("spec.podCIDRs[%d]", i), cidr)
+		r.decoder.validateCIDR(src, fmt.Sprintf("spec.podCIDRs[%d]", i), cidr)
 	}
 	if len(o.Spec.PodCIDRs) == 0 && o.Spec.PodCIDR != "" {
-		r.decoder.validateCIDR(at, "spec.podCIDR", o.Spec.PodCIDR)
+		r.decoder.validateCIDR(src, "spec.podCIDR", o.Spec.PodCIDR)
 	}
 	for i, a := range o.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
-			r.decoder.appendParsedIP(at, fmt.Sprintf("status.addresses[%d].address", i), a.Address, nil)
+			r.decoder.appendParsedIP(src, fmt.Sprintf("status.addresses[%d].address", i), a.Address, nil)
 		}
 	}
 	// Agents reject a node's pod CIDRs if they conflict with another node's. Assume that there is no conflict, because

@@ -48,11 +48,11 @@ type serviceManifest struct {
 	} `yaml:"status"`
 }
 
-func (r *reader) readService(at objectLocation) (evaluated bool) {
+func (r *reader) readService(src sourceObject) (evaluated bool) {
 	r.notes.ignoredKinds["Service"]++
 	var s serviceManifest
-	if err := at.node.Decode(&s); err != nil {
-		return containsPlaceholder(at.node) // placeholderChanges accounts for such a Service
+	if err := src.node.Decode(&s); err != nil {
+		return containsPlaceholder(src.node) // placeholderChanges accounts for such a Service
 	}
 	s.Metadata.Namespace = cmp.Or(s.Metadata.Namespace, r.decoder.defaultNamespace)
 	r.objects.services = append(r.objects.services, s)

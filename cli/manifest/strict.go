@@ -12,10 +12,10 @@ import (
 
 // validateStrictly reports the errors for which current API servers reject a NetworkPolicy, but which the agents
 // tolerate because older API servers accepted such policies.
-func (d *objectDecoder) validateStrictly(at objectLocation, o *networkingv1.NetworkPolicy) {
+func (d *objectDecoder) validateStrictly(src sourceObject, o *networkingv1.NetworkPolicy) {
 	s := o.Spec
 	if n := len(s.PolicyTypes); n > 2 {
-		d.addFieldError(at, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
+		d.addFieldError(src, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
 	}
 	for _, each := range []struct {
 		direction networkingv1.PolicyType
@@ -26,24 +26,24 @@ func (d *objectDecoder) validateStrictly(at objectLocation, o *networkingv1.Netw
 		}
 	}
 	for i, rule := range s.Ingress {
-		d.validateIPBlocks(at, fmt.Sprintf("spec.ingress[%d].from", i), rule.From)
+		d.validateIPBlocks(src, fmt.Sprintf("spec.ingress[%d].from", i), rule.From)
 	}
 	for i, rule := range s.Egress {
-		d.validateIPBlocks(at, fmt.Sprintf("spec.egress[%d].to", i), rule.To)
+		d.validateIPBlocks(src, fmt.Sprintf("spec.egress[%d].to", i), rule.To)
 	}
 }
 
-func (d *objectDecoder) validateIPBlocks(at objectLocation, field string, peers []networkingv1.NetworkPolicyPeer) {
+func (d *objectDecoder) validateIPBlocks(src sourceObject, field string, peers []networkingv1.NetworkPolicyPeer) {
 	for i, p := range peers {
 		if p.IPBlock == nil {
 			continue
 		}
 		field := fmt.Sprintf("%s[%d].ipBlock", field, i)
-		whole := d.validateBlockCIDR(at, field+".cidr", p.IPBlock.CIDR)
+		whole := d.validateBlockCIDR(src, field+".cidr", p.IPBlock.CIDR)
 		for j, e := range p.IPBlock.Except {
 			field := fmt.Sprintf("%s.except[%d]", field, j)
-			if except := d.validateBlockCIDR(at, field, e); except.IsValid() && except == whole {
-				d.addFieldError(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
+			if except := d.validateBlockCIDR(src, field, e); except.IsValid() && except == whole {
+				d.addFieldError(src, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
 			}
 		}
 	}
@@ -51,14 +51,14 @@ func (d *objectDecoder) validateIPBlocks(at objectLocation, field string, peers 
 
 // validateBlockCIDR parses a CIDR, and reports an error if it has host bits set. A malformed CIDR is reported by the
 // policy translation instead.
-func (d *objectDecoder) validateBlockCIDR(at objectLocation, field, s string) netip.Prefix {
+func (d *objectDecoder) validateBlockCIDR(src sourceObject, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
 		defer d.setOutcome(len(d.validationErrors), objectStored) // by API servers before 1.36
 		if d.allowHostBits {
 			defer d.downgradeToNotes(len(d.validationErrors))
 		}
-		d.addFieldError(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
+		d.addFieldError(src, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
 	}
 	return p.Masked()
 }

@@ -23,20 +23,20 @@ type SuggestInput struct {
 }
 
 // collectPodCIDRs reads the pod range if an object is the ConfigMap of the agents or of kubeadm.
-func (r *reader) collectPodCIDRs(at objectLocation, t metav1.TypeMeta) {
+func (r *reader) collectPodCIDRs(src sourceObject, t metav1.TypeMeta) {
 	if t.APIVersion != "v1" || t.Kind != "ConfigMap" {
 		return
 	}
-	if settings, _ := configvalues.Parse(agentConfig(at)); len(settings.PodCIDRs()) > 0 {
+	if settings, _ := configvalues.Parse(agentConfig(src)); len(settings.PodCIDRs()) > 0 {
 		r.suggest.PodCIDRs = settings.PodCIDRs()
 	}
-	isOfKubeadm := textAt(at.node, "metadata.name") == "kubeadm-config" && textAt(at.node, "metadata.namespace") == metav1.NamespaceSystem
+	isOfKubeadm := textAt(src.node, "metadata.name") == "kubeadm-config" && textAt(src.node, "metadata.namespace") == metav1.NamespaceSystem
 	var kubeadm struct {
 		Networking struct {
 			PodSubnet string `yaml:"podSubnet"`
 		} `yaml:"networking"`
 	}
-	if !isOfKubeadm || len(r.suggest.PodCIDRs) > 0 || yaml.Unmarshal([]byte(textAt(at.node, "data.ClusterConfiguration")), &kubeadm) != nil {
+	if !isOfKubeadm || len(r.suggest.PodCIDRs) > 0 || yaml.Unmarshal([]byte(textAt(src.node, "data.ClusterConfiguration")), &kubeadm) != nil {
 		return
 	}
 	for text := range strings.SplitSeq(kubeadm.Networking.PodSubnet, ",") {

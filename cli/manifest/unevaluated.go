@@ -18,8 +18,8 @@ import (
 )
 
 // unevaluatedInput records the input of one version that the model of the cluster does not represent, so that a
-// comparison can name what changed in it. A document is recorded unless the reader evaluates it, or isIrrelevant lists
-// its type. The methods that add to it do nothing on a nil receiver.
+// comparison can name what changed in it. A document is recorded unless the reader evaluates it, or
+// cannotAffectConnections lists its type. The methods that add to it do nothing on a nil receiver.
 //
 // A comparison lists these changes as not compared:
 //   - another kind, such as a HelmRelease or a Node, and the ConfigMaps and Secrets that may configure it;
@@ -58,9 +58,10 @@ type unevaluatedEntry struct {
 	isReplicas    bool   // the pods of a StatefulSet beyond the two that are modeled
 }
 
-// isIrrelevant reports whether objects of a type can neither decide a connection, nor create or modify an object that
-// does. The API groups of Kubernetes are not irrelevant as a whole: a mutating webhook, for example, can relabel pods.
-func isIrrelevant(t metav1.TypeMeta) bool {
+// cannotAffectConnections reports whether objects of a type can neither decide a connection, nor create or modify an
+// object that does. The API groups of Kubernetes are not irrelevant as a whole: a mutating webhook, for example, can
+// relabel pods.
+func cannotAffectConnections(t metav1.TypeMeta) bool {
 	oneOf := func(kinds ...string) bool { return slices.Contains(kinds, t.Kind) }
 	switch group, _, _ := strings.Cut(t.APIVersion, "/"); group {
 	case "v1":
@@ -85,19 +86,19 @@ func isDataObject(t metav1.TypeMeta) bool {
 }
 
 // addDocument records a document that was not evaluated.
-func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
-	if u == nil || isIrrelevant(t) {
+func (u *unevaluatedInput) addDocument(src sourceObject, t metav1.TypeMeta) {
+	if u == nil || cannotAffectConnections(t) {
 		return
 	}
 	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
-	e := unevaluatedEntry{name: kindAndName(at.node, t.Kind), description: at.describe(t.Kind), hash: hasher.hash(at.node)}
-	e.file, e.mayHoldPolicy = relativeName(u.root, at.file), t.Kind != kinds.TrafficHistory
-	name := valueAt(at.node, "metadata", "name")
+	e := unevaluatedEntry{name: kindAndName(src.node, t.Kind), description: src.describe(t.Kind), hash: hasher.hash(src.node)}
+	e.file, e.mayHoldPolicy = relativeName(u.root, src.file), t.Kind != kinds.TrafficHistory
+	name := valueAtKeys(src.node, "metadata", "name")
 	switch {
 	case t.Kind == "" || name == nil:
-		e.name, e.description = e.file, at.file
-	case isDataObject(t) && !mayConfigurePolicies(at):
-		e.dataName, e.isEncrypted = resolveAlias(name).Value, valueAt(at.node, "sops") != nil
+		e.name, e.description = e.file, src.file
+	case isDataObject(t) && !mayConfigurePolicies(src):
+		e.dataName, e.isEncrypted = resolveAlias(name).Value, valueAtKeys(src.node, "sops") != nil
 	default:
 		for node := range hasher.known {
 			u.scalars[node.Value] = true
@@ -109,45 +110,45 @@ func (u *unevaluatedInput) addDocument(at objectLocation, t metav1.TypeMeta) {
 // mayConfigurePolicies reports whether a ConfigMap or Secret has a policy, the agents' settings or Helm values, or
 // describes a cluster or repository to Argo CD. An ApplicationSet finds such a Secret by its labels, and not by its
 // name.
-func mayConfigurePolicies(at objectLocation) bool {
-	hasValues := valueAt(at.node, "data", "values.yaml") != nil || valueAt(at.node, "stringData", "values.yaml") != nil
-	isForArgoCD := valueAt(at.node, "metadata", "labels", "argocd.argoproj.io/secret-type") != nil
-	return hasValues || isForArgoCD || agentConfig(at) != "" || embedsPolicy(at.node)
+func mayConfigurePolicies(src sourceObject) bool {
+	hasValues := valueAtKeys(src.node, "data", "values.yaml") != nil || valueAtKeys(src.node, "stringData", "values.yaml") != nil
+	isForArgoCD := valueAtKeys(src.node, "metadata", "labels", "argocd.argoproj.io/secret-type") != nil
+	return hasValues || isForArgoCD || agentConfig(src) != "" || embedsPolicy(src.node)
 }
 
 // addUncomparedParts records the parts of an evaluated object that the comparison does not cover.
-func (u *unevaluatedInput) addUncomparedParts(at objectLocation, t metav1.TypeMeta) {
+func (u *unevaluatedInput) addUncomparedParts(src sourceObject, t metav1.TypeMeta) {
 	if u == nil {
 		return
 	}
 	hasher := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
 	add := func(part string, e unevaluatedEntry) {
-		e.name, e.description = part+kindAndName(at.node, t.Kind), part+at.describe(t.Kind)
+		e.name, e.description = part+kindAndName(src.node, t.Kind), part+src.describe(t.Kind)
 		u.entries = append(u.entries, e)
 	}
 	whole := nodeHasher{u.seed, map[*yaml.Node]uint64{}}
-	u.evaluatedSum += whole.hash(at.node)
+	u.evaluatedSum += whole.hash(src.node)
 	if strings.HasSuffix(t.Kind, "NetworkPolicy") {
 		for node := range whole.known {
 			u.selectsReplicas = u.selectsReplicas || node.Value == appsv1.PodIndexLabel || node.Value == appsv1.StatefulSetPodNameLabel
 		}
 	}
-	annotation := func(key string) *yaml.Node { return valueAt(at.node, "metadata", "annotations", key) }
-	switch template := valueAt(at.node, "spec", "template"); {
+	annotation := func(key string) *yaml.Node { return valueAtKeys(src.node, "metadata", "annotations", key) }
+	switch template := valueAtKeys(src.node, "spec", "template"); {
 	case mayBeLater(annotation(policy.EnforceFromKey)) || mayBeLater(annotation(policy.EnforceUntilKey)):
 		add("the later effect of ", unevaluatedEntry{isTimed: true, mayHoldPolicy: true})
 	case t.Kind == "StatefulSet" && isWorkload(t):
-		add("any further replicas of ", unevaluatedEntry{hash: whole.hash(at.node), isReplicas: true})
+		add("any further replicas of ", unevaluatedEntry{hash: whole.hash(src.node), isReplicas: true})
 	case t.Kind == "Namespace" && annotation(identity.ModeKey) != nil:
-		if policy.IsAuditMode(stringField(valueAt(at.node, "metadata", "annotations"), identity.ModeKey)) {
+		if policy.IsAuditMode(stringField(valueAtKeys(src.node, "metadata", "annotations"), identity.ModeKey)) {
 			add("audit mode for any policies outside the input in ", unevaluatedEntry{mayHoldPolicy: true})
 		}
 	case t.Kind == "Node":
-		add("the labels of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "metadata", "labels")), isPart: true})
-		add("the addresses of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "status", "addresses")), isPart: true})
+		add("the labels of ", unevaluatedEntry{hash: hasher.hash(valueAtKeys(src.node, "metadata", "labels")), isPart: true})
+		add("the addresses of ", unevaluatedEntry{hash: hasher.hash(valueAtKeys(src.node, "status", "addresses")), isPart: true})
 	case template != nil && !isWorkload(t):
 		hasher.known[template] = 0
-		add("the fields beside the pod template of ", unevaluatedEntry{hash: hasher.hash(valueAt(at.node, "spec")), isPart: true})
+		add("the fields beside the pod template of ", unevaluatedEntry{hash: hasher.hash(valueAtKeys(src.node, "spec")), isPart: true})
 	}
 }
 
@@ -156,8 +157,8 @@ func mayBeLater(value *yaml.Node) bool {
 	if value == nil {
 		return false
 	}
-	at, ok := policy.ParseTime(resolveAlias(value).Value)
-	return !ok || at.After(time.Now())
+	src, ok := policy.ParseTime(resolveAlias(value).Value)
+	return !ok || src.After(time.Now())
 }
 
 // addTemplate records the pod template of a workload that is represented by its running pods or by its owner.

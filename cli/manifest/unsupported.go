@@ -39,18 +39,18 @@ func isForeignPolicy(group, kind string) bool {
 var policyGroup = regexp.MustCompile(`networking\.k8s\.io|cilium\.io|projectcalico\.org`)
 
 // describe returns the object's kind and name, with its file and line.
-func (l objectLocation) describe(kind string) string {
+func (l sourceObject) describe(kind string) string {
 	return fmt.Sprintf("%s (%s:%d)", kindAndName(l.node, kind), l.file, l.lineOffset+l.node.Line)
 }
 
 // readOtherKind handles an object of an unknown kind. If it has a pod template at spec.template, like a Deployment, it
 // is read as a workload. If it seems to create pods in another way, or embeds a policy, it is listed in a note.
 // Otherwise it is ignored.
-func (r *reader) readOtherKind(at objectLocation, t metav1.TypeMeta) (evaluated bool) {
-	hasTemplate := valueAt(at.node, "spec", "template", "spec", "containers") != nil
+func (r *reader) readOtherKind(src sourceObject, t metav1.TypeMeta) (evaluated bool) {
+	hasTemplate := valueAtKeys(src.node, "spec", "template", "spec", "containers") != nil
 	if hasTemplate && validKind.MatchString(t.Kind) {
 		since := len(r.decoder.validationErrors)
-		r.readWorkload(at, t.Kind)
+		r.readWorkload(src, t.Kind)
 		if len(r.decoder.validationErrors) == since {
 			return true
 		}
@@ -58,11 +58,11 @@ func (r *reader) readOtherKind(at objectLocation, t metav1.TypeMeta) (evaluated 
 		r.decoder.validationErrors = r.decoder.validationErrors[:since]
 	}
 	switch {
-	case hasTemplate || valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
-		r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, at.describe(t.Kind))
-	case embedsPolicy(at.node):
-		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, at.describe(t.Kind))
-	case isIrrelevant(t) || isDataObject(t):
+	case hasTemplate || valueAtKeys(src.node, "spec", "workloadRef") != nil || hasContainers(src.node):
+		r.notes.unreadWorkloads = append(r.notes.unreadWorkloads, src.describe(t.Kind))
+	case embedsPolicy(src.node):
+		r.notes.embeddedPolicies = append(r.notes.embeddedPolicies, src.describe(t.Kind))
+	case cannotAffectConnections(t) || isDataObject(t):
 		r.notes.ignoredKinds[t.Kind]++
 	default:
 		r.notes.unknownKinds[t.Kind]++
@@ -80,7 +80,7 @@ var embeddedKind = regexp.MustCompile(`(?m)(^|[{,])[\s\\"'-]*kind[ \\"']*:[\s\\"
 // embedsPolicy reports whether a value below node is the manifest of a policy, as an object, as text or in base64. The
 // values of a HelmRelease are an example.
 func embedsPolicy(node *yaml.Node) bool {
-	ownCopy := valueAt(node, corev1.LastAppliedConfigAnnotation)
+	ownCopy := valueAtKeys(node, corev1.LastAppliedConfigAnnotation)
 	return slices.ContainsFunc(node.Content, func(child *yaml.Node) bool {
 		text := child.Value
 		if decoded, err := base64.StdEncoding.DecodeString(text); err == nil {
@@ -95,18 +95,8 @@ func embedsPolicy(node *yaml.Node) bool {
 	})
 }
 
-// valueAt returns the value at a path of keys, or nil.
-func valueAt(node *yaml.Node, path ...string) *yaml.Node {
-	for _, key := range path {
-		if _, node = childNode(node, key); node == nil {
-			return nil
-		}
-	}
-	return node
-}
-
 func hasContainers(node *yaml.Node) bool {
-	return valueAt(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
+	return valueAtKeys(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
 }
 
 // Patterns that guess whether unparsable text contains a policy, or an object with pods. podText counts only together

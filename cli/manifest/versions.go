@@ -34,7 +34,7 @@ func assumptionsNote(before, after assumptions) (note noteList) {
 	return note
 }
 
-// locationSuffix matches the end of a result of objectLocation.describe.
+// locationSuffix matches the end of a result of sourceObject.describe.
 var locationSuffix = regexp.MustCompile(` \(.*:\d+\)$`)
 
 // mergeNotes gives both versions the same omissions. An object or file that both have is listed once, with its location

@@ -68,9 +68,9 @@ func isWorkload(t metav1.TypeMeta) bool {
 	return t.APIVersion == "v1" && t.Kind == "ReplicationController"
 }
 
-func (r *reader) readWorkload(at objectLocation, kind string) {
+func (r *reader) readWorkload(src sourceObject, kind string) {
 	var o workloadObject
-	if !r.decoder.decodeObject(&at, kind, &o, "spec", "status") {
+	if !r.decoder.decodeObject(&src, kind, &o, "spec", "status") {
 		return
 	}
 	w := workload{kind: kind, owner: metav1.GetControllerOf(&o), replicas: replicasOrDefault(o.Spec.Replicas)}
@@ -86,11 +86,11 @@ func (r *reader) readWorkload(at objectLocation, kind string) {
 	}
 	p, err := convertPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
 	if err != nil {
-		r.decoder.addFieldError(at, "", err.Error())
+		r.decoder.addFieldError(src, "", err.Error())
 		return
 	}
 	p.Namespace, p.Name = o.Namespace, o.Name
-	p.declared = r.podDeclarations(at, kind)
+	p.declared = r.podDeclarations(src, kind)
 	w.template, w.labels = p, [2]map[string]string{o.podLabels(kind, p.Labels, 0), o.podLabels(kind, p.Labels, 1)}
 	r.objects.workloads = append(r.objects.workloads, w)
 	r.suggest.Templates[suggest.Target{Namespace: o.Namespace, Workload: kind + "/" + o.Name}] = podtemplate.Convert(template, o.Spec.ServiceName)
@@ -195,7 +195,7 @@ func (w workload) sortKey() string {
 }
 
 // readAutoscaler records that an autoscaler's target may have several pods. An invalid autoscaler is ignored.
-func (r *reader) readAutoscaler(at objectLocation) {
+func (r *reader) readAutoscaler(src sourceObject) {
 	var o struct {
 		Metadata struct {
 			Namespace string `yaml:"namespace"`
@@ -208,7 +208,7 @@ func (r *reader) readAutoscaler(at objectLocation) {
 			MaxReplicas int `yaml:"maxReplicas"`
 		} `yaml:"spec"`
 	}
-	if err := at.node.Decode(&o); err == nil && o.Spec.MaxReplicas > 1 {
+	if err := src.node.Decode(&o); err == nil && o.Spec.MaxReplicas > 1 {
 		r.objects.autoscaled[objectKey(o.Spec.Target.Kind, cmp.Or(o.Metadata.Namespace, r.decoder.defaultNamespace), o.Spec.Target.Name)] = true
 	}
 }

@@ -22,7 +22,7 @@ func nodesAt(root *yaml.Node, paths ...string) (all []*yaml.Node) {
 			parents, seen := nodes, map[*yaml.Node]bool{}
 			nodes = nil
 			for _, parent := range parents {
-				for _, item := range itemsOf(valueAt(parent, key)) {
+				for _, item := range itemsOf(valueAtKeys(parent, key)) {
 					if item = resolveAlias(item); !seen[item] && item.Tag != "!!null" {
 						nodes, seen[item] = append(nodes, item), true
 					}
@@ -93,4 +93,14 @@ func portAt(node *yaml.Node, fields ...string) policy.Port {
 func isFalseAt(root *yaml.Node, path string) bool {
 	text := textAt(root, path)
 	return text != "" && !isYAML11True(text)
+}
+
+// valueAtKeys returns the value at a path of keys, or nil.
+func valueAtKeys(node *yaml.Node, path ...string) *yaml.Node {
+	for _, key := range path {
+		if _, node = childNode(node, key); node == nil {
+			return nil
+		}
+	}
+	return node
 }

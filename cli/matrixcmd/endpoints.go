@@ -19,7 +19,7 @@ import (
 )
 
 // CheckSyntax returns the syntax of the names in a CheckQuery.
-func CheckSyntax() names.Syntax { return names.Syntax{Unqualified: names.Host} }
+func CheckSyntax() names.Syntax { return names.Syntax{UnqualifiedKind: names.Host} }
 
 // namedEndpoint is an endpoint that a name resolves to.
 type namedEndpoint struct {

@@ -65,7 +65,7 @@ func (se Selectors) endpoints(found manifest.Manifests) ([]matrix.Endpoint, erro
 
 // selectEndpoints returns the endpoints that one selector matches. A name without a namespace matches in all of them.
 func selectEndpoints(text string, found manifest.Manifests) ([]matrix.Endpoint, error) {
-	n, err := names.Parse(text, names.Syntax{Unqualified: names.Namespace, IsNamespace: found.Catalog.HasNamespace})
+	n, err := names.Parse(text, names.Syntax{UnqualifiedKind: names.Namespace, IsNamespace: found.Catalog.HasNamespace})
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", text, err)
@@ -160,7 +160,7 @@ func (po *Ports) Set(s string) error {
 func (q *Query) Namespaces() (all []string) {
 	for _, text := range slices.Concat(q.From, q.To) {
 		namespace, _, _ := strings.Cut(text, "/")
-		n, _ := names.Parse(text, names.Syntax{Unqualified: names.Namespace}) // selectEndpoints reports an invalid name
+		n, _ := names.Parse(text, names.Syntax{UnqualifiedKind: names.Namespace}) // selectEndpoints reports an invalid name
 		if len(validation.IsDNS1123Label(namespace)) == 0 && !namesAPIServer(n, names.Catalog{}) {
 			all = append(all, namespace)
 		}
@@ -176,7 +176,7 @@ func (q *Query) Namespaces() (all []string) {
 func (q *Query) LookUpNames(ctx context.Context, r lookup.Resolver) (all []names.ServiceSpec, err error) {
 	for _, selectors := range []Selectors{q.From, q.To} {
 		for i, text := range selectors {
-			n, err := r.Parse(ctx, text, names.Syntax{Unqualified: names.Namespace}, names.Catalog{})
+			n, err := r.Parse(ctx, text, names.Syntax{UnqualifiedKind: names.Namespace}, names.Catalog{})
 			if err != nil {
 				return nil, err
 			}

@@ -49,9 +49,9 @@ type Runner struct {
 
 // NewRunner returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The
 // timeout applies to each pod. During a long wait, the Runner tells out what it is waiting for.
-func NewRunner(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration, out io.Writer) (*Runner, error) {
-	r := &Runner{client: k, image: image, namespace: k.Namespace, timeout: timeout, progress: progressPrinter{out: out}}
-	_, err := k.API.CoreV1().Namespaces().Get(ctx, r.namespace, metav1.GetOptions{})
+func NewRunner(ctx context.Context, client *cluster.Client, image Image, timeout time.Duration, out io.Writer) (*Runner, error) {
+	r := &Runner{client: client, image: image, namespace: client.Namespace, timeout: timeout, progress: progressPrinter{out: out}}
+	_, err := client.API.CoreV1().Namespaces().Get(ctx, r.namespace, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		r.namespace = metav1.NamespaceSystem
 	} else if err != nil {

@@ -123,12 +123,12 @@ func isVersionBelow(text, minimum string) bool {
 
 // checkPodCIDRs validates the Nodes' pod CIDRs with the same code as the agents.
 func (c *clusterFacts) checkPodCIDRs(f findings) {
-	bounds := overlay.Bounds{PodRanges: c.cfg.PodCIDRs, ServiceCIDRs: c.addresses.ServiceCIDRs}
+	bounds := overlay.PodCIDRBounds{PodRanges: c.cfg.PodCIDRs, ServiceCIDRs: c.addresses.ServiceCIDRs}
 	if len(bounds.PodRanges) == 0 {
 		bounds.PodRanges = c.addresses.PodRanges
 	}
 	for _, server := range c.addresses.APIServers {
-		bounds.Reserved = append(bounds.Reserved, overlay.Reserve(server, "the API server"))
+		bounds.ReservedRanges = append(bounds.ReservedRanges, overlay.Reserve(server, "the API server"))
 	}
 	var nodes []overlay.Node
 	for _, n := range c.nodes {
@@ -201,7 +201,7 @@ func (c *clusterFacts) checkRuntime(f findings, n *node) {
 		f.addError(problems.PreflightCNIDirectory, n.Name, fmt.Sprintf("the runtime reads CNI configuration from %s, not %s (%s)", r.ConfDir, dirs.ConfDir, r.File),
 			fmt.Sprintf("Set cni.confDir to %s in Kith's configuration.", withoutSnapRevision(r.ConfDir)))
 	}
-	for _, name := range n.facts.Shadowing {
+	for _, name := range n.facts.ShadowingConfigs {
 		f.addError(problems.PreflightOtherCNIConfig, n.Name, fmt.Sprintf("the runtime would use %s/%s instead of Kith's configuration", dirs.ConfDir, name),
 			"Remove the file, and the software that writes it.")
 	}
@@ -286,7 +286,7 @@ func (c *clusterFacts) checkLeftovers(f findings, n *node) {
 		return
 	}
 	for _, name := range n.facts.CNIConfigs {
-		if !slices.Contains(n.facts.Shadowing, name) {
+		if !slices.Contains(n.facts.ShadowingConfigs, name) {
 			f.addWarning(problems.PreflightOtherCNIConfig, n.Name, fmt.Sprintf("%s/%s configures another CNI plugin", c.cfg.CNI.ConfDir, name),
 				"Remove the file. Pods that start before Kith is ready would use it, without policies.")
 		}

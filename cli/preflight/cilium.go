@@ -60,7 +60,7 @@ func ciliumFeatures() []ciliumFeature {
 }
 
 // readCiliumFeatures finds what a cluster would lose together with Cilium. What it cannot read is reported as unknown.
-func (c *clusterFacts) readCiliumFeatures(ctx context.Context, k *cluster.Client) {
+func (c *clusterFacts) readCiliumFeatures(ctx context.Context, client *cluster.Client) {
 	i := slices.IndexFunc(c.pluginDaemonSets, func(d PluginDaemonSet) bool { return d.Plugin == cilium })
 	if i < 0 {
 		return
@@ -69,7 +69,7 @@ func (c *clusterFacts) readCiliumFeatures(ctx context.Context, k *cluster.Client
 		c.lostFeatures = append(c.lostFeatures, lostFeature{"the features of Cilium in use are partly unknown: " + joinErrorLines(err), "Review Cilium's Helm values."})
 	}
 	var settings map[string]string
-	if file, err := k.API.CoreV1().ConfigMaps(c.pluginDaemonSets[i].Namespace).Get(ctx, "cilium-config", metav1.GetOptions{}); err != nil {
+	if file, err := client.API.CoreV1().ConfigMaps(c.pluginDaemonSets[i].Namespace).Get(ctx, "cilium-config", metav1.GetOptions{}); err != nil {
 		addUnknown(err)
 	} else {
 		settings = file.Data
@@ -77,7 +77,7 @@ func (c *clusterFacts) readCiliumFeatures(ctx context.Context, k *cluster.Client
 	for _, feature := range ciliumFeatures() {
 		evidence := feature.enabledKeys(settings)
 		for _, resource := range feature.resources {
-			names, err := listCiliumObjects(ctx, k, resource)
+			names, err := listCiliumObjects(ctx, client, resource)
 			if err != nil {
 				addUnknown(err)
 			} else if len(names) > 0 {
@@ -102,10 +102,10 @@ func (f ciliumFeature) enabledKeys(settings map[string]string) (enabled []string
 }
 
 // listCiliumObjects lists a resource in whichever version the installed Cilium serves.
-func listCiliumObjects(ctx context.Context, k *cluster.Client, resource string) (names []string, err error) {
+func listCiliumObjects(ctx context.Context, client *cluster.Client, resource string) (names []string, err error) {
 	r := cluster.NewResource("cilium.io", resource)
 	for _, r.Version = range []string{"v2", "v2alpha1"} {
-		err := k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+		err := client.Each(ctx, r, func(u *unstructured.Unstructured) error {
 			names = append(names, path.Join(u.GetNamespace(), u.GetName()))
 			return nil
 		})

@@ -69,28 +69,28 @@ func (n *node) isUnreachable() bool {
 	return n.info.OperatingSystem == "" || errors.Is(n.inspectErr, nodepod.ErrNodeUnreachable)
 }
 
-func (c *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error {
-	version, err := k.API.Discovery().ServerVersion()
+func (c *clusterFacts) readCluster(ctx context.Context, client *cluster.Client) error {
+	version, err := client.API.Discovery().ServerVersion()
 	if err != nil {
 		return fmt.Errorf("get the API server's version: %w", err)
 	}
 	c.version = version.GitVersion
-	if c.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
+	if c.addresses, err = overlaykube.ReadCluster(ctx, client.API); err != nil {
 		return err
 	}
-	if c.pluginDaemonSets, err = PluginDaemonSets(ctx, k); err != nil {
+	if c.pluginDaemonSets, err = PluginDaemonSets(ctx, client); err != nil {
 		return err
 	}
-	c.readCiliumFeatures(ctx, k)
-	return errors.Join(c.readNodes(ctx, k), c.readPolicies(ctx, k), c.readInstalledConfig(ctx, k))
+	c.readCiliumFeatures(ctx, client)
+	return errors.Join(c.readNodes(ctx, client), c.readPolicies(ctx, client), c.readInstalledConfig(ctx, client))
 }
 
-func (c *clusterFacts) readInstalledConfig(ctx context.Context, k *cluster.Client) error {
-	file, err := k.API.CoreV1().ConfigMaps(k.Namespace).Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
+func (c *clusterFacts) readInstalledConfig(ctx context.Context, client *cluster.Client) error {
+	file, err := client.API.CoreV1().ConfigMaps(client.Namespace).Get(ctx, cluster.DaemonSetName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil
 	} else if err != nil {
-		return fmt.Errorf("read ConfigMap %s/%s: %w", k.Namespace, cluster.DaemonSetName, err)
+		return fmt.Errorf("read ConfigMap %s/%s: %w", client.Namespace, cluster.DaemonSetName, err)
 	}
 	c.installedConfig, c.configChanged = file.Data[path.Base(config.DefaultPath)], file.CreationTimestamp.Time
 	for _, write := range file.ManagedFields {
@@ -101,8 +101,8 @@ func (c *clusterFacts) readInstalledConfig(ctx context.Context, k *cluster.Clien
 	return nil
 }
 
-func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
-	nodes, err := k.AllNodes(ctx)
+func (c *clusterFacts) readNodes(ctx context.Context, client *cluster.Client) error {
+	nodes, err := client.AllNodes(ctx)
 	if err != nil {
 		return err
 	}
@@ -111,11 +111,11 @@ func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 		n := &node{Node: overlaykube.ToMeshNode(&nodes[i]), info: nodes[i].Status.NodeInfo, k3sArgs: nodes[i].Annotations[k3sArgsAnnotation]}
 		c.nodes, byName[n.Name] = append(c.nodes, n), n
 	}
-	return k.EachPod(ctx, "", func(p *corev1.Pod) {
+	return client.EachPod(ctx, "", func(p *corev1.Pod) {
 		n := byName[p.Spec.NodeName]
 		switch {
 		case n == nil:
-		case p.Namespace == k.Namespace && p.Labels["app.kubernetes.io/name"] == cluster.DaemonSetName:
+		case p.Namespace == client.Namespace && p.Labels["app.kubernetes.io/name"] == cluster.DaemonSetName:
 			n.hasAgent, n.agentReady, n.agentCreated = true, cluster.PodReady(p), p.CreationTimestamp.Time
 		case !p.Spec.HostNetwork && p.Status.PodIP != "":
 			n.pods = append(n.pods, p.Namespace+"/"+p.Name)
@@ -143,16 +143,16 @@ func ignoredPolicyResources() (all []cluster.Resource) {
 	return all
 }
 
-func (c *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) error {
+func (c *clusterFacts) readPolicies(ctx context.Context, client *cluster.Client) error {
 	resources := append(ignoredPolicyResources(), cluster.NetworkPolicies)
-	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
+	if r, served, err := client.ServedClusterPolicies(ctx); err != nil {
 		return err
 	} else if served {
 		resources = append(resources, r)
 	}
 	c.policies = map[string][]string{}
 	for _, r := range resources {
-		err := k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+		err := client.Each(ctx, r, func(u *unstructured.Unstructured) error {
 			c.policies[r.String()] = append(c.policies[r.String()], path.Join(u.GetNamespace(), u.GetName()))
 			return nil
 		})

@@ -23,8 +23,8 @@ const (
 
 // inspectNodes gathers the nodes' facts and probes their ports. All results arrive as termination messages, because
 // logs and exec may work only once there is a pod network.
-func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
-	runner, err := nodepod.NewRunner(ctx, k, o.Image, o.Timeout, o.Progress)
+func (c *clusterFacts) inspectNodes(ctx context.Context, client *cluster.Client, o Options) error {
+	runner, err := nodepod.NewRunner(ctx, client, o.Image, o.Timeout, o.Progress)
 	if err != nil {
 		return err
 	}

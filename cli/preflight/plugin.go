@@ -31,8 +31,8 @@ const (
 type PluginDaemonSet struct{ Plugin, Namespace, Name string }
 
 // PluginDaemonSets returns the DaemonSets of other CNI plugins.
-func PluginDaemonSets(ctx context.Context, k *cluster.Client) (all []PluginDaemonSet, err error) {
-	err = k.Each(ctx, cluster.DaemonSets, func(u *unstructured.Unstructured) error {
+func PluginDaemonSets(ctx context.Context, client *cluster.Client) (all []PluginDaemonSet, err error) {
+	err = client.Each(ctx, cluster.DaemonSets, func(u *unstructured.Unstructured) error {
 		if plugin := pluginOfDaemonSet(u); plugin != "" {
 			all = append(all, PluginDaemonSet{plugin, u.GetNamespace(), u.GetName()})
 		}

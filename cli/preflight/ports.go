@@ -25,8 +25,8 @@ func (c *clusterFacts) probePorts(ctx context.Context, runner *nodepod.Runner) {
 		return
 	}
 	c.forEachSupportedNode(ctx, func(n *node) {
-		if n.canProbe() && len(n.facts.Listening) > 0 {
-			pod, err := runner.StartResponder(ctx, n.Name, n.facts.Listening)
+		if n.canProbe() && len(n.facts.ListeningPorts) > 0 {
+			pod, err := runner.StartResponder(ctx, n.Name, n.facts.ListeningPorts)
 			n.responderPod = pod
 			n.noteProbeError(err)
 		}
@@ -80,7 +80,7 @@ func (c *clusterFacts) peersToProbe(i int) []nodetask.Peer {
 		switch {
 		case other.responderPod == "":
 		case n.isInSiteOf(other) && len(neighbors) < maxProbedPeersPerNode:
-			peer := nodetask.Peer{Node: other.Name, Address: other.facts.Underlay, Ports: other.facts.Listening, MTU: min(c.underlayMTU(n), c.underlayMTU(other))}
+			peer := nodetask.Peer{Node: other.Name, Address: other.facts.Underlay, Ports: other.facts.ListeningPorts, MTU: min(c.underlayMTU(n), c.underlayMTU(other))}
 			if n.facts.Underlay.Is4() == peer.Address.Is4() {
 				peer.Source = n.facts.Underlay
 			}
@@ -99,7 +99,7 @@ func (c *clusterFacts) peersToProbe(i int) []nodetask.Peer {
 func (c *clusterFacts) hubPeer(hub *node) nodetask.Peer {
 	endpoint, err := overlay.ParseEndpoint(hub.Endpoint, c.cfg.WireGuard.Port)
 	peer := nodetask.Peer{Node: hub.Name, Address: endpoint.Addr()}
-	for _, p := range hub.facts.Listening {
+	for _, p := range hub.facts.ListeningPorts {
 		if err == nil && p.Setting == "wireguard.port" {
 			p.Number = endpoint.Port() + (p.Number - c.cfg.WireGuard.Port)
 			peer.Ports = append(peer.Ports, p)
@@ -149,11 +149,11 @@ func (c *clusterFacts) checkProbeResults(f findings, n *node) {
 		}
 	}
 	add := f.addError
-	if slices.ContainsFunc(hubPaths, func(p nodetask.Path) bool { return len(p.Blocked) == 0 }) {
+	if slices.ContainsFunc(hubPaths, func(p nodetask.Path) bool { return len(p.BlockedPorts) == 0 }) {
 		add = f.addWarning // one hub is enough to join the mesh
 	}
 	for _, path := range hubPaths {
-		for _, p := range path.Blocked {
+		for _, p := range path.BlockedPorts {
 			add(problems.PreflightPortBlocked, n.Name, fmt.Sprintf("%s of hub %s is unreachable from these nodes", portName(p), path.Node),
 				"Allow the port from all sites, and check the hub's annotation "+overlay.EndpointAnnotation+".")
 		}
@@ -161,7 +161,7 @@ func (c *clusterFacts) checkProbeResults(f findings, n *node) {
 }
 
 func checkNeighborPath(f findings, n *node, path nodetask.Path) {
-	for _, p := range path.Blocked {
+	for _, p := range path.BlockedPorts {
 		f.addError(problems.PreflightPortBlocked, n.Name, fmt.Sprintf("%s of node %s is unreachable from these nodes", portName(p), path.Node),
 			"Allow the port between all nodes, in host firewalls and security groups. Nodes that NAT separates need different "+overlay.SiteLabel+" labels.")
 	}

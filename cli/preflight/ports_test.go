@@ -30,7 +30,7 @@ func checkProblems(t *testing.T, s *clusterFacts, want, detail string) {
 
 func TestPortProblemsDependOnWhatWasObserved(t *testing.T) {
 	ports := []nodetask.Port{{Protocol: "udp", Number: 52000, Setting: "wireguard.port"}}
-	blocked, now := nodetask.Path{Node: "n1", Blocked: ports}, time.Now()
+	blocked, now := nodetask.Path{Node: "n1", BlockedPorts: ports}, time.Now()
 	for _, tt := range []struct {
 		want, detail string
 		change       func(s *clusterFacts, n, peer *node)
@@ -66,7 +66,7 @@ func TestNodesProbeOnlyPublicPortsOfHubsInOtherSites(t *testing.T) {
 	s.nodes[0].Labels = map[string]string{overlay.SiteLabel: "home"}
 	for _, n := range s.nodes {
 		n.responderPod = "responder"
-		n.facts.Listening = []nodetask.Port{{Protocol: "udp", Number: 51821, Setting: "wireguard.port"}, {Protocol: "udp", Number: 7950, Setting: "gossip.port"}}
+		n.facts.ListeningPorts = []nodetask.Port{{Protocol: "udp", Number: 51821, Setting: "wireguard.port"}, {Protocol: "udp", Number: 7950, Setting: "gossip.port"}}
 	}
 	s.nodes[1].Endpoint = "203.0.113.10:40000"
 	if peers := s.peersToProbe(0); len(peers) != 1 || fmt.Sprint(peers[0].Address, peers[0].Ports) != "203.0.113.10 [{udp 40001 wireguard.port}]" {

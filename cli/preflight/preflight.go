@@ -54,16 +54,16 @@ type Report struct {
 }
 
 // Run checks the cluster. It deletes its temporary pods before it returns.
-func Run(ctx context.Context, k *cluster.Client, o Options) (Report, error) {
+func Run(ctx context.Context, client *cluster.Client, o Options) (Report, error) {
 	cfg, err := config.Parse("kith.yaml", []byte(o.Config))
 	if err != nil {
 		return Report{}, err
 	}
 	s := &clusterFacts{cfg: cfg}
-	if err := s.readCluster(ctx, k); err != nil {
+	if err := s.readCluster(ctx, client); err != nil {
 		return Report{}, err
 	}
-	if err := s.inspectNodes(ctx, k, o); err != nil {
+	if err := s.inspectNodes(ctx, client, o); err != nil {
 		return Report{}, err
 	}
 	return s.evaluate(), nil

@@ -13,7 +13,7 @@ import (
 // node that forwards traffic for nodes that cannot connect directly) relays.
 func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
 	sum := sumTotals(nodes)
-	tunnels, relayed := sum.Tunnels, sum.Relayed
+	tunnels, relayed := sum.Tunnels, sum.RelayedPeers
 	if tunnels == 0 {
 		return
 	}

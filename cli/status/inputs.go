@@ -22,8 +22,8 @@ func (c *Cluster) AddComparison(result cluster.Comparison) (warnings []string) {
 			nodesByResources[resources] = append(nodesByResources[resources], n.Node)
 		}
 	}
-	for _, resource := range slices.Sorted(maps.Keys(result.Failed)) {
-		if err := result.Failed[resource]; apierrors.IsForbidden(err) {
+	for _, resource := range slices.Sorted(maps.Keys(result.Errors)) {
+		if err := result.Errors[resource]; apierrors.IsForbidden(err) {
 			forbidden = append(forbidden, resource)
 		} else {
 			c.AddFailedRead(resource, err)

@@ -24,8 +24,8 @@ func TestComparisonFailsStatusUnlessItWasNotPermitted(t *testing.T) {
 	}{
 		{cluster.Comparison{}, "", 0},
 		{cluster.Comparison{Behind: map[string][]string{"b": {"pods"}}}, "error NodeBehind [b]", 0},
-		{cluster.Comparison{Failed: map[string]error{"pods": errors.New("timeout")}}, "unknown NodeBehind [a b]", 0},
-		{cluster.Comparison{Failed: map[string]error{"pods": apierrors.NewForbidden(corev1.Resource("pods"), "", errors.New("no"))}}, "", 1},
+		{cluster.Comparison{Errors: map[string]error{"pods": errors.New("timeout")}}, "unknown NodeBehind [a b]", 0},
+		{cluster.Comparison{Errors: map[string]error{"pods": apierrors.NewForbidden(corev1.Resource("pods"), "", errors.New("no"))}}, "", 1},
 	} {
 		c, got := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{{Node: "a"}, {Node: "b"}}}, ""
 		warnings := c.AddComparison(tt.result)

@@ -55,12 +55,12 @@ func printNodeFirewalls(w io.Writer, nodes []cluster.NodeStatus) {
 }
 
 func enforcesFirewall(n cluster.NodeStatus) bool {
-	return n.FirewallVersion() != "" && len(n.Report.NodeFirewall.Enforced) > 0
+	return n.FirewallVersion() != "" && len(n.Report.NodeFirewall.EnforcedNames) > 0
 }
 
 func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
-	names := slices.Clone(f.Enforced)
-	for _, name := range f.Audited {
+	names := slices.Clone(f.EnforcedNames)
+	for _, name := range f.AuditedNames {
 		names = append(names, name+" (audit)")
 	}
 	var ports []string
@@ -71,7 +71,7 @@ func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
 	}
 	add("restricted", slices.DeleteFunc(slices.Clone(f.ManagementPorts), func(port uint16) bool { return slices.Contains(f.PublicManagementPorts, port) }))
 	add("open to all", f.PublicManagementPorts)
-	if len(f.Enforced) == 0 {
+	if len(f.EnforcedNames) == 0 {
 		ports = []string{"all ports are open"}
 	}
 	return [2]string{cmp.Or(output.Abbreviate(names), "none"), strings.Join(ports, "; ")}
@@ -80,10 +80,10 @@ func describeNodeFirewall(f *agentapi.NodeFirewall) [2]string {
 // CheckNodeFirewalls adds an error for the ready nodes whose rules match neither before nor after, which are the
 // NodeFirewalls as listed before and after the agents were queried. An agent whose watch is stuck
 // cannot report the mismatch itself.
-func (c *Cluster) CheckNodeFirewalls(before, after []nodefirewall.Object) {
+func (c *Cluster) CheckNodeFirewalls(before, after []nodefirewall.NodeFirewall) {
 	var nodes []string
 	for _, n := range c.Nodes {
-		has := func(all []nodefirewall.Object) bool {
+		has := func(all []nodefirewall.NodeFirewall) bool {
 			return n.FirewallVersion() == nodefirewall.Version(nodefirewall.Select(all, n.Object.Labels))
 		}
 		if n.Ready() && n.Object != nil && !has(before) && !has(after) {

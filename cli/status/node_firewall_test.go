@@ -14,12 +14,12 @@ import (
 )
 
 func TestNodeWithoutCurrentFirewallIsAnError(t *testing.T) {
-	objects := []nodefirewall.Object{firewalltest.Object(t, "web", "")}
+	objects := []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "web", "")}
 	node := func(name string, f *agentapi.NodeFirewall) cluster.NodeStatus {
 		return cluster.NodeStatus{Node: name, Object: &corev1.Node{}, Report: &agentapi.Report{Ready: true, NodeFirewall: f}}
 	}
 	c := Cluster{Healthy: true, Nodes: []cluster.NodeStatus{
-		node("current", &agentapi.NodeFirewall{Version: nodefirewall.Version(objects), Enforced: []string{"web"}, ManagementPorts: []uint16{22, 6443}, PublicManagementPorts: []uint16{6443}}),
+		node("current", &agentapi.NodeFirewall{Version: nodefirewall.Version(objects), EnforcedNames: []string{"web"}, ManagementPorts: []uint16{22, 6443}, PublicManagementPorts: []uint16{6443}}),
 		node("older", nil), node("inherited", &agentapi.NodeFirewall{}), {Node: "dead"},
 	}}
 	if c.CheckNodeFirewalls(objects, objects); c.Healthy || !slices.Equal(c.Problems[0].Nodes, []string{"older", "inherited"}) {

@@ -61,7 +61,7 @@ func pendingMeshChecks(r agentapi.Report, peers []string) (pending []PendingChec
 	// A full report lists all nodes, and a summary only those that are unhealthy or unconfirmed.
 	totals := r.Totals()
 	listed, alive, confirmed := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	for _, node := range totals.Unconfirmed {
+	for _, node := range totals.UnconfirmedPeers {
 		listed[node] = true
 	}
 	for _, m := range r.Members {

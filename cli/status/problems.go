@@ -156,7 +156,7 @@ func unconfirmedTunnels(r *agentapi.Report, ready map[string]bool, found []agent
 	if r == nil || !r.Ready {
 		return nil
 	}
-	for _, peer := range r.Totals().Unconfirmed {
+	for _, peer := range r.Totals().UnconfirmedPeers {
 		running, queried := ready[peer]
 		if !queried {
 			running = !slices.ContainsFunc(r.Members, func(m agentapi.Member) bool { return m.Node == peer && m.State != agentapi.Alive })

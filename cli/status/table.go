@@ -105,7 +105,7 @@ func hasSummary(n cluster.NodeStatus) bool { return n.Report != nil && n.Report.
 
 // sumTotals adds up the nodes' counts of tunnels and paths.
 func sumTotals(nodes []cluster.NodeStatus) agentapi.Summary {
-	sum := agentapi.Summary{Relayed: map[string]int{}}
+	sum := agentapi.Summary{RelayedPeers: map[string]int{}}
 	for _, n := range responding(nodes) {
 		s := n.Report.Totals()
 		sum.Tunnels += s.Tunnels
@@ -113,8 +113,8 @@ func sumTotals(nodes []cluster.NodeStatus) agentapi.Summary {
 		sum.PodsToNodesEncrypted += max(s.PodsToNodesEncrypted, s.NodeTrafficEncrypted)
 		sum.Unhealthy += s.Unhealthy
 		sum.Degraded += s.Degraded
-		for hub, count := range s.Relayed {
-			sum.Relayed[hub] += count
+		for hub, count := range s.RelayedPeers {
+			sum.RelayedPeers[hub] += count
 		}
 	}
 	return sum

@@ -22,21 +22,21 @@ import (
 
 // readControllers reads the pod templates, and finds the workloads that can exist without a pod: CronJobs, and those
 // that are scaled to zero. It reads all namespaces if it may, because the selectors of peers need templates too.
-func (in *Input) readControllers(ctx context.Context, k *cluster.Client, fallback []string) error {
+func (in *Input) readControllers(ctx context.Context, client *cluster.Client, fallback []string) error {
 	for _, kind := range []names.Kind{names.CronJob, names.Deployment, names.StatefulSet} {
 		resource := cluster.NewResource(kind.Group(), strings.ToLower(string(kind))+"s")
 		add := func(u *unstructured.Unstructured) error { return in.addController(kind, u) }
-		errs := []error{k.Each(ctx, resource, add)}
+		errs := []error{client.Each(ctx, resource, add)}
 		if apierrors.IsForbidden(errs[0]) && len(fallback) > 0 {
 			errs = nil
 			for _, namespace := range fallback {
-				errs = append(errs, k.Each(ctx, resource.In(namespace), add))
+				errs = append(errs, client.Each(ctx, resource.In(namespace), add))
 			}
 		}
 		for _, err := range errs {
 			switch {
 			case apierrors.IsForbidden(err):
-				in.unchecked = append(in.unchecked, fmt.Sprintf("%ss without pods, and the templates of the others (%v)", kind, err))
+				in.missingPermissions = append(in.missingPermissions, fmt.Sprintf("%ss without pods, and the templates of the others (%v)", kind, err))
 			case err != nil && !apierrors.IsNotFound(err):
 				return err
 			}

@@ -79,14 +79,14 @@ func newFirewallDraft(selector *metav1.LabelSelector) *FirewallDraft {
 }
 
 // DraftFirewall reads the ports that the nodes with the given labels expose.
-func DraftFirewall(ctx context.Context, k *cluster.Client, nodeLabels string) (*FirewallDraft, error) {
+func DraftFirewall(ctx context.Context, client *cluster.Client, nodeLabels string) (*FirewallDraft, error) {
 	selector, err := parseNodeSelector(nodeLabels)
 	if err != nil {
 		return nil, fmt.Errorf("-l %s: %w", nodeLabels, err)
 	}
 	var nodes []string
 	d := newFirewallDraft(selector)
-	if err := cluster.EachItem(ctx, k.API.CoreV1().Nodes().List, metav1.ListOptions{LabelSelector: nodeLabels}, func(n *corev1.Node) error {
+	if err := cluster.EachItem(ctx, client.API.CoreV1().Nodes().List, metav1.ListOptions{LabelSelector: nodeLabels}, func(n *corev1.Node) error {
 		nodes = append(nodes, n.Name)
 		for _, a := range n.Status.Addresses {
 			d.nodeAddresses = append(d.nodeAddresses, a.Address)
@@ -95,20 +95,20 @@ func DraftFirewall(ctx context.Context, k *cluster.Client, nodeLabels string) (*
 	}); err != nil {
 		return nil, cluster.RequestError("list", cluster.Nodes, err)
 	}
-	agents, err := k.Agents(ctx)
+	agents, err := client.Agents(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if agents = slices.DeleteFunc(agents, func(a cluster.Agent) bool { return !slices.Contains(nodes, a.Node) }); len(agents) == 0 {
 		return nil, fmt.Errorf("no node that runs Kith has the labels %q", nodeLabels)
 	}
-	exposures, failed := k.Exposures(ctx, agents)
+	exposures, failed := client.Exposures(ctx, agents)
 	for i, a := range agents {
 		d.addNode(a.Node, exposures[i])
 	}
 	d.Gaps = slices.DeleteFunc(failed, func(err error) bool { return err == nil })
-	servicesErr := cluster.EachItem(ctx, k.API.CoreV1().Services("").List, metav1.ListOptions{}, func(s *corev1.Service) error { d.addService(s); return nil })
-	podsErr := cluster.EachItem(ctx, k.API.CoreV1().Pods("").List, metav1.ListOptions{}, func(p *corev1.Pod) error {
+	servicesErr := cluster.EachItem(ctx, client.API.CoreV1().Services("").List, metav1.ListOptions{}, func(s *corev1.Service) error { d.addService(s); return nil })
+	podsErr := cluster.EachItem(ctx, client.API.CoreV1().Pods("").List, metav1.ListOptions{}, func(p *corev1.Pod) error {
 		if slices.Contains(nodes, p.Spec.NodeName) {
 			d.addPod(p)
 		}
@@ -134,7 +134,7 @@ func parseNodeSelector(text string) (*metav1.LabelSelector, error) {
 	return metav1.ParseToLabelSelector(strings.Join(terms, ","))
 }
 
-func (d *FirewallDraft) addNode(name string, e agentapi.Exposure) {
+func (d *FirewallDraft) addNode(name string, e agentapi.HostExposure) {
 	d.managementPorts = slices.Compact(slices.Sorted(slices.Values(append(d.managementPorts, e.ManagementPorts...))))
 	for _, l := range e.Listeners {
 		if port := l.Address.Port(); l.Protocol == "UDP" || l.Protocol == "TCP" && !slices.Contains(e.ManagementPorts, port) {

@@ -17,7 +17,7 @@ func TestDraftOpensNoPortOfAClusterComponent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, e := newFirewallDraft(selector), agentapi.Exposure{ManagementPorts: []uint16{22}}
+	d, e := newFirewallDraft(selector), agentapi.HostExposure{ManagementPorts: []uint16{22}}
 	for _, address := range kithtest.AddrPorts("[::]:22", "[::]:179", "[::]:10250") {
 		e.Listeners = append(e.Listeners, agentapi.Listener{Protocol: "TCP", Address: address})
 	}
@@ -30,14 +30,14 @@ func TestDraftOpensNoPortOfAClusterComponent(t *testing.T) {
 	}
 	const want = "true edge=true,role notin (db) [{0 [0.0.0.0/0 ::/0] [] [9100/TCP]} {1 [0.0.0.0/0 ::/0] [] [30001/TCP]} {2 [0.0.0.0/0 ::/0] [] [53/UDP]} {3 [0.0.0.0/0 ::/0] [] [179/TCP]}]"
 	if f := found.NodeFirewalls[0]; fmt.Sprint(f.Audit, f.Selector, f.Rules) != want || f.Manifest.Object["explicit"] != true {
-		t.Errorf("got %v, want an explicit object with %s", f.Object, want)
+		t.Errorf("got %v, want an explicit object with %s", f.NodeFirewall, want)
 	}
 }
 
 func TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22(t *testing.T) {
 	selector, _ := parseNodeSelector("")
 	d := newFirewallDraft(selector)
-	d.addNode("n1", agentapi.Exposure{ManagementPorts: []uint16{22}})
+	d.addNode("n1", agentapi.HostExposure{ManagementPorts: []uint16{22}})
 	d.addService(&corev1.Service{
 		Spec:   corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, LoadBalancerSourceRanges: []string{" 198.51.100.0/24"}, Ports: []corev1.ServicePort{{Port: 22}, {Port: 5432, NodePort: 30001}}},
 		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.100"}}}},
@@ -51,7 +51,7 @@ func TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22(t *testing.T) {
 
 func TestDraftNamesHostNetworkPodsAndLeavesTheirMetricsClosed(t *testing.T) {
 	selector, _ := parseNodeSelector("")
-	d, e := newFirewallDraft(selector), agentapi.Exposure{}
+	d, e := newFirewallDraft(selector), agentapi.HostExposure{}
 	for _, address := range kithtest.AddrPorts("[::]:179", "[::]:7472", "[::]:9120") {
 		e.Listeners = append(e.Listeners, agentapi.Listener{Protocol: "TCP", Address: address})
 	}

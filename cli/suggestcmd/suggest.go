@@ -27,19 +27,19 @@ type Input struct {
 	manifest.Manifests
 	Traffic cluster.Traffic
 
-	unchecked         []string // what the user may not read
-	partialNamespaces []string // the peers' namespaces whose pods the user may not read
-	idleWorkloads     []suggest.Target
+	missingPermissions []string // what the user may not read
+	partialNamespaces  []string // the peers' namespaces whose pods the user may not read
+	idleWorkloads      []suggest.Target
 }
 
 // ReadCluster reads the cluster's objects and the connections of source.Namespaces. It needs access only to those
 // namespaces, unless there are none.
-func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSource) (Input, error) {
-	snapshot, err := k.Snapshot(ctx, source.Namespaces...)
+func ReadCluster(ctx context.Context, client *cluster.Client, source cluster.FlowSource) (Input, error) {
+	snapshot, err := client.Snapshot(ctx, source.Namespaces...)
 	if err != nil {
 		return Input{}, err
 	}
-	frontends, unchecked, err := k.Frontends(ctx, source.Namespaces)
+	frontends, unchecked, err := client.Frontends(ctx, source.Namespaces)
 	if err != nil {
 		return Input{}, err
 	}
@@ -49,31 +49,31 @@ func ReadCluster(ctx context.Context, k *cluster.Client, source cluster.FlowSour
 	if err != nil {
 		return Input{}, err
 	}
-	in, err := ReadTraffic(ctx, k, found, source)
+	in, err := ReadTraffic(ctx, client, found, source)
 	if err != nil {
 		return Input{}, err
 	}
 	in.noteMissingAccess(snapshot, source.Namespaces)
-	in.unchecked = append(in.unchecked, unchecked...)
-	in.Suggest.PodCIDRs = readPodCIDRs(ctx, k)
-	err = in.readControllers(ctx, k, source.Namespaces)
+	in.missingPermissions = append(in.missingPermissions, unchecked...)
+	in.Suggest.PodCIDRs = readPodCIDRs(ctx, client)
+	err = in.readControllers(ctx, client, source.Namespaces)
 	return in, err
 }
 
 // readPodCIDRs returns the agents' podCIDRs, or else kubeadm's podSubnet. After an error, such as a missing permission,
 // it returns nil. A rule that needs the pod range then says that the range is an estimate.
-func readPodCIDRs(ctx context.Context, k *cluster.Client) []netip.Prefix {
-	if settings, _ := k.AgentSettings(ctx); len(settings.PodCIDRs()) > 0 {
+func readPodCIDRs(ctx context.Context, client *cluster.Client) []netip.Prefix {
+	if settings, _ := client.AgentSettings(ctx); len(settings.PodCIDRs()) > 0 {
 		return settings.PodCIDRs()
 	}
-	addresses, _ := overlaykube.ReadCluster(ctx, k.API)
+	addresses, _ := overlaykube.ReadCluster(ctx, client.API)
 	return addresses.PodRanges
 }
 
 // noteMissingAccess records what the snapshot lacks outside the readable namespaces.
 func (in *Input) noteMissingAccess(snapshot cluster.Snapshot, readable []string) {
 	in.Cluster.Namespaces = in.Traffic.WithPeerNamespaces(snapshot, in.Cluster.Namespaces)
-	in.unchecked = in.Traffic.Unchecked(snapshot)
+	in.missingPermissions = in.Traffic.Unchecked(snapshot)
 	for _, n := range in.Cluster.Namespaces {
 		if !snapshot.HasAllPods() && !slices.Contains(readable, n.Name) {
 			in.partialNamespaces = append(in.partialNamespaces, n.Name)
@@ -82,12 +82,12 @@ func (in *Input) noteMissingAccess(snapshot cluster.Snapshot, readable []string)
 }
 
 // ReadTraffic reads the connections of source.Namespaces for the given objects. k may be nil if source.File is set.
-func ReadTraffic(ctx context.Context, k *cluster.Client, found manifest.Manifests, source cluster.FlowSource) (Input, error) {
+func ReadTraffic(ctx context.Context, client *cluster.Client, found manifest.Manifests, source cluster.FlowSource) (Input, error) {
 	source.Pods = slices.DeleteFunc(slices.Clone(found.Cluster.Pods), func(p identity.Pod) bool {
 		return len(source.Namespaces) > 0 && !slices.Contains(source.Namespaces, p.Namespace)
 	})
 	source.Frontends, source.Backends = found.Frontends, found.Cluster.Pods
-	traffic, err := source.Read(ctx, k)
+	traffic, err := source.Read(ctx, client)
 	traffic.Gaps = slices.DeleteFunc(traffic.Gaps, func(g cluster.Gap) bool { return g.OnlyDenials })
 	return Input{Manifests: found, Traffic: traffic}, err
 }
@@ -150,7 +150,7 @@ func (in Input) PrintSummary(to io.Writer, prefix string, r suggest.Result) {
 	for _, l := range r.Omissions {
 		lines = append(lines, "  "+l.String())
 	}
-	for _, text := range r.Undecided {
+	for _, text := range r.OpenQuestions {
 		lines = append(lines, "Undecided: "+text)
 	}
 	switch {
@@ -168,7 +168,7 @@ func (in Input) PrintSummary(to io.Writer, prefix string, r suggest.Result) {
 	if r.WidenedCount > 0 {
 		lines = append(lines, fmt.Sprintf("Rules that go beyond the recording: %d, each with its reason in a YAML comment", r.WidenedCount))
 	}
-	lines = slices.Concat(lines, in.Traffic.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(in.unchecked))
+	lines = slices.Concat(lines, in.Traffic.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(in.missingPermissions))
 	if in.HasGaps() && len(r.Policies) > 0 {
 		lines = append(lines, "warning: the policies may deny connections that were not recorded")
 	}

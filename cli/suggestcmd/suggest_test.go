@@ -72,7 +72,7 @@ func TestSelectorWidthDependsOnPermissionsAndNotOnWording(t *testing.T) {
 		{"nodes", "pods in other namespaces", false},
 	} {
 		snapshot, in := snapshotWithout(t, tt.forbidden), threeClientsOfWeb()
-		snapshot.Unchecked = []string{tt.wording}
+		snapshot.MissingPermissions = []string{tt.wording}
 		in.noteMissingAccess(snapshot, []string{"shop"})
 		question := suggest.Request{Targets: []suggest.Target{{Namespace: "shop"}}, Directions: []policy.Direction{policy.Ingress}}
 		_, text, err := in.Generate(question, "yaml")

@@ -17,15 +17,15 @@ import (
 // TargetResolver converts names to the workloads that policies are generated for.
 type TargetResolver struct {
 	lookup.Resolver
-	// Known contains the current pods and those in the flow records, which may have been deleted.
-	Known       names.Catalog
+	// KnownPods contains the current pods and those in the flow records, which may have been deleted.
+	KnownPods   names.Catalog
 	hostNetwork map[string]bool // by NAMESPACE/POD
 }
 
 // NewTargetResolver returns a resolver for the given objects and records.
 func NewTargetResolver(r lookup.Resolver, found manifest.Manifests, records []flow.Record) TargetResolver {
-	t := TargetResolver{Resolver: r, Known: found.Catalog, hostNetwork: map[string]bool{}}
-	t.Known.Objects = slices.Clone(t.Known.Objects)
+	t := TargetResolver{Resolver: r, KnownPods: found.Catalog, hostNetwork: map[string]bool{}}
+	t.KnownPods.Objects = slices.Clone(t.KnownPods.Objects)
 	for _, e := range found.HostNetworkEndpoints {
 		t.hostNetwork[e.Name] = true
 	}
@@ -34,7 +34,7 @@ func NewTargetResolver(r lookup.Resolver, found manifest.Manifests, records []fl
 		for _, p := range []flow.Endpoint{record.Source, record.Destination} {
 			if pod, ok := lookup.RecordedPod(p); ok && !seen[[2]string{pod.Namespace, pod.Name}] {
 				seen[[2]string{pod.Namespace, pod.Name}] = true
-				t.Known.Objects = append(t.Known.Objects, pod)
+				t.KnownPods.Objects = append(t.KnownPods.Objects, pod)
 			}
 		}
 	}
@@ -44,9 +44,9 @@ func NewTargetResolver(r lookup.Resolver, found manifest.Manifests, records []fl
 // Resolve returns the namespaces or workloads that n refers to. A pod, Service or label selector refers to the whole
 // workloads of its pods.
 func (t TargetResolver) Resolve(ctx context.Context, n names.Name) (targets []suggest.Target, err error) {
-	pods := t.podsByGeneratedName(n)
+	pods := t.podsByWorkloadName(n)
 	if len(pods) == 0 {
-		if pods, err = t.pods(ctx, n); err != nil {
+		if pods, err = t.resolvePods(ctx, n); err != nil {
 			return nil, t.withWorkloadList(err)
 		}
 	}
@@ -67,15 +67,15 @@ func (t TargetResolver) Resolve(ctx context.Context, n names.Name) (targets []su
 	return targets, nil
 }
 
-// podsByGeneratedName returns the pods whose workload has the name n in the generated policies. For pods without a
+// podsByWorkloadName returns the pods whose workload has the name n in the generated policies. For pods without a
 // built-in controller, that is Pod/NAME without an ordinal suffix.
-func (t TargetResolver) podsByGeneratedName(n names.Name) (pods []names.Object) {
+func (t TargetResolver) podsByWorkloadName(n names.Name) (pods []names.Object) {
 	pattern := n.Name
 	if n.Kind != names.Workload {
 		pattern = string(n.Kind) + "/" + n.Name
 	}
 	matches := names.Glob(pattern)
-	for _, o := range t.Known.Objects {
+	for _, o := range t.KnownPods.Objects {
 		if o.Kind != names.Pod || n.Namespace != "" && !names.Glob(n.Namespace)(o.Namespace) {
 			continue
 		}
@@ -87,13 +87,13 @@ func (t TargetResolver) podsByGeneratedName(n names.Name) (pods []names.Object) 
 	return pods
 }
 
-func (t TargetResolver) pods(ctx context.Context, n names.Name) ([]names.Object, error) {
+func (t TargetResolver) resolvePods(ctx context.Context, n names.Name) ([]names.Object, error) {
 	if n.Kind == names.Workload {
-		if pods, err := t.Known.Pods(names.Name{Kind: names.Pod, Namespace: n.Namespace, Name: n.Name}); err == nil {
+		if pods, err := t.KnownPods.Pods(names.Name{Kind: names.Pod, Namespace: n.Namespace, Name: n.Name}); err == nil {
 			return pods, nil
 		}
 	}
-	known, err := t.WithServices(ctx, n, t.Known)
+	known, err := t.WithServices(ctx, n, t.KnownPods)
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (t TargetResolver) withWorkloadList(err error) error {
 		return err
 	}
 	var all []string
-	for _, o := range t.Known.Objects {
+	for _, o := range t.KnownPods.Objects {
 		if o.Kind == names.Pod && o.Namespace == e.Missing.Namespace {
 			_, name, _ := strings.Cut(suggest.TargetOf(o.Namespace, o.Name, o.Labels).Workload, "/")
 			all = append(all, name)

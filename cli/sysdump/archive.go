@@ -169,8 +169,8 @@ func (a *Archive) addInventory(node string, all agentapi.Inventory, err error) {
 			a.noteMissing(node, fmt.Errorf("skipped a file with the unsafe name %q", p.Name))
 			continue
 		}
-		if p.Missing != "" {
-			a.noteMissing(node+": "+p.Name, errors.New(p.Missing))
+		if p.MissingReason != "" {
+			a.noteMissing(node+": "+p.Name, errors.New(p.MissingReason))
 		}
 		if p.Text != "" {
 			a.addFile("nodes/"+node+"/"+p.Name, []byte(p.Text))

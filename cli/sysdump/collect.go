@@ -45,21 +45,21 @@ func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *
 
 // Collect adds the state of the whole cluster to the archive. A node that does not respond causes only a bounded delay,
 // and does not affect the data of other nodes.
-func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
-	agents, err := k.Agents(ctx)
+func Collect(ctx context.Context, client *cluster.Client, a *Archive) {
+	agents, err := client.Agents(ctx)
 	if err != nil {
 		a.noteMissing("nodes: status, logs and kernel state", err)
 	}
 	var group errgroup.Group
-	group.Go(func() error { dumpObjects(ctx, k, a); return nil })
-	group.Go(func() error { dumpStandbyLogs(ctx, k, a); return nil })
+	group.Go(func() error { dumpObjects(ctx, client, a); return nil })
+	group.Go(func() error { dumpStandbyLogs(ctx, client, a); return nil })
 	group.Go(func() error {
 		nodes := make([]cluster.NodeStatus, len(agents))
 		var each errgroup.Group
 		each.SetLimit(cluster.Concurrency)
 		for i, agent := range agents {
 			each.Go(func() error {
-				nodes[i] = dumpNode(ctx, k, a, agent)
+				nodes[i] = dumpNode(ctx, client, a, agent)
 				return nil
 			})
 		}
@@ -76,32 +76,32 @@ func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 const maxLogLines = 10_000
 
 // dumpNode adds a node's logs, kernel state and flow records to the archive, and returns the node's status.
-func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agent) (status cluster.NodeStatus) {
+func dumpNode(ctx context.Context, client *cluster.Client, a *Archive, g cluster.Agent) (status cluster.NodeStatus) {
 	var group errgroup.Group
 	group.Go(func() error {
-		status = k.AgentStatus(ctx, g)
+		status = client.AgentStatus(ctx, g)
 		if status.Error != "" {
 			return errors.New(status.Error) // skip the remaining requests to this agent
 		}
 		group.Go(func() error {
 			var inventory agentapi.Inventory
-			err := k.RunOnAgent(ctx, g, &inventory, "sysdump", "--asked")
+			err := client.RunOnAgent(ctx, g, &inventory, "sysdump", "--asked")
 			a.addInventory(g.Node, inventory, err)
 			return nil
 		})
 		a.addFlows(g.Node, func(do func(flow.Record) error) error {
-			return k.StreamRecords(ctx, g, flow.Query{Last: maxFlowRecords}, do)
+			return client.StreamRecords(ctx, g, flow.Query{Last: maxFlowRecords}, do)
 		})
 		return nil
 	})
 	if g.Pod != nil {
 		for _, c := range slices.Concat(g.Pod.Spec.InitContainers, g.Pod.Spec.Containers) {
-			group.Go(func() error { dumpLog(ctx, k, a, containerLog{pod: g.Pod, container: c.Name}); return nil })
+			group.Go(func() error { dumpLog(ctx, client, a, containerLog{pod: g.Pod, container: c.Name}); return nil })
 		}
 		for _, c := range slices.Concat(g.Pod.Status.InitContainerStatuses, g.Pod.Status.ContainerStatuses) {
 			if c.RestartCount > 0 {
 				group.Go(func() error {
-					dumpLog(ctx, k, a, containerLog{pod: g.Pod, container: c.Name, previous: true})
+					dumpLog(ctx, client, a, containerLog{pod: g.Pod, container: c.Name, previous: true})
 					return nil
 				})
 			}
@@ -117,8 +117,8 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 // It is also the value of its pods' app.kubernetes.io/name label.
 const standbyDaemonSet = "kith-wireguard"
 
-func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
-	pods, err := k.KithPods(ctx, "app.kubernetes.io/name="+standbyDaemonSet)
+func dumpStandbyLogs(ctx context.Context, client *cluster.Client, a *Archive) {
+	pods, err := client.KithPods(ctx, "app.kubernetes.io/name="+standbyDaemonSet)
 	if err != nil {
 		a.noteMissing("logs of DaemonSet "+standbyDaemonSet, err)
 	}
@@ -127,7 +127,7 @@ func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
 	for _, pod := range pods {
 		if pod.Status.Phase == corev1.PodRunning {
 			group.Go(func() error {
-				dumpLog(ctx, k, a, containerLog{pod: &pod, container: "wireguard", suffix: "-standby"})
+				dumpLog(ctx, client, a, containerLog{pod: &pod, container: "wireguard", suffix: "-standby"})
 				return nil
 			})
 		}
@@ -143,19 +143,19 @@ type containerLog struct {
 	previous          bool
 }
 
-func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, l containerLog) {
+func dumpLog(ctx context.Context, client *cluster.Client, a *Archive, l containerLog) {
 	o := corev1.PodLogOptions{Container: l.container, Previous: l.previous, TailLines: new(int64(maxLogLines))}
 	node, name := l.pod.Spec.NodeName, "log-"+l.container+l.suffix
 	if o.Previous {
 		name += "-previous"
 	}
-	text, err := k.API.CoreV1().Pods(k.Namespace).GetLogs(l.pod.Name, &o).DoRaw(ctx)
+	text, err := client.API.CoreV1().Pods(client.Namespace).GetLogs(l.pod.Name, &o).DoRaw(ctx)
 	if o.Previous && apierrors.IsBadRequest(err) {
 		// Not an error: the kubelet has removed the previous container, as it does with init containers after a reboot.
 		return
 	}
 	if err != nil {
-		a.noteMissing(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))
+		a.noteMissing(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(client.Namespace), err))
 		return
 	}
 	a.addFile("nodes/"+node+"/"+name+".txt", text)

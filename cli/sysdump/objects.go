@@ -29,7 +29,7 @@ type resourceDump struct {
 	optional    bool // the resource is a CRD, which may be missing
 }
 
-func resourcesToDump(k *cluster.Client) []resourceDump {
+func resourcesToDump(client *cluster.Client) []resourceDump {
 	const admission = "admissionregistration.k8s.io"
 	container := []string{"name", "image", "command", "args", "ports", "resources", "securityContext", "volumeMounts"}
 	template := []string{"spec.updateStrategy", "spec.template.spec.nodeSelector", "spec.template.spec.affinity", "spec.template.spec.tolerations",
@@ -56,20 +56,20 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, keptFields: []string{"addressType", "endpoints", "ports"}},
 	}, enforced, []resourceDump{
-		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
-		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSetName},
-		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: standbyDaemonSet},
-		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), keptFields: []string{"spec.nodeName", "status"}, namePattern: "kith-*"},
-		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), keptFields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
+		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(client.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
+		{file: "kith/daemonset", resource: cluster.DaemonSets.In(client.Namespace), keptFields: template, namePattern: cluster.DaemonSetName},
+		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(client.Namespace), keptFields: template, namePattern: standbyDaemonSet},
+		{file: "kith/pods", resource: cluster.Pods.In(client.Namespace), keptFields: []string{"spec.nodeName", "status"}, namePattern: "kith-*"},
+		{file: "kith/events", resource: cluster.NewResource("", "events").In(client.Namespace), keptFields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
 		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), keptFields: []string{"spec", "status"}, namePattern: "kith-*"},
 		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), keptFields: []string{"spec"}, namePattern: "kith-*"},
 	})
 }
 
 // dumpObjects adds the API objects that affect Kith's behavior to the archive.
-func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
-	all := resourcesToDump(k)
-	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
+func dumpObjects(ctx context.Context, client *cluster.Client, a *Archive) {
+	all := resourcesToDump(client)
+	if r, served, err := client.ServedClusterPolicies(ctx); err != nil {
 		a.noteMissing("cluster/clusternetworkpolicies", err)
 	} else if served {
 		all = append(all, resourceDump{file: "cluster/clusternetworkpolicies", resource: r, keptFields: []string{"spec", "status"}})
@@ -77,7 +77,7 @@ func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 	var group errgroup.Group
 	for _, l := range all {
 		group.Go(func() error {
-			text, err := k.List(ctx, l.resource)
+			text, err := client.List(ctx, l.resource)
 			if l.optional && apierrors.IsNotFound(err) {
 				return nil
 			}

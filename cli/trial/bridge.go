@@ -309,13 +309,13 @@ func (t *trial) abandonedBridges(ctx context.Context, until time.Time) (writes [
 
 // Leftovers describes the bridges and copies that never expire. They exist while a command keeps a set, or if it was
 // killed meanwhile. Kinds that cannot be listed are skipped, because kith status reports those already.
-func Leftovers(ctx context.Context, k *cluster.Client) (warnings []string) {
+func Leftovers(ctx context.Context, client *cluster.Client) (warnings []string) {
 	resources := []cluster.Resource{cluster.NetworkPolicies, cluster.NodeFirewalls()}
-	if r, served, err := k.ServedClusterPolicies(ctx); err == nil && served {
+	if r, served, err := client.ServedClusterPolicies(ctx); err == nil && served {
 		resources = append(resources, r)
 	}
 	for _, r := range resources {
-		_ = k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+		_ = client.Each(ctx, r, func(u *unstructured.Unstructured) error {
 			originals := bridgedNames(u)
 			if u.GetAnnotations()[trialAnnotation] == "lapses" && strings.HasSuffix(u.GetName(), copySuffix) {
 				originals = []string{baseName(u.GetName())}

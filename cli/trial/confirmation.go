@@ -52,9 +52,9 @@ func planTrial(now time.Time, duration time.Duration, clockOffsets map[string]ti
 
 // planFromNodeClocks reads every node's clock and plans the trial. It fails if a node does not respond, or its agent
 // does not support policy expiry.
-func planFromNodeClocks(ctx context.Context, k *cluster.Client, confirm time.Duration) (trialPlan, error) {
+func planFromNodeClocks(ctx context.Context, client *cluster.Client, confirm time.Duration) (trialPlan, error) {
 	start := time.Now()
-	nodes, err := k.ExecReports(ctx, cluster.Automatic)
+	nodes, err := client.ExecReports(ctx, cluster.Automatic)
 	if err != nil {
 		return trialPlan{}, err
 	}

@@ -16,7 +16,7 @@ import (
 
 // printFindings prints the lint findings that the policies of the files would introduce in the cluster. Neither a
 // finding nor an error stops the trial.
-func (o Options) printFindings(ctx context.Context, k *cluster.Client, files lint.Input) {
+func (o Options) printFindings(ctx context.Context, client *cluster.Client, files lint.Input) {
 	if len(files.Policies) == 0 {
 		return
 	}
@@ -28,9 +28,9 @@ func (o Options) printFindings(ctx context.Context, k *cluster.Client, files lin
 	}
 	var live manifest.Manifests
 	// The change may be urgent, so all pages of all lists share the timeout of one request.
-	ctx, cancel := cluster.WithTimeout(ctx, k.Timeout)
+	ctx, cancel := cluster.WithTimeout(ctx, client.Timeout)
 	defer cancel()
-	declared, err := k.ReadLintInput(ctx, namespaces...)
+	declared, err := client.ReadLintInput(ctx, namespaces...)
 	if err == nil {
 		source := manifest.LiveSource(declared.Lists)
 		source.Lint, source.PodCIDRs = true, []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")} // for workloads without pods
@@ -40,8 +40,8 @@ func (o Options) printFindings(ctx context.Context, k *cluster.Client, files lin
 		fmt.Fprintf(o.Err, "warning: the policies were not linted: %v\n", err)
 		return
 	}
-	live.Lint.LacksForeignPolicies = declared.LacksForeignPolicies
-	for _, text := range declared.Unread {
+	live.Lint.HasUnreadForeignPolicies = declared.LacksForeignPolicies
+	for _, text := range declared.UnreadInputs {
 		fmt.Fprintln(o.Err, "note: lint did not check "+text)
 	}
 	after := live.Lint.WithPolicies(files, time.Now())

@@ -20,8 +20,8 @@ type firewallTrial struct {
 }
 
 // prepareFirewalls returns nil if there is no NodeFirewall among the objects.
-func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, objects []*trialPolicy) (*firewallTrial, error) {
-	var firewalls []nodefirewall.Object
+func (o Options) prepareFirewalls(ctx context.Context, client *cluster.Client, objects []*trialPolicy) (*firewallTrial, error) {
+	var firewalls []nodefirewall.NodeFirewall
 	for _, p := range objects {
 		if p.firewall != nil {
 			firewalls = append(firewalls, *p.firewall)
@@ -33,7 +33,7 @@ func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, object
 	if o.Duration < minFirewallTrial {
 		return nil, fmt.Errorf("--confirm %s: a trial of a NodeFirewall needs at least %s", o.Duration, minFirewallTrial)
 	}
-	access, err := newAccessCheck(ctx, k, firewalls, o.Out)
+	access, err := newAccessCheck(ctx, client, firewalls, o.Out)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (o Options) prepareFirewalls(ctx context.Context, k *cluster.Client, object
 func firewallPolicies(found []manifest.NodeFirewall) (all []*trialPolicy, err error) {
 	for _, f := range found {
 		f.Management.LastConfirmed = nil // the trial replaces that list, so its clients prove nothing
-		p := &trialPolicy{key: policy.Name{Name: f.Name}, manifest: f.Manifest, resource: cluster.NodeFirewalls(), firewall: &f.Object}
+		p := &trialPolicy{key: policy.Name{Name: f.Name}, manifest: f.Manifest, resource: cluster.NodeFirewalls(), firewall: &f.NodeFirewall}
 		if err := p.checkAnnotations(); err != nil {
 			return nil, err
 		}
@@ -55,7 +55,7 @@ func firewallPolicies(found []manifest.NodeFirewall) (all []*trialPolicy, err er
 
 // isFullyEnforced reports whether a stored object has the effect that its spec describes, and its confirmation is
 // current, so that applying the same spec would change nothing.
-func isFullyEnforced(o nodefirewall.Object) bool {
+func isFullyEnforced(o nodefirewall.NodeFirewall) bool {
 	return o.EnforcedAt(time.Now()) && o.Management.Requested == o.Management.Confirmed() && len(o.Errors) == 0
 }
 
@@ -104,7 +104,7 @@ func (f *firewallTrial) wait(parent context.Context, c confirmation) (keep bool,
 func (f *firewallTrial) awaitPermanent(ctx context.Context, expiry time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(expiry), 2*connectTimeout))
 	defer cancel()
-	for _, o := range f.access.unconfirmed {
+	for _, o := range f.access.unconfirmedFirewalls {
 		if !o.Management.Confirmed() {
 			fmt.Fprintf(f.access.out, "If Git manages NodeFirewall %s, commit its annotation %s: %q\n", o.Name, nodefirewall.ConfirmedAnnotation, o.Management.Digest)
 			fmt.Fprintf(f.access.out, "Also commit %s: '%s'\n", nodefirewall.ConfirmedListAnnotation, o.ListAnnotation())

@@ -37,10 +37,10 @@ type accessCheck struct {
 	out    io.Writer
 	agents []cluster.Agent
 	// before has the cluster's NodeFirewalls at the start. exposures[i] is what the node of agents[i] exposed then.
-	before    []nodefirewall.Object
-	exposures []agentapi.Exposure
-	// unconfirmed has the trial's objects whose management list is not confirmed in the cluster yet.
-	unconfirmed []nodefirewall.Object
+	before    []nodefirewall.NodeFirewall
+	exposures []agentapi.HostExposure
+	// unconfirmedFirewalls has the trial's objects whose management list is not confirmed in the cluster yet.
+	unconfirmedFirewalls []nodefirewall.NodeFirewall
 	// logins are the nodes' ports for SSH and the like.
 	logins loginEndpoints
 	// exposedAt is when exposures was read.
@@ -50,14 +50,14 @@ type accessCheck struct {
 }
 
 // newAccessCheck records the state before the objects are applied.
-func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewall.Object, out io.Writer) (a *accessCheck, err error) {
-	a = &accessCheck{Client: k, out: out}
-	if a.before, err = k.ListNodeFirewalls(ctx); apierrors.IsNotFound(err) {
+func newAccessCheck(ctx context.Context, client *cluster.Client, objects []nodefirewall.NodeFirewall, out io.Writer) (a *accessCheck, err error) {
+	a = &accessCheck{Client: client, out: out}
+	if a.before, err = client.ListNodeFirewalls(ctx); apierrors.IsNotFound(err) {
 		return nil, errors.New("the cluster lacks the NodeFirewall CRD: upgrade Kith")
 	} else if err != nil {
 		return nil, err
 	}
-	if a.agents, err = k.Agents(ctx); err != nil {
+	if a.agents, err = client.Agents(ctx); err != nil {
 		return nil, err
 	}
 	// Skip the agents whose Node has been deleted.
@@ -67,7 +67,7 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 	}
 	var failed []error
 	a.exposedAt = time.Now()
-	a.exposures, failed = k.Exposures(ctx, a.agents)
+	a.exposures, failed = client.Exposures(ctx, a.agents)
 	if _, err := a.kubeletHeartbeats(ctx); errors.Join(append(failed, err)...) != nil {
 		return nil, errors.Join(append(failed, err)...)
 	}
@@ -78,10 +78,10 @@ func newAccessCheck(ctx context.Context, k *cluster.Client, objects []nodefirewa
 
 // checkNothingExpires returns an error if the operator's access during the trial might come from another object that is
 // going to expire.
-func (a *accessCheck) checkNothingExpires(objects []nodefirewall.Object) error {
+func (a *accessCheck) checkNothingExpires(objects []nodefirewall.NodeFirewall) error {
 	restricts := nodefirewall.AsWritten(slices.Concat(objects, a.before), nodefirewall.Network{}).Restricted
 	for _, other := range a.before {
-		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.Object) bool { return other.Name == o.Name || other.Name == o.Name+copySuffix })
+		isReplaced := slices.ContainsFunc(objects, func(o nodefirewall.NodeFirewall) bool { return other.Name == o.Name || other.Name == o.Name+copySuffix })
 		if !isReplaced && other.EnforcedAt(time.Now()) && !other.Window.Until.IsZero() && (other.InTrial || restricts) {
 			return fmt.Errorf("NodeFirewall %s is %s, and could hide a lock-out until then: wait, or delete it", other.Name, other.Window.Describe(time.Now()))
 		}
@@ -90,15 +90,15 @@ func (a *accessCheck) checkNothingExpires(objects []nodefirewall.Object) error {
 }
 
 // findUnconfirmed sets a.unconfirmed. It returns an error for an object whose effect a trial would not show.
-func (a *accessCheck) findUnconfirmed(objects []nodefirewall.Object) error {
-	others := slices.DeleteFunc(slices.Clone(a.before), func(old nodefirewall.Object) bool {
+func (a *accessCheck) findUnconfirmed(objects []nodefirewall.NodeFirewall) error {
+	others := slices.DeleteFunc(slices.Clone(a.before), func(old nodefirewall.NodeFirewall) bool {
 		return !old.EnforcedAt(time.Now()) || !old.HasLostList() || slices.Contains(nodefirewall.Names(objects), old.Name)
 	})
 	for _, o := range objects {
 		if !slices.ContainsFunc(a.agents, func(agent cluster.Agent) bool { return o.Selects(agent.Object.Labels) }) {
 			return fmt.Errorf("NodeFirewall %s selects no node, so a trial would show nothing: correct spec.nodeSelector, or use kubectl apply", o.Name)
 		}
-		if !o.Management.Requested || slices.ContainsFunc(a.before, func(old nodefirewall.Object) bool {
+		if !o.Management.Requested || slices.ContainsFunc(a.before, func(old nodefirewall.NodeFirewall) bool {
 			return old.Name == o.Name && old.EnforcedAt(time.Now()) && !old.InTrial && old.Management.Confirmed() && old.Management.Digest == o.Management.Digest
 		}) {
 			continue
@@ -109,7 +109,7 @@ func (a *accessCheck) findUnconfirmed(objects []nodefirewall.Object) error {
 					o.Name, open[0].Name, agent.Node)
 			}
 		}
-		a.unconfirmed = append(a.unconfirmed, o)
+		a.unconfirmedFirewalls = append(a.unconfirmedFirewalls, o)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (a *accessCheck) awaitRules(ctx context.Context) error {
 }
 
 // nodesWithoutRules returns the nodes that do not report that they enforce the objects. It also updates a.publicPorts.
-func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []cluster.NodeStatus) (behind []string) {
+func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.NodeFirewall, nodes []cluster.NodeStatus) (behind []string) {
 	a.publicPorts = nil
 	for _, n := range nodes {
 		if n.Object == nil {
@@ -231,7 +231,7 @@ func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []c
 			behind = append(behind, n.Node)
 			continue
 		}
-		mustRestrict := len(nodefirewall.Select(a.unconfirmed, n.Object.Labels)) > 0 || nodefirewall.Enforced(selected, nodefirewall.Network{}, n.Report.Audit.Clock).Restricted
+		mustRestrict := len(nodefirewall.Select(a.unconfirmedFirewalls, n.Object.Labels)) > 0 || nodefirewall.Enforced(selected, nodefirewall.Network{}, n.Report.Audit.Clock).Restricted
 		if f := n.Report.NodeFirewall; mustRestrict && (f == nil || f.Management != agentapi.ManagementRestricted) {
 			behind = append(behind, n.Node+" (management ports still open)")
 		} else if mustRestrict {
@@ -243,8 +243,8 @@ func (a *accessCheck) nodesWithoutRules(objects []nodefirewall.Object, nodes []c
 
 // awaitListedClients waits until each unconfirmed management list has admitted a connection that is not in known. This
 // machine's access alone proves nothing about a list, because the machine may be a node, or be allowed by another rule.
-func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.Exposure) error {
-	for _, o := range a.unconfirmed {
+func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.HostExposure) error {
+	for _, o := range a.unconfirmedFirewalls {
 		what := fmt.Sprintf("to a management port of a node that NodeFirewall %s selects, from an address in its management.from that is not a node", o.Name)
 		err := a.awaitNewConnection(ctx, known, what, func(agent cluster.Agent, c agentapi.ManagementConnection) bool {
 			return o.Management.Admits(c.Client.Addr()) && o.Selects(agent.Object.Labels)
@@ -258,7 +258,7 @@ func (a *accessCheck) awaitListedClients(ctx context.Context, known []agentapi.E
 
 // awaitNewConnection waits until a node has admitted a matching management connection that is not in known. If there
 // is none at first, it asks the user for the connection that what describes.
-func (a *accessCheck) awaitNewConnection(ctx context.Context, known []agentapi.Exposure, what string, matches func(cluster.Agent, agentapi.ManagementConnection) bool) error {
+func (a *accessCheck) awaitNewConnection(ctx context.Context, known []agentapi.HostExposure, what string, matches func(cluster.Agent, agentapi.ManagementConnection) bool) error {
 	prompt := sync.OnceFunc(func() { fmt.Fprintf(a.out, "Waiting: open a new connection %s.\n", what) })
 	return a.poll(ctx, func() error {
 		current, _ := a.Exposures(ctx, a.agents) // a node that does not respond has no clients
@@ -276,7 +276,7 @@ func (a *accessCheck) awaitNewConnection(ctx context.Context, known []agentapi.E
 }
 
 // newConnections returns the management connections in now that are not in before.
-func newConnections(before, now agentapi.Exposure) []agentapi.ManagementConnection {
+func newConnections(before, now agentapi.HostExposure) []agentapi.ManagementConnection {
 	return slices.DeleteFunc(slices.Clone(now.ManagementConnections), func(c agentapi.ManagementConnection) bool {
 		return slices.Contains(before.ManagementClients, c.Client)
 	})

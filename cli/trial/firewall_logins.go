@@ -43,7 +43,7 @@ func nodeAddresses(node *corev1.Node) (listed, secondary []netip.Addr) {
 	return listed, overlay.ParseSecondaryAddresses(node.Annotations[overlay.SecondaryAddressesAnnotation])
 }
 
-func (a *accessCheck) findLogins(ctx context.Context, objects []nodefirewall.Object) (l loginEndpoints) {
+func (a *accessCheck) findLogins(ctx context.Context, objects []nodefirewall.NodeFirewall) (l loginEndpoints) {
 	own, _ := net.InterfaceAddrs()
 	isOwn := func(addr netip.Addr) bool { // such as that of docker0
 		return slices.ContainsFunc(own, func(o net.Addr) bool { return strings.HasPrefix(o.String(), addr.String()+"/") })
@@ -61,7 +61,7 @@ func (a *accessCheck) findLogins(ctx context.Context, objects []nodefirewall.Obj
 }
 
 // loginPorts returns the login ports on which a node listens, given the objects that select it.
-func loginPorts(e agentapi.Exposure, selected []nodefirewall.Object) (ports []uint16) {
+func loginPorts(e agentapi.HostExposure, selected []nodefirewall.NodeFirewall) (ports []uint16) {
 	for _, o := range selected {
 		for _, port := range append([]uint16{nodefirewall.SSHPort}, o.Management.Ports...) {
 			if listens(e, port) && !slices.Contains(ports, port) {
@@ -72,7 +72,7 @@ func loginPorts(e agentapi.Exposure, selected []nodefirewall.Object) (ports []ui
 	return ports
 }
 
-func listens(e agentapi.Exposure, port uint16) bool {
+func listens(e agentapi.HostExposure, port uint16) bool {
 	return slices.ContainsFunc(e.Listeners, func(l agentapi.Listener) bool { return l.Protocol == "TCP" && l.Address.Port() == port })
 }
 
@@ -105,7 +105,7 @@ func connectAll(ctx context.Context, endpoints []netip.AddrPort) []netip.AddrPor
 // awaitLogins waits until each login port that this machine reached before the trial has admitted a connection that is
 // not in known. A connection to a secondary address counts only if a node has seen it, because another host may have
 // that address in this machine's network.
-func (a *accessCheck) awaitLogins(ctx context.Context, known []agentapi.Exposure) error {
+func (a *accessCheck) awaitLogins(ctx context.Context, known []agentapi.HostExposure) error {
 	connected := connectAll(ctx, a.logins.reachable)
 	var lost []string
 	var unproved []uint16
@@ -142,7 +142,7 @@ func (a *accessCheck) warnAboutLoadBalancers(ctx context.Context) {
 		listed, secondary := nodeAddresses(agent.Object)
 		nodes = slices.Concat(nodes, listed, secondary)
 	}
-	if len(a.unconfirmed) == 0 || !slices.ContainsFunc(endpoints, func(e netip.AddrPort) bool { return slices.Contains(nodes, e.Addr()) }) {
+	if len(a.unconfirmedFirewalls) == 0 || !slices.ContainsFunc(endpoints, func(e netip.AddrPort) bool { return slices.Contains(nodes, e.Addr()) }) {
 		return
 	}
 	for _, host := range a.APIServerHosts(ctx) {

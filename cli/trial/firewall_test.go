@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall/firewalltest"
 )
 
-func oneNodeCheck(before ...nodefirewall.Object) *accessCheck {
-	return &accessCheck{before: before, agents: []cluster.Agent{{Node: "n", Object: &corev1.Node{}}}, exposures: make([]agentapi.Exposure, 1)}
+func oneNodeCheck(before ...nodefirewall.NodeFirewall) *accessCheck {
+	return &accessCheck{before: before, agents: []cluster.Agent{{Node: "n", Object: &corev1.Node{}}}, exposures: make([]agentapi.HostExposure, 1)}
 }
 
 func TestOnlyDenialsOfLikelyClientsFailATrial(t *testing.T) {
@@ -44,7 +44,7 @@ func TestOnlyDenialsOfLikelyClientsFailATrial(t *testing.T) {
 		"cut management":            {denied("192.0.2.9", flow.TargetConnection, 22, 6443), 1},
 		"lost records":              {[]flow.Record{{Node: "n", Firewall: flow.TargetServed, Lost: 1}}, 1},
 	} {
-		d := newFirewallDenials(oneNodeCheck(firewalltest.Object(t, "a", "ingress: [{ports: [{port: 80, endPort: 81}]}]")))
+		d := newFirewallDenials(oneNodeCheck(firewalltest.NodeFirewall(t, "a", "ingress: [{ports: [{port: 80, endPort: 81}]}]")))
 		for _, r := range append(tt.records, scan...) {
 			d.add(r)
 		}
@@ -55,13 +55,13 @@ func TestOnlyDenialsOfLikelyClientsFailATrial(t *testing.T) {
 }
 
 func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
-	objects := []nodefirewall.Object{firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.0.0.0/8]}"))}
-	if err := oneNodeCheck(firewalltest.Object(t, "other", "management: {from: [10.0.0.0/8]}", "management-confirmed=stale")).findUnconfirmed(objects); err == nil {
+	objects := []nodefirewall.NodeFirewall{firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", "management: {from: [10.0.0.0/8]}"))}
+	if err := oneNodeCheck(firewalltest.NodeFirewall(t, "other", "management: {from: [10.0.0.0/8]}", "management-confirmed=stale")).findUnconfirmed(objects); err == nil {
 		t.Error("got no error beside an object that keeps the ports open, want one")
 	}
 	a := oneNodeCheck()
-	if err := a.findUnconfirmed(objects); err != nil || len(a.unconfirmed) != 1 {
-		t.Fatalf("got %v and %d lists to test, want the one whose digest is only in the manifest", err, len(a.unconfirmed))
+	if err := a.findUnconfirmed(objects); err != nil || len(a.unconfirmedFirewalls) != 1 {
+		t.Fatalf("got %v and %d lists to test, want the one whose digest is only in the manifest", err, len(a.unconfirmedFirewalls))
 	}
 	version := nodefirewall.Version(objects)
 	for status, want := range map[*agentapi.NodeFirewall]int{
@@ -72,21 +72,21 @@ func TestAccessIsTestedOnlyWhileTheRestrictionIsInForce(t *testing.T) {
 			t.Errorf("%+v: got %d nodes without the rules, want %d", status, len(got), want)
 		}
 	}
-	known := agentapi.Exposure{ManagementClients: kithtest.AddrPorts("10.0.0.1:1")}
+	known := agentapi.HostExposure{ManagementClients: kithtest.AddrPorts("10.0.0.1:1")}
 	for client, want := range map[string]bool{"10.0.0.1:1": false, "10.0.0.1:2": true} {
-		if got := len(newConnections(known, agentapi.Exposure{ManagementConnections: []agentapi.ManagementConnection{{Client: netip.MustParseAddrPort(client)}}})) > 0; got != want {
+		if got := len(newConnections(known, agentapi.HostExposure{ManagementConnections: []agentapi.ManagementConnection{{Client: netip.MustParseAddrPort(client)}}})) > 0; got != want {
 			t.Errorf("%s: got evidence %t, want %t", client, got, want)
 		}
 	}
 }
 
 func TestTrialIsRefusedWhileAnotherObjectIsTemporary(t *testing.T) {
-	objects := []nodefirewall.Object{firewalltest.Object(t, "ci", "management: {from: [10.0.0.0/8]}")}
+	objects := []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "ci", "management: {from: [10.0.0.0/8]}")}
 	for _, tt := range []struct {
 		name, until string
 		wantError   bool
 	}{{"admins", "2200", true}, {"admins", "2000", false}, {"ci", "2200", false}, {"ci-trial", "2200", false}} {
-		other := firewalltest.Object(t, tt.name, "", "enforce-until="+tt.until+"-01-01T00:00:00Z")
+		other := firewalltest.NodeFirewall(t, tt.name, "", "enforce-until="+tt.until+"-01-01T00:00:00Z")
 		if err := oneNodeCheck(other).checkNothingExpires(objects); (err != nil) != tt.wantError {
 			t.Errorf("%+v: got %v", tt, err)
 		}
@@ -99,7 +99,7 @@ func TestLockOutNamesTheAddressesThatTheNodesSaw(t *testing.T) {
 		t.Errorf("without clients: got %q, want nothing", got)
 	}
 	for _, client := range []string{"198.51.100.7:40000", "198.51.100.7:40001"} {
-		a.exposures = append(a.exposures, agentapi.Exposure{ManagementClients: []netip.AddrPort{netip.MustParseAddrPort(client)}})
+		a.exposures = append(a.exposures, agentapi.HostExposure{ManagementClients: []netip.AddrPort{netip.MustParseAddrPort(client)}})
 	}
 	if got, want := a.earlierClients(), " (before the trial, the nodes saw 198.51.100.7)"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -107,10 +107,10 @@ func TestLockOutNamesTheAddressesThatTheNodesSaw(t *testing.T) {
 }
 
 func TestClientOfTheReplacedListDoesNotConfirmTheNewOne(t *testing.T) {
-	old := firewalltest.Object(t, "a", "management: {from: [10.1.0.0/16]}")
-	edited := firewalltest.Object(t, "a", "management: {from: [10.2.0.0/16]}",
+	old := firewalltest.NodeFirewall(t, "a", "management: {from: [10.1.0.0/16]}")
+	edited := firewalltest.NodeFirewall(t, "a", "management: {from: [10.2.0.0/16]}",
 		"management-confirmed="+old.Management.Digest, "management-confirmed-list="+old.ListAnnotation())
-	policies, err := firewallPolicies([]manifest.NodeFirewall{{Object: edited}})
+	policies, err := firewallPolicies([]manifest.NodeFirewall{{NodeFirewall: edited}})
 	if err != nil {
 		t.Fatal(err)
 	}

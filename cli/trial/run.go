@@ -39,8 +39,8 @@ const (
 )
 
 // Run applies policies with an expiry time, reports their effects, and makes them permanent if they are confirmed.
-func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
-	settings, settingsErr := k.AgentSettings(ctx)
+func Run(ctx context.Context, client *cluster.Client, o Options) (Outcome, error) {
+	settings, settingsErr := client.AgentSettings(ctx)
 	o.Source.MaxElements = settings.ElementLimit()
 	o.Source.KeepSources, o.Source.NodeFirewalls = true, true
 	o.Source.Lint = true
@@ -55,19 +55,21 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
-	o.printFindings(ctx, k, found.Lint)
-	k = o.withoutDownNodes(ctx, k)
-	firewalls, err := o.prepareFirewalls(ctx, k, objects)
+	o.printFindings(ctx, client, found.Lint)
+	client = o.withoutDownNodes(ctx, client)
+	firewalls, err := o.prepareFirewalls(ctx, client, objects)
 	if err != nil {
 		return Unchanged, err
 	}
-	plan, err := planFromNodeClocks(ctx, k, o.Duration)
+	plan, err := planFromNodeClocks(ctx, client, o.Duration)
 	if err != nil {
 		return Unchanged, err
 	}
-	t := &trial{Client: k, startedAt: plan.start, expiry: plan.expiry, firstExpiry: plan.firstExpiry, policies: objects, firewalls: firewalls, out: o.Out}
-	t.reports = func(ctx context.Context) ([]cluster.NodeStatus, error) { return k.ExecReports(ctx, cluster.Automatic) }
-	ready := readReadiness(ctx, k, t.watchedResources())
+	t := &trial{Client: client, startedAt: plan.start, expiry: plan.expiry, firstExpiry: plan.firstExpiry, policies: objects, firewalls: firewalls, out: o.Out}
+	t.reports = func(ctx context.Context) ([]cluster.NodeStatus, error) {
+		return client.ExecReports(ctx, cluster.Automatic)
+	}
+	ready := readReadiness(ctx, client, t.watchedResources())
 	if ready.err != nil {
 		return Unchanged, ready.err
 	}
@@ -86,10 +88,10 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 
 // withoutDownNodes returns a client that skips the nodes which are down. They carry no traffic that a trial could
 // observe, and get the result when they return.
-func (o Options) withoutDownNodes(ctx context.Context, k *cluster.Client) *cluster.Client {
-	live := *k
+func (o Options) withoutDownNodes(ctx context.Context, client *cluster.Client) *cluster.Client {
+	live := *client
 	// After an error, no node is skipped. The steps that need the agents report it.
-	if live.SkipNodes, _ = k.DownNodes(ctx); len(live.SkipNodes) > 0 {
+	if live.SkipNodes, _ = client.DownNodes(ctx); len(live.SkipNodes) > 0 {
 		fmt.Fprintf(o.Err, "warning: these nodes are down, and get the result untested when they return: %s\n", output.Abbreviate(live.SkipNodes))
 	}
 	return &live

@@ -191,9 +191,9 @@ func (t *trial) awaitOtherKind(ctx context.Context, next write) error {
 	}
 	ctx, cancel := context.WithDeadline(ctx, cmp.Or(t.catchUpBy, time.Now().Add(catchUpTimeout)))
 	defer cancel()
-	if len(t.undelivered) > 0 && t.undelivered[0].isClusterPolicy() != next.isClusterPolicy() {
+	if len(t.undeliveredWrites) > 0 && t.undeliveredWrites[0].isClusterPolicy() != next.isClusterPolicy() {
 		windows := map[string]policy.EnforcementWindow{}
-		for _, w := range t.undelivered {
+		for _, w := range t.undeliveredWrites {
 			windows[w.name().String()] = windowOf(w.after)
 		}
 		switch late := t.awaitWindows(ctx, windows, catchUpTimeout); {
@@ -204,9 +204,9 @@ func (t *trial) awaitOtherKind(ctx context.Context, next write) error {
 			fmt.Fprintf(t.out, "warning: these nodes may apply the changes out of order, and deny connections meanwhile: %s\n", output.Abbreviate(late))
 			t.stoppedWaiting = true
 		}
-		t.undelivered = nil
+		t.undeliveredWrites = nil
 	}
-	t.undelivered = append(t.undelivered, next)
+	t.undeliveredWrites = append(t.undeliveredWrites, next)
 	return nil
 }
 

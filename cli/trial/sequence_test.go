@@ -48,7 +48,7 @@ type recordingCluster struct {
 
 type storedState struct {
 	namespaced, clusterWide []policy.Policy
-	firewalls               []nodefirewall.Object
+	firewalls               []nodefirewall.NodeFirewall
 }
 
 func newRecordingCluster(t *testing.T) *recordingCluster {
@@ -154,7 +154,7 @@ func (c *recordingCluster) newTrial(specs map[string]string) *trial {
 		o, err := newTrialPolicy(key, fmt.Appendf(nil, "{%s, metadata: {name: %s}, spec: {%s}}", header, name, specs[name]))
 		c.must(err)
 		if isFirewall {
-			o.resource, o.firewall = cluster.NodeFirewalls(), &nodefirewall.Object{}
+			o.resource, o.firewall = cluster.NodeFirewalls(), &nodefirewall.NodeFirewall{}
 		}
 		tr.policies = append(tr.policies, o)
 	}

@@ -57,8 +57,8 @@ type trial struct {
 	stoppedWaiting bool      // a node has missed catchUpBy
 
 	auditedNamespaces []string
-	kept              []*trialPolicy
-	undelivered       []write // the writes of one kind that a node may still lack
+	keptPolicies      []*trialPolicy
+	undeliveredWrites []write // the writes of one kind that a node may still lack
 	hasBridged        bool    // a bridge may have been created
 }
 
@@ -67,8 +67,8 @@ type trialPolicy struct {
 	key       policy.Name
 	manifest  unstructured.Unstructured
 	resource  cluster.Resource
-	firewall  *nodefirewall.Object // nil for a policy
-	trialName policy.Name          // name of the object that holds the new version; zero if the policy is unchanged
+	firewall  *nodefirewall.NodeFirewall // nil for a policy
+	trialName policy.Name                // name of the object that holds the new version; zero if the policy is unchanged
 	// trialObject is the object named trialName. suspended is the old version, or nil if there is none to return to.
 	trialObject, suspended *unstructured.Unstructured
 	overridesAudit         bool // the trial added an annotation to override the namespace's audit mode
@@ -443,14 +443,14 @@ func (t *trial) keep(ctx context.Context, o *trialPolicy) error {
 		return err
 	}
 	fmt.Fprintf(t.out, "%s kept\n", o.key)
-	t.kept = append(t.kept, o)
+	t.keptPolicies = append(t.keptPolicies, o)
 	return nil
 }
 
 // releaseKept ends the trial's ownership of the kept policies. It is separate from makePermanent, which has only the
 // seconds until the expiry.
 func (t *trial) releaseKept(ctx context.Context) {
-	for _, o := range t.kept {
+	for _, o := range t.keptPolicies {
 		if err := t.Edit(ctx, o.resource, o.key.Name, o.releaseFields); err != nil {
 			fmt.Fprintf(t.out, "warning: server-side apply may be unable to change or remove the fields of %s: %v\n", o.key, err)
 		}

@@ -168,14 +168,14 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	api := fakeAPIServer{}
 	server := httptest.NewServer(api)
 	defer server.Close()
-	k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+	client, err := cluster.New(&rest.Config{Host: server.URL}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	until := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	startTrial := func(manifests ...string) (*trial, string) {
 		var out strings.Builder
-		tr := &trial{Client: k, expiry: until, out: &out}
+		tr := &trial{Client: client, expiry: until, out: &out}
 		for _, text := range manifests {
 			name, spec, _ := strings.Cut(text, " ")
 			o, err := newTrialPolicy(policy.Name{Namespace: "shop", Name: name}, fmt.Appendf(nil, "metadata: {name: %s, labels: {v: x}}\nspec: {podSelector: {matchLabels: {app: %s}}}", name, spec))
@@ -296,7 +296,7 @@ func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 			}
 			server := httptest.NewServer(api)
 			defer server.Close()
-			k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+			client, err := cluster.New(&rest.Config{Host: server.URL}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -304,7 +304,7 @@ func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			tr := &trial{Client: k, expiry: time.Unix(1_800_000_000, 0), out: io.Discard, policies: []*trialPolicy{o}}
+			tr := &trial{Client: client, expiry: time.Unix(1_800_000_000, 0), out: io.Discard, policies: []*trialPolicy{o}}
 			if err := tr.start(t.Context()); !errorMatches(err, tt.wantStartErr) {
 				t.Errorf("start: got %v, want %q", err, tt.wantStartErr)
 			}

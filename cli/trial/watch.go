@@ -46,10 +46,10 @@ func (t *trial) watchedResources() []cluster.Resource {
 }
 
 // readReadiness reads the Ready condition, which has the same form for nodes and pods.
-func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.Resource) readiness {
+func readReadiness(ctx context.Context, client *cluster.Client, resources []cluster.Resource) readiness {
 	ready, terminating := map[string]bool{}, map[string]types.UID{}
 	for _, resource := range resources {
-		err := k.Each(ctx, resource, func(u *unstructured.Unstructured) error {
+		err := client.Each(ctx, resource, func(u *unstructured.Unstructured) error {
 			if isCompleting(u) {
 				return nil
 			}

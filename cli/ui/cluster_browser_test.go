@@ -29,7 +29,7 @@ func (c *fakeCluster) History(_ context.Context, namespace string) (History, err
 	if h, ok := c.histories[namespace]; ok {
 		return h, nil
 	}
-	return History{Unavailable: "namespace " + namespace + " has no traffic history"}, nil
+	return History{UnavailableReason: "namespace " + namespace + " has no traffic history"}, nil
 }
 
 func (c *fakeCluster) Inventory(context.Context) (Inventory, error) { return c.inventory, nil }
@@ -50,7 +50,7 @@ func (c *fakeCluster) Follow(ctx context.Context, onRecord func(flow.Record), _ 
 
 func (c *fakeCluster) Mesh(context.Context) (Mesh, error) {
 	if c.inventory.NoLiveFlows != "" {
-		return Mesh{Unavailable: "missing RBAC permission: get daemonsets in kith-system"}, nil
+		return Mesh{UnavailableReason: "missing RBAC permission: get daemonsets in kith-system"}, nil
 	}
 	m := sampleMesh()
 	for _, n := range m.Nodes[:2] {
@@ -99,7 +99,7 @@ func sampleMesh() Mesh {
 
 func (c *fakeCluster) Denied(_ context.Context, policy string) (Denials, error) {
 	if c.inventory.NoLiveFlows != "" {
-		return Denials{Unavailable: c.inventory.NoLiveFlows}, nil
+		return Denials{UnavailableReason: c.inventory.NoLiveFlows}, nil
 	}
 	out := Denials{Records: []flow.Record{}, NodeErrors: []string{}}
 	for _, r := range c.pastFlows {
@@ -123,7 +123,7 @@ func (c *fakeCluster) Trace(_ context.Context, from, to string) (Trace, error) {
 			}}},
 			{Kind: why.HopDestination, Line: Line{Verdict: why.Passes, Text: pod + " (10.244.2.7) listens on 5432/TCP"}},
 		},
-		Suggested: `---
+		SuggestedPolicies: `---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

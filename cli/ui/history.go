@@ -8,10 +8,10 @@ import (
 
 // History is a namespace's traffic history, with the period that it covers.
 type History struct {
-	// Unavailable explains why there is no history. If it is set, the other fields are empty.
-	Unavailable string    `json:"unavailable,omitempty"`
-	Since       time.Time `json:"since,omitzero"`
-	Until       time.Time `json:"until,omitzero"` // equals Since if no period is known to be complete yet
+	// UnavailableReason explains why there is no history. If it is set, the other fields are empty.
+	UnavailableReason string    `json:"unavailable,omitempty"`
+	Since             time.Time `json:"since,omitzero"`
+	Until             time.Time `json:"until,omitzero"` // equals Since if no period is known to be complete yet
 	// PrecisionSeconds is how much later than HistoryEntry.Time an entry's last connection may have been.
 	PrecisionSeconds int            `json:"precisionSeconds,omitempty"`
 	Gaps             []HistoryGap   `json:"gaps,omitempty"`

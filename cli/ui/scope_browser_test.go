@@ -89,9 +89,9 @@ func namespaceUserCluster() *fakeCluster {
 	c.pastFlows, c.histories = nil, map[string]History{"shop": shopHistory()}
 	c.inventory = Inventory{
 		Cluster: "production", Namespace: "shop", Namespaces: []string{"shop"}, Policies: []Policy{},
-		Pods:        slices.DeleteFunc(c.inventory.Pods, func(p Pod) bool { return p.Namespace != "shop" }),
-		Unchecked:   []string{"ClusterNetworkPolicies"},
-		NoLiveFlows: "Live flows need access to the agents.",
+		Pods:               slices.DeleteFunc(c.inventory.Pods, func(p Pod) bool { return p.Namespace != "shop" }),
+		MissingPermissions: []string{"ClusterNetworkPolicies"},
+		NoLiveFlows:        "Live flows need access to the agents.",
 	}
 	return c
 }

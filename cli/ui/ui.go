@@ -73,8 +73,9 @@ type Inventory struct {
 	Namespace  string   `json:"namespace,omitempty"`
 	// DefaultNamespace is the namespace of the policies in a dry run that specify none.
 	DefaultNamespace string `json:"defaultNamespace,omitempty"`
-	// Unchecked describes the objects that the user may not read. If it is not empty, Pods and Policies are incomplete.
-	Unchecked []string `json:"unchecked,omitempty"`
+	// MissingPermissions describes the objects that the user may not read. If it is not empty, Pods and Policies are
+	// incomplete.
+	MissingPermissions []string `json:"unchecked,omitempty"`
 	// NoLiveFlows explains why the agents cannot be queried. If it is set, the page shows only the traffic history.
 	NoLiveFlows string `json:"noLiveFlows,omitempty"`
 }
@@ -112,8 +113,8 @@ type Mesh struct {
 	ProblemTexts []string `json:"trouble"`
 	// Problems is ProblemTexts in structured form.
 	Problems []Problem `json:"problems,omitempty"`
-	// Unavailable explains why the user cannot see the mesh. If it is set, the other fields are empty.
-	Unavailable string `json:"unavailable,omitempty"`
+	// UnavailableReason explains why the user cannot see the mesh. If it is set, the other fields are empty.
+	UnavailableReason string `json:"unavailable,omitempty"`
 }
 
 // Problem is a problem together with the names of all nodes that report it.
@@ -133,8 +134,8 @@ type Node struct {
 type Denials struct {
 	Records    []flow.Record `json:"records"`
 	NodeErrors []string      `json:"silent"`
-	// Unavailable explains why the denials are unknown. If it is set, the other fields are empty.
-	Unavailable string `json:"unavailable,omitempty"`
+	// UnavailableReason explains why the denials are unknown. If it is set, the other fields are empty.
+	UnavailableReason string `json:"unavailable,omitempty"`
 }
 
 // Trace holds a connection's verdict and the hops on its path.
@@ -147,8 +148,8 @@ type Trace struct {
 	Notes   []string    `json:"notes,omitempty"`
 	// RecentRecords has a line for each recent flow record of the connection.
 	RecentRecords []string `json:"seen,omitempty"`
-	// Suggested has the policies that would allow the connection, as YAML.
-	Suggested string `json:"suggested,omitempty"`
+	// SuggestedPolicies has the policies that would allow the connection, as YAML.
+	SuggestedPolicies string `json:"suggested,omitempty"`
 }
 
 // Hop is one step of a Trace.

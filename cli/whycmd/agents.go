@@ -25,8 +25,8 @@ type agentClient struct {
 	locate func() (*appsv1.DaemonSet, error)
 }
 
-func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
-	return agentClient{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
+func newAgentClient(ctx context.Context, client *cluster.Client) agentClient {
+	return agentClient{client, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return client.Locate(ctx) })}
 }
 
 // runLocalWhy runs `kith why --local` for request.Flow in the agent's container on request.Node, and decodes the output

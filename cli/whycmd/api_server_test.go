@@ -23,7 +23,7 @@ func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
 		{"egress: []", "api-server", "api-0:8080", "✗", "isolated for ingress", "kith.network/peer: api-server"},
 	} {
 		server, np := &objectServer{allowedNamespace: "shop"}, unstructured.Unstructured{}
-		k := server.client(t)
+		client := server.client(t)
 		text := "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: shop, name: egress}, spec: {policyTypes: [Egress], " + tt.rules + "}}"
 		if err := yaml.Unmarshal([]byte(text), &np); err != nil {
 			t.Fatal(err)
@@ -33,7 +33,7 @@ func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := Run(t.Context(), k, q)
+		r, err := Run(t.Context(), client, q)
 		got := formatResult(r.Result, err)
 		if !strings.HasPrefix(got, tt.sign) || !strings.Contains(got, tt.want) || strings.Contains(got, "invalid") {
 			t.Errorf("%s → %s: want %s and %q:\n%s", tt.from, tt.to, tt.sign, tt.want, got)
@@ -42,7 +42,7 @@ func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
 			continue
 		}
 		err = r.Suggest()
-		if text, _ := suggestcmd.RenderNetworkPolicies(r.Suggested); !strings.Contains(text, tt.suggested) {
+		if text, _ := suggestcmd.RenderNetworkPolicies(r.SuggestedPolicies); !strings.Contains(text, tt.suggested) {
 			t.Errorf("%s → %s: want a suggestion with %q, got %v and:\n%s", tt.from, tt.to, tt.suggested, err, text)
 		}
 	}

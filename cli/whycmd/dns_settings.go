@@ -26,11 +26,11 @@ type kubeletDNS struct {
 
 // readKubeletDNS reads the DNS settings of a node's kubelet. If that fails, it returns the usual settings, and an
 // assumption that says so. The usual settings are cluster.local and the Service labeled k8s-app=kube-dns.
-func readKubeletDNS(ctx context.Context, k *cluster.Client, node string) (d kubeletDNS, assumption string, err error) {
+func readKubeletDNS(ctx context.Context, client *cluster.Client, node string) (d kubeletDNS, assumption string, err error) {
 	var response struct {
 		Config *kubeletDNS `json:"kubeletconfig"`
 	}
-	text, err := k.API.CoreV1().RESTClient().Get().Resource("nodes").Name(node).SubResource("proxy").Suffix("configz").DoRaw(ctx)
+	text, err := client.API.CoreV1().RESTClient().Get().Resource("nodes").Name(node).SubResource("proxy").Suffix("configz").DoRaw(ctx)
 	if err == nil {
 		if json.Unmarshal(text, &response) == nil && response.Config != nil {
 			return *response.Config, "", nil
@@ -39,7 +39,7 @@ func readKubeletDNS(ctx context.Context, k *cluster.Client, node string) (d kube
 	}
 	unreadable := cluster.RequestError("get", cluster.NewResource("", "nodes/proxy"), err)
 	const namespace = "kube-system"
-	list, selector := k.API.CoreV1().Services(namespace).List, byLabels(labels.Set{"k8s-app": "kube-dns"})
+	list, selector := client.API.CoreV1().Services(namespace).List, byLabels(labels.Set{"k8s-app": "kube-dns"})
 	err = forEachObject(ctx, cluster.Services.In(namespace), list, selector, func(o *corev1.Service) error {
 		if len(appendIP(nil, o.Spec.ClusterIP)) > 0 && (d.ClusterDNS == nil || o.Name == "kube-dns") {
 			d = kubeletDNS{ClusterDNS: []string{o.Spec.ClusterIP}, ClusterDomain: "cluster.local"}
@@ -55,11 +55,11 @@ func readKubeletDNS(ctx context.Context, k *cluster.Client, node string) (d kube
 
 // readClientSpec returns the spec of the pod that makes a lookup. A node resolves names like a pod with the dnsPolicy
 // Default.
-func readClientSpec(ctx context.Context, k *cluster.Client, p *why.Pod) (spec *corev1.PodSpec, err error) {
+func readClientSpec(ctx context.Context, client *cluster.Client, p *why.Pod) (spec *corev1.PodSpec, err error) {
 	if p == nil {
 		return &corev1.PodSpec{DNSPolicy: corev1.DNSDefault}, nil
 	}
-	err = forEachObject(ctx, cluster.Pods.In(p.Namespace), k.API.CoreV1().Pods(p.Namespace).List, byName(p.Name), func(o *corev1.Pod) error {
+	err = forEachObject(ctx, cluster.Pods.In(p.Namespace), client.API.CoreV1().Pods(p.Namespace).List, byName(p.Name), func(o *corev1.Pod) error {
 		spec = &o.Spec
 		return nil
 	})

@@ -27,11 +27,11 @@ type resolution struct {
 
 // resolve sets the result to what the client would get. It never uses this machine's resolver, whose answers may differ
 // and whose name servers should not see the cluster's names.
-func (d *resolution) resolve(ctx context.Context, k *cluster.Client, lookUp lookupFunc) error {
+func (d *resolution) resolve(ctx context.Context, client *cluster.Client, lookUp lookupFunc) error {
 	if d.Node == "" {
 		return errors.New("the other end is not a known pod or node, from which Kith could resolve it")
 	}
-	spec, err := readClientSpec(ctx, k, d.Pod)
+	spec, err := readClientSpec(ctx, client, d.Pod)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (d *resolution) resolve(ctx context.Context, k *cluster.Client, lookUp look
 	}
 	var kubelet kubeletDNS
 	if usesClusterDNS(spec) || d.Service.Name != "" || spec.Subdomain != "" && strings.Contains(d.Name, ".svc.") {
-		if kubelet, d.assumption, err = readKubeletDNS(ctx, k, d.Node); err != nil {
+		if kubelet, d.assumption, err = readKubeletDNS(ctx, client, d.Node); err != nil {
 			return err
 		}
 	}
@@ -80,7 +80,7 @@ func (d *resolution) applyTo(q why.Query) why.Query {
 	}
 	*t = why.Target{
 		Text: t.Text, Namespace: t.Namespace, Name: strings.ToLower(strings.TrimSuffix(d.Name, ".")),
-		Resolved: d.result.Addresses, Aliases: names, Uninspected: len(names) == 0 || d.result.Untrusted,
+		ResolvedIPs: d.result.Addresses, Aliases: names, Uninspected: len(names) == 0 || d.result.Untrusted,
 	}
 	if len(names) > 0 && !slices.Contains(names, t.Name) {
 		t.Name = names[0] // domain rules see the name with its search domain
@@ -117,8 +117,8 @@ func (d *resolution) failureHop() why.Hop {
 	case d.assumption != "":
 		s.Verdict, s.Summary = why.Unclear, "with the assumed DNS settings, "+s.Summary
 	}
-	if len(d.result.Tried) > 0 {
-		s.Notes = append(s.Notes, "tried "+strings.Join(d.result.Tried, ", "))
+	if len(d.result.TriedNames) > 0 {
+		s.Notes = append(s.Notes, "tried "+strings.Join(d.result.TriedNames, ", "))
 	}
 	if d.result.Outcome == agentapi.LookupServerError {
 		s.Notes = append(s.Notes, "check the name server's log and its upstream servers")
@@ -151,7 +151,7 @@ func (r *Report) checkClusterName(ctx context.Context, q why.Query, lookUp looku
 	}
 	// The final dot makes the planner treat the name as a domain, and select the client for its lookup.
 	q.To = why.Target{Text: q.To.Text, Namespace: q.From.Namespace, Name: strings.TrimSuffix(host, ".") + "."}
-	_, unresolved, err := planPath(ctx, r.agents.client, q)
+	_, unresolved, err := findPath(ctx, r.agents.client, q)
 	l, needed := unresolved.Lookup()
 	if err != nil || !needed || l.Pod == nil {
 		return err
@@ -163,7 +163,7 @@ func (r *Report) checkClusterName(ctx context.Context, q why.Query, lookUp looku
 	}
 	switch {
 	case d.result.Outcome == agentapi.LookupInconclusive:
-		r.Unchecked = append(slices.Clip(r.Unchecked), fmt.Sprintf("whether %s can resolve %s: %s", d.client(), host, d.result.Detail))
+		r.MissingPermissions = append(slices.Clip(r.MissingPermissions), fmt.Sprintf("whether %s can resolve %s: %s", d.client(), host, d.result.Detail))
 	case len(d.result.Addresses) > 0 && d.isShadowed():
 		err = r.traceResolved(ctx, q, d)
 	case len(d.result.Addresses) > 0:
@@ -188,7 +188,7 @@ func (d *resolution) isShadowed() bool {
 
 // traceResolved traces the connection to or from the IPs of a successful lookup.
 func (r *Report) traceResolved(ctx context.Context, q why.Query, d resolution) (err error) {
-	if r.snapshot, r.plannedPath, err = planPath(ctx, r.agents.client, d.applyTo(q)); err != nil {
+	if r.snapshot, r.plannedPath, err = findPath(ctx, r.agents.client, d.applyTo(q)); err != nil {
 		return err
 	}
 	r.checkPaths(ctx)
@@ -208,13 +208,13 @@ func (r *Report) stopAtLookup(ctx context.Context, q why.Query, d resolution) {
 	hop.Notes = append(hop.Notes, "to trace the connection without DNS, pass an IP address instead of the name")
 	r.otherFamily = nil
 	r.Result = why.Result{
-		From: q.From.Text, To: q.To.Text, Verdict: hop.Verdict, AtHop: why.HopDNS, Cause: cause, Hops: []why.Hop{hop}, Unchecked: r.snapshot.Unchecked,
+		From: q.From.Text, To: q.To.Text, Verdict: hop.Verdict, AtHop: why.HopDNS, Cause: cause, Hops: []why.Hop{hop}, MissingPermissions: r.snapshot.MissingPermissions,
 	}
 }
 
 func (r *Report) addLookup(d resolution) {
 	if r.Lookup = &d.result; d.assumption != "" {
-		r.Unchecked = append(slices.Clip(r.Unchecked), d.assumption)
+		r.MissingPermissions = append(slices.Clip(r.MissingPermissions), d.assumption)
 	}
 }
 

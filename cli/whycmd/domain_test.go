@@ -76,7 +76,7 @@ func fakeLookup(_ context.Context, _ string, l agentapi.Lookup) (agentapi.Lookup
 
 func TestDomainIsTracedWithTheSourcesLookup(t *testing.T) {
 	server := new(objectServer)
-	k := server.client(t)
+	client := server.client(t)
 	var objects []unstructured.Unstructured
 	if err := yaml.Unmarshal([]byte(domainObjects), &objects); err != nil {
 		t.Fatal(err)
@@ -115,11 +115,11 @@ func TestDomainIsTracedWithTheSourcesLookup(t *testing.T) {
 			t.Fatal(err)
 		}
 		var suggested strings.Builder
-		r, err := run(t.Context(), newAgentClient(t.Context(), k), q, fakeLookup)
+		r, err := run(t.Context(), newAgentClient(t.Context(), client), q, fakeLookup)
 		if err == nil {
 			err = r.Suggest()
 		}
-		got := formatResult(r.Result, errors.Join(err, PrintSuggestions(&suggested, r.Suggested))) + suggested.String()
+		got := formatResult(r.Result, errors.Join(err, PrintSuggestions(&suggested, r.SuggestedPolicies))) + suggested.String()
 		for _, text := range want {
 			if !strings.Contains(got, text) {
 				t.Errorf("%s: want %q, got\n%s", args, text, got)

@@ -20,7 +20,7 @@ func throughKonnectivity(ctx context.Context, q why.Query, direct Report) (Repor
 	isAgent := func(p why.Pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }
 	pods, err := (&objectSelection{client: direct.agents.client}).searchPodMetadata(ctx, metav1.NamespaceSystem, metav1.ListOptions{}, isAgent)
 	if err != nil {
-		direct.Unchecked = append(slices.Clip(direct.Unchecked), fmt.Sprintf("whether the API server connects through Konnectivity: %v", err))
+		direct.MissingPermissions = append(slices.Clip(direct.MissingPermissions), fmt.Sprintf("whether the API server connects through Konnectivity: %v", err))
 	}
 	if len(pods) == 0 {
 		return direct, nil
@@ -33,13 +33,13 @@ func throughKonnectivity(ctx context.Context, q why.Query, direct Report) (Repor
 		q.From.Kind, q.From.Name = "Deployment", strings.TrimSuffix(owner, "-"+pods[0].Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 	}
 	r, err := run(ctx, direct.agents, q, direct.agents.lookUp)
-	r.Unchecked = append(slices.Clip(r.Unchecked), "whether the API server connects through konnectivity-agent, as this trace assumes")
+	r.MissingPermissions = append(slices.Clip(r.MissingPermissions), "whether the API server connects through konnectivity-agent, as this trace assumes")
 	if r.Verdict == why.Blocked && direct.Verdict == why.Passes {
-		r.Verdict, r.Partial = why.Unclear, false
+		r.Verdict, r.OtherPathPasses = why.Unclear, false
 		r.Cause = "a direct connection gets through, but one through Konnectivity fails: " + r.Cause
 		for i, family := range r.Families {
 			if family.Verdict == why.Blocked {
-				r.Families[i].Verdict, r.Families[i].Partial = why.Unclear, false
+				r.Families[i].Verdict, r.Families[i].OtherPathPasses = why.Unclear, false
 			}
 		}
 	}

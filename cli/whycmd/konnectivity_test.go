@@ -28,7 +28,7 @@ func TestTraceFromAPIServerStartsAtKonnectivityAgents(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			server := &objectServer{allowedNamespace: tt.allowedNamespace}
-			k := server.client(t)
+			client := server.client(t)
 			for text := range strings.SplitSeq(tt.pod, "---") {
 				if text == "" {
 					continue
@@ -43,12 +43,12 @@ func TestTraceFromAPIServerStartsAtKonnectivityAgents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, err := Run(t.Context(), k, q)
+			r, err := Run(t.Context(), client, q)
 			if got := formatResult(r.Result, err); !strings.HasPrefix(got, tt.sign) || !strings.Contains(got, tt.want) {
 				t.Errorf("got\n%s\nwant %s and %q", got, tt.sign, tt.want)
 			}
 			err = r.Suggest()
-			if got, _ := suggestcmd.RenderNetworkPolicies(r.Suggested); !strings.Contains(got, tt.suggested) {
+			if got, _ := suggestcmd.RenderNetworkPolicies(r.SuggestedPolicies); !strings.Contains(got, tt.suggested) {
 				t.Errorf("got %v and the suggestion\n%s\nwant %q", err, got, tt.suggested)
 			}
 		})

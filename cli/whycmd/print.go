@@ -63,8 +63,8 @@ func Print(w io.Writer, r why.Result) {
 	for _, record := range r.RecentFlows {
 		fmt.Fprintf(w, "  %s\n", record)
 	}
-	if len(r.Unchecked) > 0 {
-		fmt.Fprintf(w, "\nNot checked:\n  %s\n", strings.Join(r.Unchecked, "\n  "))
+	if len(r.MissingPermissions) > 0 {
+		fmt.Fprintf(w, "\nNot checked:\n  %s\n", strings.Join(r.MissingPermissions, "\n  "))
 	}
 }
 
@@ -78,7 +78,7 @@ func Outcome(r why.Result) string {
 		return familyOutcome(r, r.Families[0]) + ", but " + familyOutcome(r, r.Families[1])
 	case r.FamiliesDiffer():
 		return familyOutcome(r, r.Families[0]) + "; it " + familyOutcome(r, r.Families[1])
-	case r.Partial:
+	case r.OtherPathPasses:
 		text += partialSuffix
 	case r.Probe != nil && r.Probe.Outcome == agentapi.ProbeConnected:
 		text += ": a real connection succeeded"
@@ -110,7 +110,7 @@ func familyOutcome(r why.Result, f why.FamilyResult) string {
 	text := verdictText(f.Verdict)
 	hasConnected := f.Probe != nil && f.Probe.Outcome == agentapi.ProbeConnected
 	switch {
-	case f.Partial:
+	case f.OtherPathPasses:
 		text += partialSuffix
 	case f.Verdict == why.Passes && endsOutside(r) && !hasConnected:
 		text = "leaves the cluster"
@@ -256,14 +256,14 @@ func printProbe(w io.Writer, p why.Probe) {
 	}
 	fmt.Fprintf(w, "\n  %s %-8s %s: %s\n", verdictSymbol(ProbeVerdict(p.Probe)), why.HopProbe, attempt, p.Detail)
 	switch {
-	case p.Differs && p.Predicted == why.Blocked:
+	case p.Differs && p.PredictedVerdict == why.Blocked:
 		fmt.Fprintf(w, "%13sthis differs from the prediction at %q: %s\n", "", p.PredictedHop, p.PredictedCause)
 	case p.Differs:
 		fmt.Fprintf(w, "%13sthis differs from the prediction; check what Kith cannot see: the network outside the nodes,\n", "")
 		fmt.Fprintf(w, "%13stc and eBPF programs, and the server itself\n", "")
-	case p.Predicted == why.Unclear && p.Outcome == agentapi.ProbeFailed:
+	case p.PredictedVerdict == why.Unclear && p.Outcome == agentapi.ProbeFailed:
 		fmt.Fprintf(w, "%13sthe likely cause is at %q: %s\n", "", p.PredictedHop, p.PredictedCause)
-	case p.Predicted == ProbeVerdict(p.Probe) && p.Predicted != why.Unclear:
+	case p.PredictedVerdict == ProbeVerdict(p.Probe) && p.PredictedVerdict != why.Unclear:
 		fmt.Fprintf(w, "%13sthis matches the prediction\n", "")
 	}
 }

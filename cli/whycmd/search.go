@@ -66,9 +66,9 @@ func (s *objectSelection) searchPodMetadata(ctx context.Context, namespace strin
 
 // explainMissing builds the "not found" error for an endpoint that does not exist. It first reads the objects with
 // similar names, so that the error can suggest them. It returns nil if the endpoint has been created in the meantime.
-func (s *objectSelection) explainMissing(ctx context.Context, model why.Snapshot, q why.Query) (err error) {
+func (s *objectSelection) explainMissing(ctx context.Context, whySnapshot why.Snapshot, q why.Query) (err error) {
 	missing := q.To
-	if _, err := model.Plan(why.Query{From: q.From, To: q.From}); errors.Is(err, why.ErrNotFound) {
+	if _, err := whySnapshot.FindPath(why.Query{From: q.From, To: q.From}); errors.Is(err, why.ErrNotFound) {
 		missing = q.From
 	}
 	var similar []why.Pod
@@ -76,7 +76,7 @@ func (s *objectSelection) explainMissing(ctx context.Context, model why.Snapshot
 	case "Node": // all nodes have already been read
 	case "Service":
 		err = s.client.EachMetadata(ctx, cluster.Services, byName(missing.Name), func(o *metav1.PartialObjectMetadata) error {
-			model.Services = append(model.Services, convertService(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
+			whySnapshot.Services = append(whySnapshot.Services, convertService(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
 			return nil
 		})
 	case "", "Pod":
@@ -87,11 +87,11 @@ func (s *objectSelection) explainMissing(ctx context.Context, model why.Snapshot
 	if err != nil {
 		return err
 	}
-	model.Pods = append(model.Pods, similar...)
-	slices.SortStableFunc(model.Pods, func(a, b why.Pod) int { return strings.Compare(a.String(), b.String()) })
-	slices.SortStableFunc(model.Services, func(a, b why.Service) int { return strings.Compare(a.String(), b.String()) })
-	model.Pods = slices.CompactFunc(model.Pods, func(a, b why.Pod) bool { return a.PodKey == b.PodKey })
-	if _, err := model.Plan(q); errors.Is(err, why.ErrNotFound) {
+	whySnapshot.Pods = append(whySnapshot.Pods, similar...)
+	slices.SortStableFunc(whySnapshot.Pods, func(a, b why.Pod) int { return strings.Compare(a.String(), b.String()) })
+	slices.SortStableFunc(whySnapshot.Services, func(a, b why.Service) int { return strings.Compare(a.String(), b.String()) })
+	whySnapshot.Pods = slices.CompactFunc(whySnapshot.Pods, func(a, b why.Pod) bool { return a.PodKey == b.PodKey })
+	if _, err := whySnapshot.FindPath(q); errors.Is(err, why.ErrNotFound) {
 		return err
 	}
 	return nil

@@ -32,9 +32,9 @@ type objectSelection struct {
 	endpoints     []discoveryv1.EndpointSlice
 }
 
-func newSelection(ctx context.Context, k *cluster.Client) (*objectSelection, error) {
-	s := &objectSelection{client: k, pods: map[string]corev1.Pod{}, runningPodIPs: map[netip.Addr]bool{}, services: map[string]corev1.Service{}}
-	return s, forEachObject(ctx, cluster.Nodes, k.API.CoreV1().Nodes().List, metav1.ListOptions{}, func(n *corev1.Node) error {
+func newSelection(ctx context.Context, client *cluster.Client) (*objectSelection, error) {
+	s := &objectSelection{client: client, pods: map[string]corev1.Pod{}, runningPodIPs: map[netip.Addr]bool{}, services: map[string]corev1.Service{}}
+	return s, forEachObject(ctx, cluster.Nodes, client.API.CoreV1().Nodes().List, metav1.ListOptions{}, func(n *corev1.Node) error {
 		s.nodes = append(s.nodes, trimNode(n))
 		return nil
 	})
@@ -62,8 +62,8 @@ func byLabels(set labels.Set) metav1.ListOptions {
 // addTarget adds every object that the endpoint t might refer to.
 func (s *objectSelection) addTarget(ctx context.Context, t why.Target, port why.Port) (err error) {
 	switch {
-	case len(t.Resolved) > 0:
-		return s.addAddresses(ctx, t.Resolved, port)
+	case len(t.ResolvedIPs) > 0:
+		return s.addAddresses(ctx, t.ResolvedIPs, port)
 	case t.Address.IsValid():
 		return s.addAddresses(ctx, []netip.Addr{t.Address}, port)
 	case t.Kind == "Node":

@@ -83,7 +83,7 @@ func addEndpoints(s *why.Service, slice discoveryv1.EndpointSlice) {
 		isServing := e.Conditions.Serving == nil || *e.Conditions.Serving
 		return !isServing || !deref(e.Conditions.Terminating)
 	})
-	s.Terminating = append(s.Terminating, backends(slice)...)
+	s.TerminatingBackends = append(s.TerminatingBackends, backends(slice)...)
 }
 
 // backends returns one backend for each endpoint and port of an EndpointSlice.

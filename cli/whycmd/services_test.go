@@ -37,7 +37,7 @@ const peerObjects = `
 // No agent responds in this test, so the summary must not claim checks on the nodes.
 func TestHeadlessServiceHasAPathToEachEndpoint(t *testing.T) {
 	server := new(objectServer)
-	k := server.client(t)
+	client := server.client(t)
 	var objects []unstructured.Unstructured
 	if err := yaml.Unmarshal([]byte(peerObjects), &objects); err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestHeadlessServiceHasAPathToEachEndpoint(t *testing.T) {
 			t.Fatal(err)
 		}
 		const want = "one of 2 paths, of which the policies deny 1"
-		if r, err := Run(t.Context(), k, q); err != nil || r.OtherPaths != want {
+		if r, err := Run(t.Context(), client, q); err != nil || r.OtherPaths != want {
 			t.Errorf("%s: got %q with the cause %q and the error %v, want %q", to, r.OtherPaths, r.Cause, err, want)
 		}
 	}

@@ -21,14 +21,14 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// BuildModel converts a snapshot of API objects, including Services and EndpointSlices, into the cluster model that
+// ToWhySnapshot converts a snapshot of API objects, including Services and EndpointSlices, into the cluster model that
 // package why evaluates.
-func BuildModel(s cluster.Snapshot) (model why.Snapshot, err error) {
+func ToWhySnapshot(s cluster.Snapshot) (whySnapshot why.Snapshot, err error) {
 	found, err := manifest.Read(manifest.LiveSource(s.Manifests()))
 	if err != nil {
-		return model, err
+		return whySnapshot, err
 	}
-	model.Cluster, model.InvalidPolicies = found.Cluster, found.InvalidPolicies
+	whySnapshot.Cluster, whySnapshot.InvalidPolicies = found.Cluster, found.InvalidPolicies
 	var nodes corev1.NodeList
 	var pods corev1.PodList
 	var services corev1.ServiceList
@@ -39,46 +39,46 @@ func BuildModel(s cluster.Snapshot) (model why.Snapshot, err error) {
 		into any
 	}{{s.Nodes, &nodes}, {s.Pods, &pods}, {s.Services, &services}, {s.EndpointSlices, &endpoints}} {
 		if err := json.Unmarshal(list.text, list.into); err != nil && list.text != nil {
-			return model, fmt.Errorf("decode the API server's response: %w", err)
+			return whySnapshot, fmt.Errorf("decode the API server's response: %w", err)
 		}
 	}
 	_ = json.Unmarshal(s.ServiceCIDRs, &ranges) // empty if the API server does not serve ServiceCIDRs
 	for _, r := range ranges.Items {
 		for _, text := range r.Spec.CIDRs {
 			if cidr, err := netip.ParsePrefix(text); err == nil {
-				model.ServiceCIDRs = append(model.ServiceCIDRs, cidr)
+				whySnapshot.ServiceCIDRs = append(whySnapshot.ServiceCIDRs, cidr)
 			}
 		}
 	}
-	model.Gaps = why.PermissionGaps{Unchecked: s.Unchecked, IncompleteIPs: s.LacksMoreThanPolicies()}
+	whySnapshot.Gaps = why.PermissionGaps{MissingPermissions: s.MissingPermissions, IncompleteIPs: s.LacksMoreThanPolicies()}
 	if s.Nodes == nil {
-		model.Cluster.Nodes = nodesFromPods(pods.Items)
+		whySnapshot.Cluster.Nodes = nodesFromPods(pods.Items)
 	}
-	model.NodeConditions, model.SecondaryIPOwners = map[string]string{}, map[netip.Addr][]string{}
+	whySnapshot.NodeConditions, whySnapshot.SecondaryIPOwners = map[string]string{}, map[netip.Addr][]string{}
 	for i, n := range nodes.Items {
-		model.NodeConditions[n.Name] = unhealthyConditions(&nodes.Items[i])
+		whySnapshot.NodeConditions[n.Name] = unhealthyConditions(&nodes.Items[i])
 		if slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
 		}) {
-			model.NotReady = append(model.NotReady, n.Name)
+			whySnapshot.NotReady = append(whySnapshot.NotReady, n.Name)
 		}
 		for _, a := range secondaryAddresses(n) {
-			model.SecondaryIPOwners[a] = append(model.SecondaryIPOwners[a], n.Name)
+			whySnapshot.SecondaryIPOwners[a] = append(whySnapshot.SecondaryIPOwners[a], n.Name)
 		}
 	}
 	waiting := map[identity.PodKey]bool{}
 	for i := range pods.Items {
 		p := convertPod(&pods.Items[i])
-		model.Pods = append(model.Pods, p)
+		whySnapshot.Pods = append(whySnapshot.Pods, p)
 		waiting[p.PodKey] = len(p.Addresses) == 0
 	}
 	// manifest.Read gives placeholder IPs to pods that lack one. In a live cluster such a pod really has no IP, so
 	// remove it.
-	model.Cluster.Pods = slices.DeleteFunc(model.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
+	whySnapshot.Cluster.Pods = slices.DeleteFunc(whySnapshot.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
 	for i := range services.Items {
-		model.Services = append(model.Services, convertService(&services.Items[i], endpoints.Items))
+		whySnapshot.Services = append(whySnapshot.Services, convertService(&services.Items[i], endpoints.Items))
 	}
-	return model, nil
+	return whySnapshot, nil
 }
 
 func secondaryAddresses(n corev1.Node) []netip.Addr {

@@ -22,13 +22,13 @@ import (
 
 // ExplainFailure returns a one-line explanation of why a connection fails, as `kith why` would give it. It returns ""
 // if it finds no cause.
-func ExplainFailure(ctx context.Context, k *cluster.Client, from, to string) string {
+func ExplainFailure(ctx context.Context, client *cluster.Client, from, to string) string {
 	namespace, _, _ := strings.Cut(from, "/")
 	q, err := Parse(from, to, namespace)
 	if err != nil {
 		return ""
 	}
-	r, err := Run(ctx, k, q)
+	r, err := Run(ctx, client, q)
 	if err != nil {
 		return ""
 	}
@@ -51,8 +51,8 @@ func Parse(from, to, namespace string) (q why.Query, err error) {
 }
 
 // Run plans the path of a connection from the cluster's objects and queries the agents along it.
-func Run(ctx context.Context, k *cluster.Client, q why.Query) (Report, error) {
-	agents := newAgentClient(ctx, k)
+func Run(ctx context.Context, client *cluster.Client, q why.Query) (Report, error) {
+	agents := newAgentClient(ctx, client)
 	r, err := run(ctx, agents, q, agents.lookUp)
 	if err != nil || !r.plannedPath.IsFromAPIServer() || endsOutside(r.Result) {
 		return r, err
@@ -62,7 +62,7 @@ func Run(ctx context.Context, k *cluster.Client, q why.Query) (Report, error) {
 
 func run(ctx context.Context, agents agentClient, q why.Query, lookUp lookupFunc) (r Report, err error) {
 	r.agents = agents
-	if r.snapshot, r.plannedPath, err = planPath(ctx, agents.client, q); err != nil {
+	if r.snapshot, r.plannedPath, err = findPath(ctx, agents.client, q); err != nil {
 		return r, err
 	}
 	if l, needed := r.plannedPath.Lookup(); needed {
@@ -165,8 +165,8 @@ func (r *Report) checkAlternativePaths(ctx context.Context, others []why.Trace) 
 			r.Result, r.plannedPath = result, others[i]
 		}
 	}
-	r.Partial = r.Verdict == why.Blocked && verified > 0
-	r.Families[0].Partial = r.Partial
+	r.OtherPathPasses = r.Verdict == why.Blocked && verified > 0
+	r.Families[0].OtherPathPasses = r.OtherPathPasses
 	if r.OtherPaths != "" && verified > 0 {
 		r.OtherPaths += fmt.Sprintf("; %d checked on the nodes, %d verified", len(results)+1, verified)
 	}
@@ -182,7 +182,7 @@ func (r *Report) RunProbe(ctx context.Context) {
 // Report is the result of a trace, as printed by `kith why -o json`.
 type Report struct {
 	why.Result
-	Suggested []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
+	SuggestedPolicies []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
 	// Lookup is the result of resolving the domain name at one end of the connection, if there is one.
 	Lookup *agentapi.LookupResult `json:"lookup,omitempty"`
 
@@ -193,10 +193,11 @@ type Report struct {
 	otherFamily  *Report // the trace in the second IP family, which Result includes
 }
 
-// Suggest fills in Suggested with the policies that would allow the connection, or its DNS query if that is denied.
+// Suggest fills in SuggestedPolicies with the policies that would allow the connection, or its DNS query if that is
+// denied.
 func (r *Report) Suggest() (err error) {
 	if query := r.blockedQuery; query != nil {
-		if r.Suggested, err = PoliciesAllowing(query.snapshot, query.plannedPath); len(r.Suggested) > 0 {
+		if r.SuggestedPolicies, err = PoliciesAllowing(query.snapshot, query.plannedPath); len(r.SuggestedPolicies) > 0 {
 			r.Hops[0].Notes = append(r.Hops[0].Notes, "the suggestion allows only the query: apply it, and trace the connection again")
 		}
 		return err
@@ -204,7 +205,7 @@ func (r *Report) Suggest() (err error) {
 	if r.AtHop == why.HopFirewall && r.Verdict == why.Blocked {
 		return errors.New("no NetworkPolicy can override the node firewall: add the client or the port to a NodeFirewall")
 	}
-	if r.Suggested, err = PoliciesAllowing(r.snapshot, r.plannedPath); err != nil || r.otherFamily == nil {
+	if r.SuggestedPolicies, err = PoliciesAllowing(r.snapshot, r.plannedPath); err != nil || r.otherFamily == nil {
 		return err
 	}
 	more, err := PoliciesAllowing(r.snapshot, r.otherFamily.plannedPath)
@@ -212,10 +213,10 @@ func (r *Report) Suggest() (err error) {
 		return fmt.Errorf("over %s: %w", r.otherFamily.Families[0].Family, err)
 	}
 	for _, p := range more {
-		if !slices.ContainsFunc(r.Suggested, func(known networkingv1.NetworkPolicy) bool {
+		if !slices.ContainsFunc(r.SuggestedPolicies, func(known networkingv1.NetworkPolicy) bool {
 			return known.Name == p.Name && known.Namespace == p.Namespace
 		}) {
-			r.Suggested = append(r.Suggested, p)
+			r.SuggestedPolicies = append(r.SuggestedPolicies, p)
 		}
 	}
 	return nil
@@ -238,11 +239,11 @@ func PoliciesAllowing(with cluster.Snapshot, trace why.Trace) ([]networkingv1.Ne
 		with.NetworkPolicies = slices.Concat(with.NetworkPolicies, []byte("\n"), text)
 		all = append(all, p)
 	}
-	model, err := BuildModel(with)
+	whySnapshot, err := ToWhySnapshot(with)
 	if err != nil {
 		return nil, fmt.Errorf("validate the suggested policies: %w", err)
 	}
-	if !trace.AllowedIn(model.Cluster) {
+	if !trace.AllowedIn(whySnapshot.Cluster) {
 		return nil, fmt.Errorf("no NetworkPolicy was found that allows this connection")
 	}
 	return all, nil

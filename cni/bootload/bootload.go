@@ -40,8 +40,8 @@ const (
 	Command = "load-boot-rules"
 	// GuardTable drops unencrypted traffic to peers and pods until the agent's own table does.
 	GuardTable = "kith_boot"
-	// FirewallHeading separates the guard's part of the file from the node firewall's.
-	FirewallHeading = "# Node firewall\n"
+	// NodeFirewallHeading separates the guard's part of the file from the node firewall's.
+	NodeFirewallHeading = "# Node firewall\n"
 	// BootIDPath is the file with an ID that changes at each boot.
 	BootIDPath = "/proc/sys/kernel/random/boot_id"
 
@@ -71,8 +71,8 @@ func (o Outcome) Failed() bool { return o != "" && o != Loaded && o != NotNeeded
 // Loader has the paths that a node's loader and its agent share.
 type Loader struct {
 	RulesPath, RunDir string
-	// IsLate is true if the kubelet already starts pods, so that a load no longer covers the boot.
-	IsLate bool
+	// KubeletStartsPods is true if the kubelet already starts pods, so that a load no longer covers the boot.
+	KubeletStartsPods bool
 }
 
 // Load loads the saved rules with the program nft, unless this boot has had its attempt. It creates no file on a node
@@ -93,7 +93,7 @@ func (l Loader) Load(nft func() (path string, err error)) (Outcome, error) {
 			return NotNeeded
 		}
 		outcome := load(ReadFile(l.RulesPath), nft)
-		if outcome == Loaded && l.IsLate {
+		if outcome == Loaded && l.KubeletStartsPods {
 			return "neither systemd nor the container runtime called kith-cni before the kubelet started pods"
 		}
 		return outcome
@@ -157,7 +157,7 @@ func load(script string, nft func() (string, error)) Outcome {
 	} else if nftErr == nil {
 		return Loaded
 	}
-	guard, err := findPodGuard(script)
+	guard, err := findPodTraffic(script)
 	if err == nil {
 		err = guard.load()
 	}
@@ -175,8 +175,8 @@ func HasGuard(script string) bool { return strings.Contains(script, "table inet 
 
 // ProtectsNode reports whether saved rules have a node firewall, or guard the traffic to node IPs.
 func ProtectsNode(script string) bool {
-	guard, _ := findPodGuard(script) // the file may have no guard
-	_, firewall, _ := strings.Cut(script, FirewallHeading)
+	guard, _ := findPodTraffic(script) // the file may have no guard
+	_, firewall, _ := strings.Cut(script, NodeFirewallHeading)
 	return guard.HasPeers || firewall != ""
 }
 

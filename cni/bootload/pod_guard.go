@@ -24,12 +24,12 @@ const (
 	statusDNAT = 1 << 5
 )
 
-// PodGuard repeats the file's rules for traffic to pods as data, for hosts without nft, such as those of k0s. The
+// PodTraffic repeats the file's rules for traffic to pods as data, for hosts without nft, such as those of k0s. The
 // constant podChains of package bootrules explains the rules.
-type PodGuard struct {
+type PodTraffic struct {
 	Lifetime           time.Duration    `json:"lifetime"`
 	Ranges             []netipx.IPRange `json:"ranges"`
-	NextBlocks         []netipx.IPRange `json:"nextBlocks"`
+	NextPodCIDRs       []netipx.IPRange `json:"nextBlocks"`
 	Services           []netipx.IPRange `json:"services"`
 	NextHops           []netip.Addr     `json:"nextHops"`
 	PreviousInterfaces []string         `json:"previousInterfaces"`
@@ -39,12 +39,12 @@ type PodGuard struct {
 }
 
 // Comment returns the line of the file that holds g.
-func (g PodGuard) Comment() string {
+func (g PodTraffic) Comment() string {
 	text, _ := json.Marshal(g) // no field can fail
 	return podGuardPrefix + string(text) + "\n"
 }
 
-func findPodGuard(script string) (g PodGuard, err error) {
+func findPodTraffic(script string) (g PodTraffic, err error) {
 	_, rest, found := strings.Cut(script, podGuardPrefix)
 	if !found {
 		return g, errors.New("the file does not describe it")
@@ -75,7 +75,7 @@ type guardBuilder struct {
 }
 
 // load creates GuardTable through netlink.
-func (g PodGuard) load() error {
+func (g PodTraffic) load() error {
 	conn, err := nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetWriteBuffer(maxFileBytes) }))
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (g PodGuard) load() error {
 		isOfFamily, isUDP := metaIs(expr.MetaKeyNFPROTO, f.protocol), metaIs(expr.MetaKeyL4PROTO, unix.IPPROTO_UDP)
 		b.addRule(postrouting, isOfFamily, isIn(destination, pods), goTo(toPod))
 		b.addRule(postrouting, isOfFamily, isUDP, isIn(destination, b.addRanges("services", g.Services, f, g.Lifetime)), goTo(toPod))
-		b.addRule(postrouting, isOfFamily, isUDP, isIn(destination, b.addRanges("next_blocks", g.NextBlocks, f, g.Lifetime)), goTo(toNextBlock))
+		b.addRule(postrouting, isOfFamily, isUDP, isIn(destination, b.addRanges("next_blocks", g.NextPodCIDRs, f, g.Lifetime)), goTo(toNextBlock))
 	}
 	b.addRule(toPod, drop)
 	// The agent takes a guard without peers for an expired one.

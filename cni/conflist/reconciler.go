@@ -38,7 +38,7 @@ type Reconciler struct {
 
 	lastValidList []byte // used to restore chained plugins if the file is deleted or corrupted
 	mu            sync.Mutex
-	problems      []agentapi.Problem
+	lastProblems  []agentapi.Problem
 }
 
 // Run writes the list, and reconciles it after each change of the directory or the runtime, until ctx is canceled.
@@ -124,11 +124,11 @@ func (r *Reconciler) reconcile() (ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range found {
-		if !slices.Contains(r.problems, p) {
+		if !slices.Contains(r.lastProblems, p) {
 			r.Log.Error("CNI configuration is not in effect", "code", p.Code, "problem", p.String())
 		}
 	}
-	r.problems = found
+	r.lastProblems = found
 	return err == nil
 }
 
@@ -143,9 +143,9 @@ func (r *Reconciler) backUpIfInvalid(path string) {
 		"file", path, "copy", path+".invalid", "error", replaceFile(path+".invalid", data, 0o600))
 }
 
-// Diagnostics returns the problems that the last reconciliation found.
-func (r *Reconciler) Diagnostics() []agentapi.Problem {
+// Problems returns the problems that the last reconciliation found.
+func (r *Reconciler) Problems() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.problems)
+	return slices.Clone(r.lastProblems)
 }

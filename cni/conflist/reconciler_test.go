@@ -94,7 +94,7 @@ func TestUnreadableConflistIsReported(t *testing.T) {
 	for dir, want := range map[string]string{large: "limit of 1 MiB", fifo: "not a regular file"} {
 		k := Reconciler{Log: slog.New(slog.DiscardHandler), Dir: dir, Socket: cni.DefaultSocket}
 		k.reconcile()
-		if p := k.Diagnostics(); len(p) != 1 || p[0].Code != agentapi.CodeCNIConfigNotWritten || !strings.Contains(p[0].Detail, want) {
+		if p := k.Problems(); len(p) != 1 || p[0].Code != agentapi.CodeCNIConfigNotWritten || !strings.Contains(p[0].Detail, want) {
 			t.Errorf("got %v, want %q", p, want)
 		}
 	}
@@ -152,9 +152,9 @@ func TestConflistIsRestoredAndShadowingFilesAreReported(t *testing.T) {
 	writeAtomically(t, listPath, `{"plugins":[{"type":"kith-cni"}]}`)
 	await("a removed plugin stays removed", "1.1.0 kith-cni")
 	writeAtomically(t, other, "{}")
-	kithtest.Eventually(t, "the other file is reported", func() bool { return strings.Contains(fmt.Sprint(k.Diagnostics()), other) })
+	kithtest.Eventually(t, "the other file is reported", func() bool { return strings.Contains(fmt.Sprint(k.Problems()), other) })
 	remove(other)
-	kithtest.Eventually(t, "the problem clears", func() bool { return len(k.Diagnostics()) == 0 })
+	kithtest.Eventually(t, "the problem clears", func() bool { return len(k.Problems()) == 0 })
 }
 
 // listOfRelease639240e9 offers CNI 1.1.0 to every runtime, and allows GC.

@@ -12,7 +12,7 @@ import (
 )
 
 func bypassedRules(k *Reconciler) (details []string) {
-	for _, p := range k.Diagnostics() {
+	for _, p := range k.Problems() {
 		if p.Code == agentapi.CodeFirewallRuleBypassed {
 			details = append(details, p.Detail)
 		}
@@ -81,9 +81,11 @@ func TestBypassedDropRulesAreReported(t *testing.T) {
 	}
 }
 
-// TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault starts each neighbor after the administrator's rule is in place.
+// TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault starts each neighbor after the administrator's rule is in
+// place.
 func TestDropRuleKeepsApplyingWhenForwardStartsToDropByDefault(t *testing.T) {
-	// With its iptables backend, firewalld rejects in the chain of the default zone. Kith's interfaces are in the zone trusted.
+	// With its iptables backend, firewalld rejects in the chain of the default zone. Kith's interfaces are in the zone
+	// trusted.
 	const firewalldRules = `iptables -N FORWARD_ZONES; iptables -N FWD_public; iptables -A FWD_public -j REJECT
 		iptables -A FORWARD_ZONES -i kith+ -j ACCEPT; iptables -A FORWARD_ZONES -g FWD_public
 		iptables -A FORWARD -j FORWARD_ZONES; iptables -A FORWARD -j REJECT`

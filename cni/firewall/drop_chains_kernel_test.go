@@ -18,7 +18,7 @@ func TestChainThatDropsUDPBetweenPodsIsReported(t *testing.T) {
 	} {
 		l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 		l.run(restore("iptables", "-N mine; "+rules))
-		got := l.keepOnce().Diagnostics()
+		got := l.keepOnce().Problems()
 		if len(got) != 1 || got[0].Code != agentapi.CodeFirewallDropsPodTraffic || !strings.Contains(got[0].Detail, "filter mine") {
 			t.Errorf("with %s: got %q, want one FirewallDropsPodTraffic for the chain", rules, got)
 		}
@@ -102,8 +102,8 @@ func TestExemptionInAnotherChainPreventsWarning(t *testing.T) {
 	}
 }
 
-// TestDropRuleAfterNestedChainThatAcceptsPodsIsNotReported uses ufw's chains. Pods are accepted whether or not they match
-// the rule that Kith cannot evaluate.
+// TestDropRuleAfterNestedChainThatAcceptsPodsIsNotReported uses ufw's chains. Pods are accepted whether or not they
+// match the rule that Kith cannot evaluate.
 func TestDropRuleAfterNestedChainThatAcceptsPodsIsNotReported(t *testing.T) {
 	const chains = "-N ufw-before-forward; -N ufw-user-forward; -N ufw-after-forward; " +
 		"-A FORWARD -j ufw-before-forward; -A FORWARD -j ufw-after-forward; "

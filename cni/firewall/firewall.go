@@ -66,7 +66,7 @@ type Reconciler struct {
 	mu              sync.Mutex
 	podCIDRs        []netip.Prefix
 	podCIDRsChanged bool // podCIDRs has changed since the last scan
-	problems        []agentapi.Problem
+	lastProblems    []agentapi.Problem
 	changed         task.Signal
 }
 
@@ -101,14 +101,14 @@ func (r *Reconciler) SetPodCIDRs(networks []netip.Prefix) {
 	_ = r.notifications.SetReadDeadline(time.Unix(0, 1))
 }
 
-// problemTexts returns the text of each problem in [Reconciler.Diagnostics].
-func (r *Reconciler) problemTexts() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
+// problemTexts returns the text of each problem in [Reconciler.Problems].
+func (r *Reconciler) problemTexts() []string { return agentapi.ProblemTexts(r.Problems()) }
 
-// Diagnostics returns a warning for each rule that drops some pod traffic, or that Kith's rules bypass.
-func (r *Reconciler) Diagnostics() []agentapi.Problem {
+// Problems returns a warning for each rule that drops some pod traffic, or that Kith's rules bypass.
+func (r *Reconciler) Problems() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.problems)
+	return slices.Clone(r.lastProblems)
 }
 
 // Changed returns a channel that is signaled after another program may have changed its nftables chains or rules. It is
@@ -197,7 +197,7 @@ func (r *Reconciler) reconcile() error {
 	found6 = slices.DeleteFunc(found6, func(p agentapi.Problem) bool { return slices.Contains(found4, p) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.problems = append(found4, found6...)
+	r.lastProblems = append(found4, found6...)
 	return errors.Join(err4, err6)
 }
 

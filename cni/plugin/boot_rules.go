@@ -24,9 +24,9 @@ func afterBootRules(command func(*skel.CmdArgs) error) func(*skel.CmdArgs) error
 }
 
 func loadBootRules(runDir string) error {
-	node := bootload.Loader{RulesPath: bootload.RulesPath, RunDir: runDir}
-	node.IsLate = os.Getenv("CNI_COMMAND") == "ADD" // hostNetwork pods may have started long before
-	outcome, err := node.Load(bootload.FindNft)
+	loader := bootload.Loader{RulesPath: bootload.RulesPath, RunDir: runDir}
+	loader.KubeletStartsPods = os.Getenv("CNI_COMMAND") == "ADD" // hostNetwork pods may have started long before
+	outcome, err := loader.Load(bootload.FindNft)
 	if outcome.Failed() {
 		return fmt.Errorf("load %s: %s", bootload.RulesPath, outcome)
 	}

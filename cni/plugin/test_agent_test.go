@@ -93,7 +93,7 @@ func serveTestAgent(dir string) error {
 	deps := cni.Deps{
 		IPAM: store, Records: store, Links: links, Gate: fileGate(gate), Conntrack: noopConntrackCleaner{},
 		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, ConfigKey: "wireguard.port"}},
-		Ready:         func(context.Context) error { return nil },
+		CheckReady:    func(context.Context) error { return nil },
 		MTU:           func() int { return 1420 },
 		AdoptMAC:      pods.AdoptMAC,
 	}

@@ -155,8 +155,8 @@ func (r *PodRepairer) SecondaryInterface(k cni.Key) string {
 	return r.pods[k].secondary
 }
 
-// Diagnostics returns the pods that have been without a network for longer than a grace period.
-func (r *PodRepairer) Diagnostics() []agentapi.Problem {
+// Problems returns the pods that have been without a network for longer than a grace period.
+func (r *PodRepairer) Problems() []agentapi.Problem {
 	attachments := r.Records.List()
 	r.mu.Lock()
 	defer r.mu.Unlock()

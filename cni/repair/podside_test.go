@@ -58,7 +58,7 @@ func (p *fakePod) changeAndWait(r *PodRepairer, side cni.PodSide, d time.Duratio
 	p.update(func(s *fakePodState) { s.podSide = side })
 	p.changed.Notify()
 	advanceTime(d)
-	for _, problem := range r.Diagnostics() {
+	for _, problem := range r.Problems() {
 		details += problem.Detail
 	}
 	return details
@@ -99,7 +99,7 @@ func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
 		}
 		p.update(func(s *fakePodState) { s.restoreErr = nil })
 		advanceTime(2 * minPassInterval)
-		if got := r.Diagnostics(); len(got) > 0 || p.snapshot().record.PodMAC != mac || p.snapshot().podSide.GatewayLost {
+		if got := r.Problems(); len(got) > 0 || p.snapshot().record.PodMAC != mac || p.snapshot().podSide.GatewayLost {
 			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.snapshot().record.PodMAC, p.snapshot().podSide, mac)
 		}
 	})

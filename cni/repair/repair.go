@@ -300,8 +300,8 @@ func (r *Repairer) pruneHistory(drifts []cni.Drift) {
 	}
 }
 
-// Diagnostics returns a problem for each object that could not be repaired or keeps being changed, sorted by name.
-func (r *Repairer) Diagnostics() []agentapi.Problem {
+// Problems returns a problem for each object that could not be repaired or keeps being changed, sorted by name.
+func (r *Repairer) Problems() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []agentapi.Problem

@@ -180,7 +180,7 @@ func TestVethIsRestoredOnChangeNotificationWithoutPolling(t *testing.T) {
 		if w.restoreCount() != 1 || withLock(w, func() bool { return !w.hostSides[a.HostInterface].Up }) {
 			t.Errorf("got %d restores within a second, want 1", w.restoreCount())
 		}
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) > 0 {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) > 0 {
 			t.Errorf("got unexpected problems %q", p)
 		}
 	})
@@ -261,11 +261,11 @@ func TestRepeatedChangesAreReportedAndRateLimited(t *testing.T) {
 		if n := w.restoreCount(); n < repairsBeforeBackoff || n > 40 {
 			t.Errorf("got %d restores in ten minutes, want 10 to 40", n)
 		}
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): another process keeps changing") {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): another process keeps changing") {
 			t.Errorf("got unexpected problems %q", p)
 		}
 		advanceTime(historyTTL + maxBackoff + time.Second)
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) > 0 {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) > 0 {
 			t.Errorf("got problems %q after historyTTL, want none", p)
 		}
 	})
@@ -278,18 +278,18 @@ func TestFailedRepairIsReportedUntilResolved(t *testing.T) {
 		w.update(func() { w.repairErr = errors.New("read-only file system") })
 		w.setLinkDown(a)
 		advanceTime(time.Minute)
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and the repair failed: read-only file system") {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and the repair failed: read-only file system") {
 			t.Errorf("got unexpected problems %q", p)
 		}
 		w.update(func() { w.repairErr = nil })
 		advanceTime(time.Minute) // the repair is retried without an event
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) != 1 || !strings.Contains(p[0], "keeps changing") {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) != 1 || !strings.Contains(p[0], "keeps changing") {
 			t.Errorf("got problems %q after a successful retry, want only the contention warning", p)
 		}
 		w.update(func() { delete(w.records, a.Key) })
 		u.OperationEnded()
 		advanceTime(time.Second)
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) > 0 {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) > 0 {
 			t.Errorf("got problems %q for a deleted pod, want none", p)
 		}
 	})
@@ -301,7 +301,7 @@ func TestMissingVethIsReportedOnlyIfSandboxExists(t *testing.T) {
 			w.update(func() { w.sandboxGone = ended; delete(w.hostSides, a.HostInterface) })
 			w.changed.Notify()
 			advanceTime(time.Second)
-			p := agentapi.ProblemTexts(u.Diagnostics())
+			p := agentapi.ProblemTexts(u.Problems())
 			if reported := len(p) == 1 && strings.Contains(p[0], "removed its interface"); reported == ended {
 				t.Errorf("sandbox deleted = %v: got unexpected problems %q", ended, p)
 			}
@@ -309,7 +309,7 @@ func TestMissingVethIsReportedOnlyIfSandboxExists(t *testing.T) {
 		w.update(func() { delete(w.records, a.Key) })
 		u.OperationEnded()
 		advanceTime(time.Second)
-		if p := agentapi.ProblemTexts(u.Diagnostics()); len(p) > 0 {
+		if p := agentapi.ProblemTexts(u.Problems()); len(p) > 0 {
 			t.Errorf("got problems %q for a deleted pod, want none", p)
 		}
 	})

@@ -191,8 +191,8 @@ func (n *fakeNode) newServer(limit time.Duration) *Server {
 	return New(Options{
 		Deps: cni.Deps{
 			IPAM: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Conntrack: fakeConnections{},
-			Ready: func(context.Context) error { return n.readyErr },
-			MTU:   func() int { return 1420 },
+			CheckReady: func(context.Context) error { return n.readyErr },
+			MTU:        func() int { return 1420 },
 		},
 		Pending: fakePending{n}, Log: slog.New(slog.DiscardHandler), Timeout: limit,
 	})

@@ -78,7 +78,7 @@ func TestDelAndGCRemoveAddedAttachment(t *testing.T) {
 
 func TestAddCallbackReceivesAgentAndPluginErrors(t *testing.T) {
 	s, results := newFakeNode().newServer(0), make(chan string, 10)
-	s.Deps.Ready = func(context.Context) error {
+	s.Deps.CheckReady = func(context.Context) error {
 		if len(s.Deps.Records.List()) > 0 {
 			return errors.New("broken")
 		}
@@ -105,7 +105,7 @@ func TestAddCallbackReceivesAgentAndPluginErrors(t *testing.T) {
 
 func TestOnlyAddWaitsForTheAgentToStart(t *testing.T) {
 	s, started, adding := newFakeNode().newServer(0), make(chan struct{}), make(chan struct{})
-	s.Deps.Ready = func(context.Context) error {
+	s.Deps.CheckReady = func(context.Context) error {
 		select {
 		case <-started:
 			return nil

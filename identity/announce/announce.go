@@ -59,9 +59,9 @@ type Announcer struct {
 	// OnMessage is called for each opaque message from another node, and must not retain the slice. It must be set
 	// before SetNodes is called.
 	OnMessage func(sender Node, message []byte)
-	// Skip, if not nil, returns the names of the nodes to which announcements should currently not be sent. It must be set
-	// before Run or SetNodes is called.
-	Skip func() map[string]bool
+	// NodesToSkip, if not nil, returns the names of the nodes to which announcements should currently not be sent. It
+	// must be set before Run or SetNodes is called.
+	NodesToSkip func() map[string]bool
 
 	mu            sync.Mutex
 	localIPs      []netip.Addr

@@ -70,8 +70,8 @@ func expectNoAnnouncement(t *testing.T, announcements <-chan identity.Announceme
 func TestSkippedNodesGetNoAnnouncements(t *testing.T) {
 	lo, sender := []string{"lo"}, testNode("a", "127.41.0.1", "10.1.0.0/24")
 	a, _ := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"), testNode("c", "127.41.0.3", "10.3.0.0/24"))
-	// no data race: Run reads Skip only after Announce is called
-	a.Skip = func() map[string]bool { return map[string]bool{"b": true} }
+	// no data race: Run reads NodesToSkip only after Announce is called
+	a.NodesToSkip = func() map[string]bool { return map[string]bool{"b": true} }
 	_, b := startAnnouncer(t, "127.41.0.2", lo, sender)
 	_, c := startAnnouncer(t, "127.41.0.3", lo, sender)
 	if err := a.Announce(sampleAnnouncement().PodRef, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {

@@ -67,10 +67,10 @@ func (a *Announcer) sendToAllNodes(packets [][]byte) {
 }
 
 func (a *Announcer) skippedNodes() map[string]bool {
-	if a.Skip == nil {
+	if a.NodesToSkip == nil {
 		return nil
 	}
-	return a.Skip()
+	return a.NodesToSkip()
 }
 
 func (a *Announcer) sendToNode(n Node, packets [][]byte) {

@@ -29,7 +29,7 @@ func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
 				events[resource] = watch.NewFake()
 				client.PrependWatchReactor(resource, kubetesting.DefaultWatchReactor(events[resource], nil))
 			}
-			w := New(client, Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
+			w := New(client, Sink{OnPodChange: func(identity.PodChange) {}, OnNamespaceChange: func(identity.NamespaceChange) {}})
 			go func() { _ = w.Run(t.Context()) }()
 			synctest.Wait()
 			pod.ResourceVersion, namespace.ResourceVersion = "17", "18"
@@ -74,7 +74,7 @@ func fakeAPIServer(pod *corev1.Pod, namespace *corev1.Namespace, listErr error) 
 
 func TestCatchUpFailsOnTimeoutOrAPIError(t *testing.T) {
 	pod, listErr := parsePod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`), errors.New("away")
-	sink := Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}}
+	sink := Sink{OnPodChange: func(identity.PodChange) {}, OnNamespaceChange: func(identity.NamespaceChange) {}}
 	key := identity.PodKey{Namespace: "a", Name: "b"}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()

@@ -20,11 +20,11 @@ import (
 	"github.com/kithnet/kith/internal/kube/apiwatch"
 )
 
-// Sink receives pod and namespace changes. Each function is called from one goroutine at a time, but Pods and
-// Namespaces may run concurrently with each other.
+// Sink receives pod and namespace changes. Each function is called from one goroutine at a time, but OnPodChange and
+// OnNamespaceChange may run concurrently with each other.
 type Sink struct {
-	Pods       func(identity.PodChange)
-	Namespaces func(identity.NamespaceChange)
+	OnPodChange       func(identity.PodChange)
+	OnNamespaceChange func(identity.NamespaceChange)
 }
 
 // Watch watches pods and namespaces.
@@ -38,10 +38,10 @@ type Watch struct {
 
 // New returns a Watch, which is idle until Run is called.
 func New(client kubernetes.Interface, sink Sink) *Watch {
-	w := &Watch{client: client, pods: newForwardingStore(ConvertPod, identity.Pod.Key, sink.Pods)}
+	w := &Watch{client: client, pods: newForwardingStore(ConvertPod, identity.Pod.Key, sink.OnPodChange)}
 	w.namespaces = newForwardingStore(ConvertNamespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
 		w.activeNamespaces.applyChange(c)
-		sink.Namespaces(c)
+		sink.OnNamespaceChange(c)
 	})
 	core := client.CoreV1()
 	w.podSource = apiwatch.New(core.Pods(metav1.NamespaceAll), w.pods,

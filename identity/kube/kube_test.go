@@ -75,7 +75,7 @@ func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 	first := parsePod(t, `{metadata: {namespace: a, name: b, uid: u}, status: {podIP: 10.0.0.1}}`)
 	client := fake.NewClientset(first, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: map[string]string{"x": "y"}}})
 	pods, namespaces := make(chan identity.PodChange, 10), make(chan identity.NamespaceChange, 10)
-	w := New(client, Sink{Pods: func(c identity.PodChange) { pods <- c }, Namespaces: func(c identity.NamespaceChange) { namespaces <- c }})
+	w := New(client, Sink{OnPodChange: func(c identity.PodChange) { pods <- c }, OnNamespaceChange: func(c identity.NamespaceChange) { namespaces <- c }})
 	if w.HasSynced() {
 		t.Error("synced before Run")
 	}
@@ -118,7 +118,7 @@ func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 }
 
 func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
-	w := New(fake.NewClientset(), Sink{Namespaces: func(identity.NamespaceChange) {}})
+	w := New(fake.NewClientset(), Sink{OnNamespaceChange: func(identity.NamespaceChange) {}})
 	namespace := func(name string, ends *metav1.Time) any {
 		slimmed, err := w.namespaces.compact(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, DeletionTimestamp: ends}})
 		if err != nil {

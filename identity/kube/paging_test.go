@@ -29,7 +29,7 @@ func TestPodsAreListedInPages(t *testing.T) {
 		return true, page, nil
 	})
 	pods := 0
-	w := New(client, Sink{Pods: func(c identity.PodChange) { pods += len(c.Put) }, Namespaces: func(identity.NamespaceChange) {}})
+	w := New(client, Sink{OnPodChange: func(c identity.PodChange) { pods += len(c.Put) }, OnNamespaceChange: func(identity.NamespaceChange) {}})
 	go func() { _ = w.Run(t.Context()) }()
 	<-w.synced(t.Context())
 	if want := []metav1.ListOptions{

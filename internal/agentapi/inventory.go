@@ -13,6 +13,6 @@ type InventoryFile struct {
 	// Name is the file's base name.
 	Name string `json:"file"`
 	Text string `json:"text,omitempty"`
-	// Missing explains why Text is empty or incomplete.
-	Missing string `json:"missing,omitempty"`
+	// MissingReason explains why Text is empty or incomplete.
+	MissingReason string `json:"missing,omitempty"`
 }

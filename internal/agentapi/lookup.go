@@ -42,8 +42,8 @@ type LookupResult struct {
 	// Names holds the name that resolved, with its search domain, and then the targets of its CNAME records. It is
 	// empty if the addresses come from a hosts file.
 	Names []string `json:"names,omitempty"`
-	// Tried lists the names that were queried, in order.
-	Tried []string `json:"tried,omitempty"`
+	// TriedNames lists the names that were queried, in order.
+	TriedNames []string `json:"tried,omitempty"`
 	// Server is the name server that decided the outcome. TCP is true if the last query to that server used TCP.
 	Server netip.Addr `json:"server,omitzero"`
 	TCP    bool       `json:"tcp,omitempty"`

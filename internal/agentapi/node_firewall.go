@@ -38,9 +38,9 @@ const (
 type NodeFirewall struct {
 	// Version identifies the objects that the kernel's rules come from. It is empty if they are unknown.
 	Version string `json:"version,omitempty"`
-	// Enforced and Audited name the objects that select the node, except expired ones.
-	Enforced        []string        `json:"enforced,omitempty"`
-	Audited         []string        `json:"audited,omitempty"`
+	// EnforcedNames and AuditedNames name the objects that select the node, except expired ones.
+	EnforcedNames   []string        `json:"enforced,omitempty"`
+	AuditedNames    []string        `json:"audited,omitempty"`
 	Management      ManagementState `json:"management,omitempty"`
 	ManagementPorts []uint16        `json:"managementPorts,omitempty"`
 	// PublicManagementPorts are the management ports that every address of an IP family may reach.
@@ -51,11 +51,11 @@ type NodeFirewall struct {
 	WouldDrop map[string]uint64 `json:"wouldDrop,omitempty"`
 }
 
-// ExposurePath serves the node's Exposure.
+// ExposurePath serves the node's HostExposure.
 const ExposurePath = "/v1/exposure"
 
-// Exposure describes what hosts outside the cluster can connect to in a node's own network namespace.
-type Exposure struct {
+// HostExposure describes what hosts outside the cluster can connect to in a node's own network namespace.
+type HostExposure struct {
 	// Listeners omits the sockets on loopback, link-local and mesh addresses, and those of Kith and of DHCP clients.
 	Listeners []Listener `json:"listeners"`
 	// ManagementPorts includes those that the NodeFirewalls on this node add.

@@ -60,9 +60,9 @@ func (r Report) Publication() (string, error) {
 			r.Audit.Windows = r.Audit.Windows[:len(r.Audit.Windows)/2]
 		case len(r.EgressGateways) > MaxSummaryPeers:
 			r.EgressGateways = r.EgressGateways[:len(r.EgressGateways)/2]
-		case r.NodeFirewall != nil && len(r.NodeFirewall.Enforced)+len(r.NodeFirewall.Audited) > MaxSummaryPeers:
+		case r.NodeFirewall != nil && len(r.NodeFirewall.EnforcedNames)+len(r.NodeFirewall.AuditedNames) > MaxSummaryPeers:
 			f := *r.NodeFirewall
-			f.Enforced, f.Audited = f.Enforced[:(len(f.Enforced)+1)/2], f.Audited[:(len(f.Audited)+1)/2]
+			f.EnforcedNames, f.AuditedNames = f.EnforcedNames[:(len(f.EnforcedNames)+1)/2], f.AuditedNames[:(len(f.AuditedNames)+1)/2]
 			r.NodeFirewall = &f
 		case len(r.Diagnostics) > 1:
 			r.Diagnostics = r.Diagnostics[:len(r.Diagnostics)*3/4]

@@ -23,7 +23,7 @@ func TestPublicationOfVersion1StaysReadable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := fmt.Sprint(r.Node, " ", r.Ready, " ", r.Claim.SigningKey, " ", r.Totals().Confirmed, r.Totals().Unconfirmed, r.Audit.Clock, r.Problems)
+	got := fmt.Sprint(r.Node, " ", r.Ready, " ", r.Claim.SigningKey, " ", r.Totals().Confirmed, r.Totals().UnconfirmedPeers, r.Audit.Clock, r.Problems)
 	if want := "home true c2lnbmluZw== 1 [hub] 2026-03-04 05:07:07 +0000 UTC [node hub: the hub does not respond at 192.0.2.1:51820]"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -73,8 +73,8 @@ func TestOnlyRespondingPeersAreConfirmed(t *testing.T) {
 		TunnelPaths: []TunnelPath{{Node: "new"}, {Node: "responds", RoundTrip: 1}, {Node: "silent", RoundTrip: 1, SilentSince: time.Unix(1, 0)}},
 	}
 	for _, s := range []Summary{r.Totals(), r.Summarize().Totals()} {
-		if want := []string{"new", "silent", "unprobed", "no-tunnel"}; s.Confirmed != 1 || !slices.Equal(s.Unconfirmed, want) {
-			t.Errorf("got %d confirmed and %q, want 1 and %q", s.Confirmed, s.Unconfirmed, want)
+		if want := []string{"new", "silent", "unprobed", "no-tunnel"}; s.Confirmed != 1 || !slices.Equal(s.UnconfirmedPeers, want) {
+			t.Errorf("got %d confirmed and %q, want 1 and %q", s.Confirmed, s.UnconfirmedPeers, want)
 		}
 	}
 }

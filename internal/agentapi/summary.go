@@ -16,18 +16,18 @@ type Summary struct {
 	MembersAlive int `json:"membersAlive"`
 	Tunnels      int `json:"tunnels"`
 	// Handshakes counts the tunnels that have completed a handshake. NodeTrafficEncrypted counts the tunnels that also
-	// carry traffic to node IPs. Relayed counts the relayed tunnels, by relay node.
+	// carry traffic to node IPs. RelayedPeers counts the relayed tunnels, by relay node.
 	Handshakes           int            `json:"handshakes"`
 	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
-	Relayed              map[string]int `json:"relayed,omitempty"`
+	RelayedPeers         map[string]int `json:"relayed,omitempty"`
 	// PodsToNodesEncrypted counts the peers to whose IPs at least the pods' connections are encrypted. Agents of
 	// 0.8.0 do not send it.
 	PodsToNodesEncrypted int `json:"podsToNodesEncrypted,omitempty"`
 	// Confirmed counts the peers that have responded to a probe through the tunnel since the agent started, and are not
-	// unresponsive now. Unconfirmed names up to MaxSummaryPeers of the other nodes, starting with those that have a
+	// unresponsive now. UnconfirmedPeers names up to MaxSummaryPeers of the other nodes, starting with those that have a
 	// tunnel.
-	Confirmed   int      `json:"confirmed"`
-	Unconfirmed []string `json:"unconfirmed,omitempty"`
+	Confirmed        int      `json:"confirmed"`
+	UnconfirmedPeers []string `json:"unconfirmed,omitempty"`
 	// Unhealthy counts the other nodes that are not alive in gossip, have no tunnel, or do not respond through it.
 	Unhealthy int `json:"unhealthy"`
 	// Degraded counts the responsive nodes whose path has packet loss, or is direct and has a reduced MTU.
@@ -41,7 +41,7 @@ func (r Report) Totals() Summary {
 	if r.Summary != nil {
 		return *r.Summary
 	}
-	s := Summary{Members: len(r.Members), Tunnels: len(r.Peers), Relayed: map[string]int{}, Unhealthy: len(r.unhealthyPeers())}
+	s := Summary{Members: len(r.Members), Tunnels: len(r.Peers), RelayedPeers: map[string]int{}, Unhealthy: len(r.unhealthyPeers())}
 	for _, m := range r.Members {
 		if m.State == Alive {
 			s.MembersAlive++
@@ -59,7 +59,7 @@ func (r Report) Totals() Summary {
 			s.PodsToNodesEncrypted++
 		}
 		if p.Via != "" {
-			s.Relayed[p.Via]++
+			s.RelayedPeers[p.Via]++
 			relayed[p.Node] = true
 		}
 	}
@@ -69,14 +69,14 @@ func (r Report) Totals() Summary {
 			s.Degraded++
 		}
 	}
-	s.Confirmed, s.Unconfirmed = r.confirmedPeers()
+	s.Confirmed, s.UnconfirmedPeers = r.confirmedPeers()
 	return s
 }
 
 // Confirmed reports whether the node has responded to a probe through the tunnel, and is not unresponsive now.
 func (path TunnelPath) Confirmed() bool { return path.RoundTrip > 0 && path.SilentSince.IsZero() }
 
-// confirmedPeers returns the values of Summary.Confirmed and Summary.Unconfirmed.
+// confirmedPeers returns the values of Summary.Confirmed and Summary.UnconfirmedPeers.
 func (r Report) confirmedPeers() (count int, unconfirmed []string) {
 	confirmed, seen := map[string]bool{}, map[string]bool{r.Node: true}
 	for _, path := range r.TunnelPaths {

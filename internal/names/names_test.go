@@ -8,7 +8,7 @@ import (
 
 func mustParse(t *testing.T, text string) Name {
 	t.Helper()
-	n, err := Parse(text, Syntax{Unqualified: Namespace})
+	n, err := Parse(text, Syntax{UnqualifiedKind: Namespace})
 	if err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
@@ -35,14 +35,14 @@ func TestParseRejectsMalformedNames(t *testing.T) {
 		"10.0.0.300": "not an IP address", "10.0.*": "use a CIDR", "10.0.0.0/33": "not a CIDR", "a..b": "not a domain", "a.b?": "not a domain",
 		"a=,,": "expected", " ": "empty",
 	} {
-		if _, err := Parse(text, Syntax{Unqualified: Namespace}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Parse(text, Syntax{UnqualifiedKind: Namespace}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got error %v, want %q", text, err, want)
 		}
 	}
 }
 
 func TestExistingNamespaceTakesPrecedenceOverKind(t *testing.T) {
-	s := Syntax{Unqualified: Namespace, IsNamespace: func(string) bool { return true }}
+	s := Syntax{UnqualifiedKind: Namespace, IsNamespace: func(string) bool { return true }}
 	for text, want := range map[string]Kind{"svc/db": Pod, "Service/db": Service, "deployment.apps/web": Deployment, "shop/svc/db": Service} {
 		if n, err := Parse(text, s); err != nil || n.Kind != want {
 			t.Errorf("%s: got %s and error %v, want %s", text, n.Kind, err, want)
@@ -107,7 +107,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		n, err := Parse(text, Syntax{Unqualified: Namespace})
+		n, err := Parse(text, Syntax{UnqualifiedKind: Namespace})
 		if err != nil {
 			return
 		}
@@ -117,7 +117,7 @@ func FuzzParse(f *testing.F) {
 		if n = n.WithDefaultNamespace("shop"); ParseKind(string(n.Kind)) == "" {
 			return
 		}
-		again, err := Parse(n.String(), Syntax{Unqualified: Host})
+		again, err := Parse(n.String(), Syntax{UnqualifiedKind: Host})
 		if err != nil || again.Kind != n.Kind || again.Namespace != n.Namespace || again.Name != n.Name {
 			t.Errorf("%q is printed as %q: got %#v and error %v, want %#v", text, n, again, err, n)
 		}

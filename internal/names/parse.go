@@ -13,10 +13,10 @@ import (
 
 // Syntax specifies how a command reads the forms that do not state their kind.
 type Syntax struct {
-	// Unqualified is the kind of a name without a slash. If it is Namespace, a word with a dot is a domain.
-	Unqualified Kind
-	// Qualified is the kind of NAMESPACE/NAME. The default is Pod.
-	Qualified Kind
+	// UnqualifiedKind is the kind of a name without a slash. If it is Namespace, a word with a dot is a domain.
+	UnqualifiedKind Kind
+	// QualifiedKind is the kind of NAMESPACE/NAME. The default is Pod.
+	QualifiedKind Kind
 	// IsNamespace reports whether a namespace exists that is spelled like a kind, such as svc. svc/db then means
 	// NAMESPACE/NAME. If IsNamespace is nil, it always means KIND/NAME.
 	IsNamespace func(string) bool
@@ -79,7 +79,7 @@ func (s Syntax) parsePath(words []string) (Name, error) {
 	case strings.Contains(first, "."):
 		return Name{}, fmt.Errorf("not a CIDR, and %s cannot be a namespace", first)
 	case len(words) == 2:
-		return Name{Kind: cmp.Or(s.Qualified, Pod), Namespace: first, Name: last}, nil
+		return Name{Kind: cmp.Or(s.QualifiedKind, Pod), Namespace: first, Name: last}, nil
 	case ParseKind(words[1]) != "":
 		return Name{Kind: ParseKind(words[1]), Name: last}.WithDefaultNamespace(first), nil
 	case strings.Contains(words[1], "*"):
@@ -99,8 +99,8 @@ func (s Syntax) parseWord(word string) (Name, error) {
 	switch {
 	case len(parts) > 2 && parts[2] == "svc" && parts[0] != "" && parts[1] != "":
 		return Name{Kind: Service, Namespace: parts[1], Name: parts[0]}, nil
-	case s.Unqualified != Namespace:
-		return Name{Kind: s.Unqualified, Name: word}, nil
+	case s.UnqualifiedKind != Namespace:
+		return Name{Kind: s.UnqualifiedKind, Name: word}, nil
 	case len(parts) == 1:
 		return Name{Kind: Namespace, Namespace: word, Name: word}, nil
 	}

@@ -19,7 +19,7 @@ type Task string
 const (
 	// GatherFacts returns one page of Facts.
 	GatherFacts Task = "facts"
-	// Describe returns a Description.
+	// Describe returns an AgentDescription.
 	Describe Task = "describe"
 	// Respond responds to probes on Request.Ports until it is terminated.
 	Respond Task = "respond"
@@ -71,14 +71,14 @@ type Request struct {
 type Result struct {
 	// Notes describe what the task could not remove, and what to do about it.
 	Notes []string `json:"notes,omitempty"`
-	// Verified means that Cleanup inspected the node afterwards, and found nothing of Kith.
-	Verified bool `json:"verified,omitempty"`
-	// Recorded means that Cleanup found the agent's record of the directories that it has used.
-	Recorded bool `json:"recorded,omitempty"`
+	// VerifiedClean means that Cleanup inspected the node afterwards, and found nothing of Kith.
+	VerifiedClean bool `json:"verified,omitempty"`
+	// FoundInstallRecord means that Cleanup found the agent's record of the directories that it has used.
+	FoundInstallRecord bool `json:"recorded,omitempty"`
 }
 
-// Description is the output of Describe.
-type Description struct {
+// AgentDescription is the output of Describe.
+type AgentDescription struct {
 	// Kinds lists the kinds of the API group kith.network that the image's agent supports.
 	Kinds []string `json:"kinds"`
 	// Config is the configuration with which an agent last started on the node, or "" if none has recorded it.
@@ -110,15 +110,15 @@ type Facts struct {
 	Routes     []Route `json:"routes,omitempty"`
 	MoreRoutes bool    `json:"moreRoutes,omitempty"`
 	BusyPorts  []Port  `json:"busyPorts,omitempty"`
-	// Listening lists the WireGuard and gossip ports that are free, so that they can be probed.
-	Listening []Port `json:"listening,omitempty"`
+	// ListeningPorts lists the WireGuard and gossip ports that are free, so that they can be probed.
+	ListeningPorts []Port `json:"listening,omitempty"`
 
 	Runtime Runtime `json:"runtime"`
 	// CNIConfigs lists the network configuration files of other plugins, in the order in which a runtime considers
 	// them.
 	CNIConfigs []string `json:"cniConfigs,omitempty"`
-	// Shadowing lists the files in CNIConfigs that a runtime would use instead of Kith's.
-	Shadowing []string `json:"shadowing,omitempty"`
+	// ShadowingConfigs lists the files in CNIConfigs that a runtime would use instead of Kith's.
+	ShadowingConfigs []string `json:"shadowing,omitempty"`
 	// KithConfig is true if the node has Kith's conflist.
 	KithConfig bool `json:"kithConfig"`
 	// KubeRouterChains is true if iptables has the chains of kube-router's network policy controller.
@@ -171,8 +171,8 @@ type Peer struct {
 
 // Path is the result of probing a Peer.
 type Path struct {
-	Node    string `json:"node"`
-	Blocked []Port `json:"blocked,omitempty"`
+	Node         string `json:"node"`
+	BlockedPorts []Port `json:"blocked,omitempty"`
 	// Tunneled means that nothing was probed, because the installed Kith routes the peer's address into its tunnel.
 	Tunneled bool `json:"tunneled,omitempty"`
 	// LostMTU is set to Peer.MTU if small packets arrive but packets of that size are lost. Otherwise it is zero.

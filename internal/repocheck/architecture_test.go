@@ -56,7 +56,7 @@ var packagesByRole = map[role][]string{
 	edge:             {"agent/events", "agent/firewallcheck", "agent/hostport", "agent/localpod/kube", "agent/metrics", "agent/neighborproxy", "agent/statuslease", "agent/sysdump"},
 	edgeHelper: {
 		"cni/bootload",
-		"internal/agentapi/busy", "internal/agentapi/client",
+		"internal/agentapi/busy", "internal/agentapi/client", "internal/agentapi/respond",
 		"internal/atomicfile", "internal/kithtest", "internal/kube/apiendpoints",
 		"internal/kube/apiwatch", "internal/kube/crdwatch", "internal/kube/paging", "internal/linux/linkwatch",
 		"internal/linux/netwalk", "internal/linux/nfnetlink", "internal/linux/nldump", "internal/linux/sockdiag",

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"context"
 	"slices"
 	"sync"
 )
@@ -50,5 +51,17 @@ func Wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
+	}
+}
+
+// OnEach calls do whenever signal receives, until ctx is canceled.
+func OnEach(ctx context.Context, signal <-chan struct{}, do func()) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-signal:
+			do()
+		}
 	}
 }

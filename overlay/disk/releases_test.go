@@ -71,7 +71,7 @@ func TestMeshIsRestoredFromStateFilesOfEveryRelease(t *testing.T) {
 			}
 			claims := claim.NewStore(7950)
 			claims.SetNodes(overlay.ClaimNodes(s.cache.Nodes))
-			nodes := overlay.Grant(overlay.Bounds{Self: "n1"}, overlay.WithEndpointIPs(s.cache.Nodes, claims), s.cache.Nodes).Nodes
+			nodes := overlay.Grant(overlay.PodCIDRBounds{Self: "n1"}, overlay.WithEndpointIPs(s.cache.Nodes, claims), s.cache.Nodes).Nodes
 			mesh, problems := overlay.Compute(overlay.Local{Name: "n1", Keys: public, UnderlayMTU: 1500}, nodes, claims.Claims(), nil)
 			if len(problems) > 0 || len(mesh.Routes) != 2 || len(mesh.Lanes[0].Peers) != 1 {
 				t.Fatalf("routes %v, problems %v", mesh.Routes, problems)

@@ -42,7 +42,7 @@ func TestNodesUseCacheUntilInformerSyncs(t *testing.T) {
 		}
 	})
 	live := overlaykube.New(client, "n1", slog.New(slog.DiscardHandler))
-	known := NewNodes(live, testNodes, func() overlay.Bounds { return overlay.Bounds{Self: "n1"} }, NewClaims(slog.New(slog.DiscardHandler), 7946))
+	known := NewNodes(live, testNodes, func() overlay.PodCIDRBounds { return overlay.PodCIDRBounds{Self: "n1"} }, NewClaims(slog.New(slog.DiscardHandler), 7946))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- live.Run(ctx) }()
@@ -99,7 +99,7 @@ func newCacheFromDisk(t *testing.T, n *laneTestNode) *Cache {
 	live := overlaykube.New(fake.NewClientset(), n.node.Name, log)
 	claims := NewClaims(log, 7946)
 	cached := LoadCache(log, n.stateDir, claims)
-	nodes := NewNodes(live, cached.Nodes, func() overlay.Bounds { return overlay.Bounds{Self: n.node.Name} }, claims)
+	nodes := NewNodes(live, cached.Nodes, func() overlay.PodCIDRBounds { return overlay.PodCIDRBounds{Self: n.node.Name} }, claims)
 	return &Cache{Log: log, Store: n.stateDir, Claims: claims, Nodes: nodes, GossipKeys: fixedKeys{{1}}}
 }
 
@@ -168,14 +168,14 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 		if len(claims) != 2 || claims[1].Epoch != 2 || claims[1].Keys != victim.claim.Keys {
 			t.Errorf("%s: got claims %+v, want the victim's own", when, claims)
 		}
-		problems := strings.Join(agentapi.ProblemTexts(a.Claims.Diagnostics()), "\n")
+		problems := strings.Join(agentapi.ProblemTexts(a.Claims.Problems()), "\n")
 		if !strings.Contains(problems, "kubectl kith mesh accept n2`") || !strings.Contains(problems, thief.node.SigningKey) {
 			t.Errorf("%s: problems %s", when, problems)
 		}
 		odd := forged[1]
 		odd.SigningKey = "$(reboot)"
 		a.Claims.SetNodes([]overlay.Node{forged[0], odd})
-		if problems := strings.Join(agentapi.ProblemTexts(a.Claims.Diagnostics()), "\n"); strings.Contains(problems, "reboot") || !strings.Contains(problems, "node n2") {
+		if problems := strings.Join(agentapi.ProblemTexts(a.Claims.Problems()), "\n"); strings.Contains(problems, "reboot") || !strings.Contains(problems, "node n2") {
 			t.Errorf("%s: problems %s", when, problems)
 		}
 		changed := a.Claims.Changed()
@@ -186,7 +186,7 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 		default:
 			t.Errorf("%s: Changed did not fire after Accept", when)
 		}
-		if claims := a.Claims.SetNodes(forged); claims[1].Epoch != 9 || slices.ContainsFunc(a.Claims.Diagnostics(), func(p agentapi.Problem) bool { return p.Code == agentapi.CodeSigningKeyChanged }) {
+		if claims := a.Claims.SetNodes(forged); claims[1].Epoch != 9 || slices.ContainsFunc(a.Claims.Problems(), func(p agentapi.Problem) bool { return p.Code == agentapi.CodeSigningKeyChanged }) {
 			t.Errorf("%s: got claims %+v after Accept, want the new key's and no problems", when, claims)
 		}
 	}
@@ -204,7 +204,7 @@ func TestAdvertisedIPOverridesNodeStatusForIPBlocks(t *testing.T) {
 	}
 	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7", "192.0.2.2", "2001:db8::2")
 	nodeIPs := func() []netip.Addr {
-		granted := overlay.Grant(overlay.Bounds{Self: "n1"}, a.Claims.withEndpointIPs(nodes), nil).Nodes
+		granted := overlay.Grant(overlay.PodCIDRBounds{Self: "n1"}, a.Claims.withEndpointIPs(nodes), nil).Nodes
 		n := policy.Node{Addresses: granted[1].Addresses, UnverifiedIPs: granted[1].UnverifiedIPs, MeshIPs: overlay.MeshAddresses(granted[1].PodCIDRs)}
 		return slices.Concat([]netip.Addr{n.NodeIPForMeshIP(n.MeshIPs[0], policy.Accept)}, n.Addresses, n.UnverifiedIPs)
 	}
@@ -253,7 +253,7 @@ func TestPodCIDRCoveringAdvertisedIPIsRejectedAtFirstStart(t *testing.T) {
 	if err := live.WaitSynced(ctx); err != nil {
 		t.Fatal(err)
 	}
-	known := NewNodes(live, nil, func() overlay.Bounds { return overlay.Bounds{Self: "n1"} }, NewClaims(log, 7946))
+	known := NewNodes(live, nil, func() overlay.PodCIDRBounds { return overlay.PodCIDRBounds{Self: "n1"} }, NewClaims(log, 7946))
 	for _, n := range known.List() {
 		if n.Name == "thief" && len(n.PodCIDRs) > 0 {
 			t.Errorf("granted %v, which covers the claimed IP of n2", n.PodCIDRs)

@@ -139,7 +139,7 @@ func (c *Claims) Rejected() []claim.RejectionCount {
 	return c.store.Rejected()
 }
 
-// recordRejection records the time of a rejection for Diagnostics, and logs the rejection.
+// recordRejection records the time of a rejection for Problems, and logs the rejection.
 func (c *Claims) recordRejection(r claim.Rejection) {
 	now, key := c.now(), claim.Rejection{Node: r.Node, Cause: r.Cause}
 	if !r.Cause.Stale() {

@@ -68,12 +68,12 @@ func TestRouteMonitorChecksOnlyAfterChanges(t *testing.T) {
 		routes.conflict.Store(true)
 		routes.changed <- struct{}{}
 		time.Sleep(2 * time.Second)
-		if got := m.Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Remedy, "lookup main priority 5269") {
+		if got := m.Problems(); len(got) != 1 || !strings.Contains(got[0].Remedy, "lookup main priority 5269") {
 			t.Errorf("after the event: %v", got)
 		}
 		routes.conflict.Store(false)
 		time.Sleep(5 * time.Second)
-		if got := m.Diagnostics(); len(got) != 0 {
+		if got := m.Problems(); len(got) != 0 {
 			t.Errorf("after the route vanished without an event: %v", got)
 		}
 	})
@@ -92,7 +92,7 @@ func TestConflictForMarkIsReportedOnlyWhilePacketsAreMisrouted(t *testing.T) {
 			routes, misrouted := &fakeRoutes{selector: "fwmark 0x100"}, new(atomic.Bool)
 			routes.conflict.Store(true)
 			misrouted.Store(true)
-			m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), Misrouted: func() bool { return misrouted.Swap(false) }, State: func() State {
+			m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), HasMisroutedPackets: func() bool { return misrouted.Swap(false) }, State: func() State {
 				return State{Up: true, Mesh: overlay.Mesh{LocalPodCIDRs: kithtest.Prefixes("10.244.1.0/24")}}
 			}}
 			go m.Run(t.Context(), routes)
@@ -101,7 +101,7 @@ func TestConflictForMarkIsReportedOnlyWhilePacketsAreMisrouted(t *testing.T) {
 				if step.misrouted {
 					misrouted.Store(true)
 				}
-				if got := m.Diagnostics(); len(got) != step.want {
+				if got := m.Problems(); len(got) != step.want {
 					t.Errorf("%s, step %d: got %v, want %d problems", name, i, got, step.want)
 				}
 			}

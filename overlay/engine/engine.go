@@ -68,15 +68,16 @@ type Engine struct {
 	Device     Device
 	Paths      PathProber
 	Lanes      LaneSelector
-	// Guard blocks until the nftables rules that drop unencrypted pod traffic cover all current nodes. Pod traffic to a
-	// new node then cannot leave unencrypted even if configuring the device fails.
-	Guard func(context.Context)
-	// Changed is called after each reconciliation, successful or not.
-	Changed func()
+	// AwaitGuardRules blocks until the nftables rules that drop unencrypted pod traffic cover all current nodes. Pod
+	// traffic to a new node then cannot leave unencrypted even if configuring the device fails.
+	AwaitGuardRules func(context.Context)
+	// OnReconciled is called after each reconciliation, successful or not.
+	OnReconciled func()
 	// Routing returns the configuration for traffic to node IPs and for migration. It may be nil.
 	Routing func() overlay.Routing
-	// Egress returns the value of overlay.Routing.Egress, given the one in the kernel. It may be nil, and needs Routing.
-	Egress func(nodes []overlay.Node, current map[string][]netip.Prefix) map[string][]netip.Prefix
+	// EgressRoutes returns the value of overlay.Routing.Egress, given the one in the kernel. It may be nil, and needs
+	// Routing.
+	EgressRoutes func(nodes []overlay.Node, current map[string][]netip.Prefix) map[string][]netip.Prefix
 	// NATEndpoints returns the peers' public endpoints that this node observes if it is a hub (a relay between sites).
 	// Advertise is called when State.Advertisement has changed. Both may be nil.
 	NATEndpoints func() overlay.NATEndpoints
@@ -161,10 +162,10 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	paths, lanesErr, err := e.observe(ctx, &o)
 	if e.Routing != nil {
 		e.Local.Routing = new(e.Routing())
-		e.Local.Routing.Current = o.deviceState
+		e.Local.Routing.CurrentMesh = o.deviceState
 	}
-	if e.Egress != nil && err == nil {
-		e.Local.Routing.Egress = e.Egress(nodes, o.deviceState.EgressRoutes(nodes))
+	if e.EgressRoutes != nil && err == nil {
+		e.Local.Routing.Egress = e.EgressRoutes(nodes, o.deviceState.EgressRoutes(nodes))
 	}
 	want, problems := overlay.Compute(e.Local, nodes, claims, paths)
 	problems = e.dropTransientProblems(problems, o.now)
@@ -175,7 +176,7 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	err = errors.Join(err, lanesErr)
 	before, advertisement := e.State().Advertisement, e.advertisement(nodes)
 	e.setState(State{Mesh: want, Problems: problems, Up: up, Sites: o.sites, Advertisement: advertisement}, err)
-	e.Changed()
+	e.OnReconciled()
 	if advertisement != before && e.Advertise != nil {
 		e.Advertise()
 	}
@@ -228,7 +229,7 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 		e.peersToRecreate = nil // any remaining entries are for deleted nodes
 		return nil
 	}
-	e.Guard(ctx)
+	e.AwaitGuardRules(ctx)
 	e.Log.Debug("applying mesh changes", "plan", plan.String())
 	if err := e.Device.Apply(ctx, plan); err != nil {
 		return fmt.Errorf("configure mesh device: %w", err)

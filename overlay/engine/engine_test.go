@@ -109,7 +109,7 @@ func newTestEngine(f *fakeInputs) *Engine {
 		Log: slog.New(slog.DiscardHandler), GossipPort: 7946,
 		Local: overlay.Local{Name: "n1", Keys: testKeys, Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: 51820, UnderlayMTU: 1500},
 		Nodes: fakeNodes{f}, Members: fakeMembers{f}, Claims: fakeClaims{f}, Device: fakeDevice{f}, Paths: fakePaths{f}, Lanes: fakeLanes{f},
-		Guard: func(context.Context) {}, Changed: func() {},
+		AwaitGuardRules: func(context.Context) {}, OnReconciled: func() {},
 	}
 }
 
@@ -242,13 +242,14 @@ func toStrings[T interface{ String() string }](all []T) (out []string) {
 }
 
 // TestCleartextBlockingRulesPrecedeDeviceChanges checks that the Engine waits for the nftables rules that drop
-// unencrypted pod traffic (Engine.Guard) before it changes the devices, and does not wait if the plan is empty.
+// unencrypted pod traffic (Engine.AwaitGuardRules) before it changes the devices, and does not wait if the plan is
+// empty.
 func TestCleartextBlockingRulesPrecedeDeviceChanges(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = testNodes
 	e := newTestEngine(f)
 	waited := 0
-	e.Guard = func(context.Context) {
+	e.AwaitGuardRules = func(context.Context) {
 		if len(f.plans) > 0 {
 			t.Errorf("Guard was called after plans %v were applied", f.plans)
 		}
@@ -272,7 +273,7 @@ func TestBurstOfEventsSharesReconciliations(t *testing.T) {
 		m := newTestEngine(f)
 		var count int
 		var last time.Time
-		m.Changed = func() { count, last = count+1, time.Now() }
+		m.OnReconciled = func() { count, last = count+1, time.Now() }
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- m.Run(ctx) }()

@@ -64,7 +64,7 @@ func TestMeshSurvivesFullDisk(t *testing.T) {
 		now = now.Add(activeStepInterval)
 		stepAllNodes(t, all, now)
 	}
-	if !all[0].preshared.saveFailed || len(all[0].preshared.saved) != claim.Lanes {
+	if !all[0].preshared.saveFailed || len(all[0].preshared.savedSecrets) != claim.Lanes {
 		t.Fatal("the disk is not full")
 	}
 	all[0].deviceState, all[0].lastHandshakes = overlay.Mesh{}, map[claim.Key]time.Time{}

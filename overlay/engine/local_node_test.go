@@ -48,7 +48,7 @@ func newTestLocalNode(t *testing.T, choice overlay.UnderlaySelector, interfaces 
 	t.Helper()
 	n := newLaneTestNodes(t, true)[0]
 	cache := newCacheFromDisk(t, n)
-	cache.Nodes.cached = []overlay.Node{{Name: "n1", InternalIPs: kithtest.Addrs("192.0.2.1")}}
+	cache.Nodes.cachedNodes = []overlay.Node{{Name: "n1", InternalIPs: kithtest.Addrs("192.0.2.1")}}
 	key := newTestKey(t)
 	own := newTestOwnClaim(t, n.stateDir, key, "10.50.0.1:51820")
 	return &LocalNode{
@@ -247,7 +247,7 @@ func TestMissingPublishedAddressIsReported(t *testing.T) {
 	for _, verified := range []int{2, 1} {
 		interfaces := interfacesOnTwoNetworks()
 		s := newTestLocalNode(t, overlay.UnderlaySelector{}, interfaces)
-		s.Nodes.cached = []overlay.Node{{Name: "n1", InternalIPs: ips, InterfaceIPs: ips[:verified], LostIPs: ips[verified:]}}
+		s.Nodes.cachedNodes = []overlay.Node{{Name: "n1", InternalIPs: ips, InterfaceIPs: ips[:verified], LostIPs: ips[verified:]}}
 		if ip, lost := s.LostIP(); lost {
 			t.Errorf("%d verified, with all addresses: got %s, want none", verified, ip)
 		}
@@ -274,7 +274,7 @@ func TestUnderlayIPIsFoundWithoutInternalIP(t *testing.T) {
 		"route through the mesh":    {fakeInterfaces{"10.50.0.2": "kith0"}, overlay.Auto, "10.50.0.9", "--node-ip"},
 	} {
 		s := newTestLocalNode(t, overlay.UnderlaySelector{Family: c.family}, c.interfaces)
-		s.Nodes.cached = []overlay.Node{{Name: "n1"}}
+		s.Nodes.cachedNodes = []overlay.Node{{Name: "n1"}}
 		s.APIServers = func() []netip.Addr { return kithtest.Addrs(c.server) }
 		if got, err := s.Address(); !strings.Contains(got.String()+s.NotReadyReason(), c.want) {
 			t.Errorf("%s: got %v, %v, want %s", name, got, err, c.want)

@@ -23,7 +23,7 @@ const neighborPinInterval = 30 * time.Second
 // PinNeighbors protects from eviction the neighbor (ARP and NDP) entries through which this node reaches its
 // gateways, other nodes, DNS servers and the API server, until ctx is canceled. Otherwise pods could evict those
 // entries by sending to many IPs on the node's subnet.
-func PinNeighbors(ctx context.Context, log *slog.Logger, table NeighborTable, bounds *Bounds, nodes *Nodes) error {
+func PinNeighbors(ctx context.Context, log *slog.Logger, table NeighborTable, bounds *PodCIDRBoundsTracker, nodes *Nodes) error {
 	logged := ""
 	for {
 		err := table.Pin(underlayDestinations(bounds.Get(), nodes.List()))
@@ -42,9 +42,9 @@ func PinNeighbors(ctx context.Context, log *slog.Logger, table NeighborTable, bo
 }
 
 // underlayDestinations returns the IPs that this node must be able to reach outside the tunnel.
-func underlayDestinations(b overlay.Bounds, nodes []overlay.Node) []netip.Addr {
+func underlayDestinations(b overlay.PodCIDRBounds, nodes []overlay.Node) []netip.Addr {
 	var out []netip.Addr
-	for _, r := range b.Reserved {
+	for _, r := range b.ReservedRanges {
 		if r.Range.IsSingleIP() {
 			out = append(out, r.Range.Addr())
 		}

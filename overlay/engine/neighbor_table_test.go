@@ -11,7 +11,7 @@ import (
 // TestUnderlayDestinationsAreReservedIPsAndPeers checks that the result has the reserved single IPs and the other
 // nodes' IPs, but no reserved ranges and not the local node.
 func TestUnderlayDestinationsAreReservedIPsAndPeers(t *testing.T) {
-	b := overlay.Bounds{Self: "n1", Reserved: []overlay.ReservedRange{
+	b := overlay.PodCIDRBounds{Self: "n1", ReservedRanges: []overlay.ReservedRange{
 		overlay.Reserve(kithtest.Addrs("192.0.2.254")[0], "this node's gateway"), {Range: kithtest.Prefixes("198.51.100.0/24")[0]},
 	}}
 	nodes := []overlay.Node{{Name: "n1", InternalIPs: kithtest.Addrs("192.0.2.1")}, {Name: "n2", InternalIPs: kithtest.Addrs("192.0.2.2", "2001:db8::2")}}

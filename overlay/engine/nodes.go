@@ -24,10 +24,10 @@ type NodeWatch interface {
 // Nodes lists the cluster's Nodes with only the pod CIDRs and addresses that overlay.Grant has accepted. It uses the
 // nodes from the disk cache until the watch has synced.
 type Nodes struct {
-	watch  NodeWatch
-	cached []overlay.Node
-	bounds func() overlay.Bounds
-	claims *Claims
+	watch       NodeWatch
+	cachedNodes []overlay.Node
+	bounds      func() overlay.PodCIDRBounds
+	claims      *Claims
 	// nodesChanged and claimsChanged signal that granted is out of date. NewNodes subscribes to them before anything
 	// else can, so they are notified first. Any other subscriber that wakes up for the same change and calls List
 	// therefore gets a fresh result.
@@ -44,14 +44,14 @@ type Nodes struct {
 // comparison.
 type grantInputs struct {
 	synced bool
-	bounds overlay.Bounds
+	bounds overlay.PodCIDRBounds
 }
 
 // NewNodes returns a Nodes that starts with the cached nodes, including the pod CIDRs that were accepted for them
 // before the restart.
-func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.Bounds, claims *Claims) *Nodes {
+func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.PodCIDRBounds, claims *Claims) *Nodes {
 	return &Nodes{
-		watch: watch, cached: cached, bounds: bounds, claims: claims, granted: overlay.Grants{Nodes: cached},
+		watch: watch, cachedNodes: cached, bounds: bounds, claims: claims, granted: overlay.Grants{Nodes: cached},
 		nodesChanged: watch.Changed(), claimsChanged: claims.Changed(),
 	}
 }
@@ -89,7 +89,7 @@ func (n *Nodes) currentGrants() overlay.Grants {
 }
 
 func (n *Nodes) recomputeGrants(inputs *grantInputs) {
-	nodes := n.cached
+	nodes := n.cachedNodes
 	if inputs.synced {
 		nodes = n.watch.List()
 		n.claims.SetNodes(nodes)
@@ -133,7 +133,7 @@ const cachedStartTimeout = 5 * time.Second
 
 // Wait blocks until the watch has synced. If there are cached nodes, it returns nil after at most cachedStartTimeout.
 func (n *Nodes) Wait(ctx context.Context) error {
-	if len(n.cached) == 0 {
+	if len(n.cachedNodes) == 0 {
 		return n.watch.WaitSynced(ctx)
 	}
 	limited, cancel := context.WithTimeout(ctx, cachedStartTimeout)

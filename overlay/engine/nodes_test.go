@@ -39,8 +39,8 @@ func nodesWithPodCIDRs(count int) (nodes []overlay.Node) {
 
 func TestNodesAreRevalidatedOnlyWhenInputsChange(t *testing.T) {
 	watch, claims := &countingWatch{nodes: nodesWithPodCIDRs(2)}, NewClaims(slog.New(slog.DiscardHandler), 7946)
-	var bounds overlay.Bounds
-	known := NewNodes(watch, nodesWithPodCIDRs(1), func() overlay.Bounds { return bounds }, claims)
+	var bounds overlay.PodCIDRBounds
+	known := NewNodes(watch, nodesWithPodCIDRs(1), func() overlay.PodCIDRBounds { return bounds }, claims)
 	for _, step := range []struct {
 		name    string
 		change  func()
@@ -67,7 +67,7 @@ func TestNodesAreRevalidatedOnlyWhenInputsChange(t *testing.T) {
 
 func BenchmarkListUnchangedNodes(b *testing.B) {
 	watch := &countingWatch{nodes: nodesWithPodCIDRs(1000), synced: true}
-	known := NewNodes(watch, nil, func() overlay.Bounds { return overlay.Bounds{} }, NewClaims(slog.New(slog.DiscardHandler), 7946))
+	known := NewNodes(watch, nil, func() overlay.PodCIDRBounds { return overlay.PodCIDRBounds{} }, NewClaims(slog.New(slog.DiscardHandler), 7946))
 	for b.Loop() {
 		known.List()
 	}

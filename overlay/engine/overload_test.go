@@ -47,7 +47,7 @@ func TestStarvedEngineRestsMostOfTheTime(t *testing.T) {
 			})
 		}
 		e, busy := newTestEngine(f), time.Duration(0)
-		e.Changed = func() {
+		e.OnReconciled = func() {
 			time.Sleep(reconcileTime)
 			busy += reconcileTime
 			f.nodesChanged <- struct{}{}

@@ -96,7 +96,7 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	}
 	if t.evidence == nil {
 		before := t.Rules.ConfirmedMTUs(ctx)
-		t.evidence = &pmtuEvidence{inherited: before, confirmed: before, agentStart: time.Now()}
+		t.evidence = &pmtuEvidence{inheritedMTUs: before, confirmedMTUs: before, agentStart: time.Now()}
 	}
 	mtus, mesh := t.evidence, t.Mesh()
 	peers, err := t.Peers.Peers(ctx)
@@ -115,9 +115,9 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	t.pingSilentNodes(targets)
 	err = t.Prober.SetTargets(mesh.OwnAddresses(), targets)
 	now := time.Now()
-	if confirmed := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(&t.index, t.Prober.Paths(), now), now); !slices.Equal(confirmed, mtus.confirmed) {
+	if confirmed := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(&t.index, t.Prober.Paths(), now), now); !slices.Equal(confirmed, mtus.confirmedMTUs) {
 		t.Rules.SetConfirmedMTUs(confirmed)
-		mtus.confirmed = confirmed
+		mtus.confirmedMTUs = confirmed
 	}
 	return err
 }

@@ -20,13 +20,13 @@ type ConfirmedMTU struct {
 
 // pmtuEvidence tracks the confirmed path MTUs, and the counts of dropped ICMP errors that contradict them.
 type pmtuEvidence struct {
-	confirmed  []ConfirmedMTU
-	dropCounts map[ConfirmedMTU]uint64 // ICMP drop counters at the last poll
-	firstSeen  map[string]time.Time    // by node name
-	scanStart  int                     // index in confirmed at which the next search for contradicted paths starts
+	confirmedMTUs []ConfirmedMTU
+	dropCounts    map[ConfirmedMTU]uint64 // ICMP drop counters at the last poll
+	firstSeen     map[string]time.Time    // by node name
+	scanStart     int                     // index in confirmedMTUs at which the next search for contradicted paths starts
 	// the confirmed path MTUs that the previous agent process left in the nftables rules
-	inherited  []ConfirmedMTU
-	agentStart time.Time
+	inheritedMTUs []ConfirmedMTU
+	agentStart    time.Time
 }
 
 // mergeInherited returns current plus the path MTUs that the previous agent process confirmed, so that a restart does
@@ -36,7 +36,7 @@ func (e *pmtuEvidence) mergeInherited(current []ConfirmedMTU, at time.Time) []Co
 	if at.Sub(e.agentStart) >= initialProbeGrace {
 		return current
 	}
-	out := slices.Concat(current, e.inherited)
+	out := slices.Concat(current, e.inheritedMTUs)
 	slices.SortFunc(out, compareByAddressAndSize)
 	return slices.CompactFunc(out, func(a, b ConfirmedMTU) bool { return a.Address == b.Address })
 }
@@ -54,14 +54,14 @@ const maxReprobesPerPoll = 64
 // the search where the previous call stopped.
 func (e *pmtuEvidence) contradictedAddresses(count func([]ConfirmedMTU) (map[ConfirmedMTU]uint64, error)) (map[netip.Addr]bool, error) {
 	before := e.dropCounts
-	dropCounts, err := count(e.confirmed)
+	dropCounts, err := count(e.confirmedMTUs)
 	if err != nil {
 		return nil, err
 	}
 	e.dropCounts = dropCounts
 	out := map[netip.Addr]bool{}
-	e.scanStart %= max(len(e.confirmed), 1)
-	for _, p := range slices.Concat(e.confirmed[e.scanStart:], e.confirmed[:e.scanStart]) {
+	e.scanStart %= max(len(e.confirmedMTUs), 1)
+	for _, p := range slices.Concat(e.confirmedMTUs[e.scanStart:], e.confirmedMTUs[:e.scanStart]) {
 		if last, known := before[p]; known && dropCounts[p] > last {
 			out[p.Address] = true
 		}
@@ -115,7 +115,7 @@ func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
 // confirmedUnderlayMTUs returns the confirmed underlay path MTU for the IP of each peer that is at its own address.
 func (e *pmtuEvidence) confirmedUnderlayMTUs(peers *peerIndex, paths []path.Path, now time.Time) []ConfirmedMTU {
 	e.updateFirstSeen(paths, now)
-	out := slices.Grow([]ConfirmedMTU(nil), len(e.confirmed))
+	out := slices.Grow([]ConfirmedMTU(nil), len(e.confirmedMTUs))
 	for _, p := range paths {
 		peer := peers.find(p.Node)
 		if peer == nil {

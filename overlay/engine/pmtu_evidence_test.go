@@ -139,26 +139,26 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 		if !errors.Is(err, countErr) {
 			t.Errorf("got unexpected error %v", err)
 		}
-		for _, p := range e.confirmed {
+		for _, p := range e.confirmedMTUs {
 			if contradicted[p.Address] {
 				out = append(out, p.Address.String())
 			}
 		}
 		return out
 	}
-	e := pmtuEvidence{confirmed: []ConfirmedMTU{
+	e := pmtuEvidence{confirmedMTUs: []ConfirmedMTU{
 		{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.3")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.4")[0], Size: 1400},
 		{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1500},
 	}}
-	counts[counterKeyOf(e.confirmed[0])] = 7
+	counts[counterKeyOf(e.confirmedMTUs[0])] = 7
 	for n, want := range []string{"", "", "192.0.2.2 192.0.2.3", "", "", "192.0.2.2 192.0.2.3 2001:db8::2", ""} {
 		countErr = nil
 		switch n {
 		case 2, 5:
-			counts[counterKeyOf(e.confirmed[0])]++
-			counts[counterKeyOf(e.confirmed[3])] += uint64(n / 5)
+			counts[counterKeyOf(e.confirmedMTUs[0])]++
+			counts[counterKeyOf(e.confirmedMTUs[3])] += uint64(n / 5)
 		case 3: // the nftables chain was recreated
-			counts[counterKeyOf(e.confirmed[0])] = 0
+			counts[counterKeyOf(e.confirmedMTUs[0])] = 0
 		case 4:
 			countErr = failing
 		}
@@ -251,7 +251,7 @@ func TestProbeGracePeriodRestartsOnlyAfterNodeIsRemoved(t *testing.T) {
 func TestReprobesAreLimitedPerPollButReachAllPaths(t *testing.T) {
 	e, n := pmtuEvidence{}, uint64(0)
 	for i := range 200 {
-		e.confirmed = append(e.confirmed, ConfirmedMTU{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
+		e.confirmedMTUs = append(e.confirmedMTUs, ConfirmedMTU{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
 	}
 	count := func(all []ConfirmedMTU) (map[ConfirmedMTU]uint64, error) {
 		n++
@@ -269,8 +269,8 @@ func TestReprobesAreLimitedPerPollButReachAllPaths(t *testing.T) {
 		}
 		maps.Copy(all, marked)
 	}
-	if len(all) != len(e.confirmed) {
-		t.Errorf("%d of %d IPs were marked, want all", len(all), len(e.confirmed))
+	if len(all) != len(e.confirmedMTUs) {
+		t.Errorf("%d of %d IPs were marked, want all", len(all), len(e.confirmedMTUs))
 	}
 }
 
@@ -282,7 +282,7 @@ func TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete(t *testing.T) {
 	}
 	before := []ConfirmedMTU{proof("192.0.2.2", 1500), proof("192.0.2.3", 1400), proof("2001:db8::4", 1500)}
 	start := time.Now()
-	e := pmtuEvidence{inherited: before, agentStart: start}
+	e := pmtuEvidence{inheritedMTUs: before, agentStart: start}
 	for _, tt := range []struct {
 		name    string
 		current []ConfirmedMTU

@@ -16,7 +16,7 @@ func TestMissingPresharedKeyIsAnErrorOnlyWithoutProgress(t *testing.T) {
 	for i, node := range negotiated {
 		delete(k.since, node)
 		k.observedAt = start.Add(time.Duration(i+1) * time.Minute)
-		all := k.diagnostics()
+		all := k.problems()
 		escalator.Apply(all, k.observedAt)
 		if wantError := i == len(negotiated)-1; (all[0].Severity == agentapi.SeverityError) != wantError {
 			t.Errorf("minute %d: got %s, want an error: %t", i+1, all[0].Severity, wantError)

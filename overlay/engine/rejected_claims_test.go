@@ -27,16 +27,16 @@ func TestClaimRejectedEndsWithItsCause(t *testing.T) {
 				t.Fatalf("installation %d: got %v, want only the first key to be trusted", installation, err)
 			}
 		}
-		if claims.SetNodes(nodes); len(claims.Diagnostics()) != 3 {
-			t.Errorf("got %v, want the changed key, and rejections of the annotation and the signature", claims.Diagnostics())
+		if claims.SetNodes(nodes); len(claims.Problems()) != 3 {
+			t.Errorf("got %v, want the changed key, and rejections of the annotation and the signature", claims.Problems())
 		}
 		if remedy == "accept the key" {
 			claims.SetAcceptedKeys(map[string]claim.Acceptance{"n1": {UID: "u1", Key: own.SigningKey()}})
 		} else {
 			nodes = nil
 		}
-		if claims.SetNodes(nodes); len(claims.Diagnostics()) != 0 || len(claims.Rejected()) != 2 {
-			t.Errorf("%s: got %v and the counters %v, want no problem and both counters", remedy, claims.Diagnostics(), claims.Rejected())
+		if claims.SetNodes(nodes); len(claims.Problems()) != 0 || len(claims.Rejected()) != 2 {
+			t.Errorf("%s: got %v and the counters %v, want no problem and both counters", remedy, claims.Problems(), claims.Rejected())
 		}
 	}
 }
@@ -55,12 +55,12 @@ func TestClaimRejectedEndsAnHourAfterTheLastRejection(t *testing.T) {
 			if claims.Verify(received) == nil {
 				t.Fatalf("%s: got no error, want a rejection", name)
 			}
-			if now = now.Add(59 * time.Minute); len(claims.Diagnostics()) != 1 {
-				t.Errorf("%s: got %v after 59 minutes, want one problem", name, claims.Diagnostics())
+			if now = now.Add(59 * time.Minute); len(claims.Problems()) != 1 {
+				t.Errorf("%s: got %v after 59 minutes, want one problem", name, claims.Problems())
 			}
 		}
-		if now = now.Add(time.Minute); len(claims.Diagnostics()) != 0 || len(claims.Rejected()) != 1 {
-			t.Errorf("%s: got %v and the counters %v, want no problem and one counter", name, claims.Diagnostics(), claims.Rejected())
+		if now = now.Add(time.Minute); len(claims.Problems()) != 0 || len(claims.Rejected()) != 1 {
+			t.Errorf("%s: got %v and the counters %v, want no problem and one counter", name, claims.Problems(), claims.Rejected())
 		}
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Bounds tracks the address ranges that pod CIDRs must stay within, and the reserved ranges that they must not overlap.
-// A range that it cannot determine imposes no restriction.
-type Bounds struct {
+// PodCIDRBoundsTracker tracks the address ranges that pod CIDRs must stay within, and the reserved ranges that they
+// must not overlap. A range that it cannot determine imposes no restriction.
+type PodCIDRBoundsTracker struct {
 	log                 *slog.Logger
 	node                string
 	configuredPodRanges []netip.Prefix
@@ -33,45 +33,45 @@ type Bounds struct {
 	loadBalancers []netip.Addr
 }
 
-// NewBounds returns a Bounds for the named node. configured are the pod ranges from the configuration, if any. reserved
-// returns the addresses that the node must reach outside the tunnel.
-func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.ReservedRange, error)) *Bounds {
-	b := &Bounds{log: log, node: node, configuredPodRanges: configured, readLocalReserved: reserved, clusterRead: make(chan struct{})}
+// NewBounds returns a PodCIDRBoundsTracker for the named node. configured are the pod ranges from the configuration, if
+// any. reserved returns the addresses that the node must reach outside the tunnel.
+func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.ReservedRange, error)) *PodCIDRBoundsTracker {
+	b := &PodCIDRBoundsTracker{log: log, node: node, configuredPodRanges: configured, readLocalReserved: reserved, clusterRead: make(chan struct{})}
 	b.refreshLocalReserved()
 	return b
 }
 
 // Get returns the currently known ranges.
-func (b *Bounds) Get() overlay.Bounds {
+func (b *PodCIDRBoundsTracker) Get() overlay.PodCIDRBounds {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	out := overlay.Bounds{Self: b.node, PodRanges: b.configuredPodRanges, ServiceCIDRs: b.cluster.ServiceCIDRs, Reserved: slices.Clone(b.localReserved)}
+	out := overlay.PodCIDRBounds{Self: b.node, PodRanges: b.configuredPodRanges, ServiceCIDRs: b.cluster.ServiceCIDRs, ReservedRanges: slices.Clone(b.localReserved)}
 	out.LoadBalancers = b.loadBalancers
 	if len(out.PodRanges) == 0 {
 		out.PodRanges = b.cluster.PodRanges
 	}
 	for _, addr := range b.cluster.APIServers {
-		out.Reserved = append(out.Reserved, overlay.Reserve(addr, overlay.APIServer))
+		out.ReservedRanges = append(out.ReservedRanges, overlay.Reserve(addr, overlay.APIServer))
 	}
 	return out
 }
 
 // APIServers returns the API server's IPs from its EndpointSlice.
-func (b *Bounds) APIServers() []netip.Addr {
+func (b *PodCIDRBoundsTracker) APIServers() []netip.Addr {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.cluster.APIServers
 }
 
 // APIServerPorts returns the ports of the API server.
-func (b *Bounds) APIServerPorts() []uint16 {
+func (b *PodCIDRBoundsTracker) APIServerPorts() []uint16 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.cluster.APIServerPorts
 }
 
 // ControlPlaneHost returns the IP or DNS name in kubeadm's controlPlaneEndpoint, or "".
-func (b *Bounds) ControlPlaneHost() string {
+func (b *PodCIDRBoundsTracker) ControlPlaneHost() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.cluster.ControlPlaneHost
@@ -79,7 +79,7 @@ func (b *Bounds) ControlPlaneHost() string {
 
 // AddLoadBalancers reserves the addresses of the API server's names, and reports whether one is new. It skips those in
 // the pod CIDRs of the settled nodes, because a DNS record must not disconnect running pods.
-func (b *Bounds) AddLoadBalancers(ips []netip.Addr, settled []overlay.Node) (changed bool) {
+func (b *PodCIDRBoundsTracker) AddLoadBalancers(ips []netip.Addr, settled []overlay.Node) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, ip := range ips {
@@ -92,7 +92,7 @@ func (b *Bounds) AddLoadBalancers(ips []netip.Addr, settled []overlay.Node) (cha
 }
 
 // RetainLoadBalancers releases the reserved addresses that are not among ips, and reports whether there was one.
-func (b *Bounds) RetainLoadBalancers(ips []netip.Addr) (changed bool) {
+func (b *PodCIDRBoundsTracker) RetainLoadBalancers(ips []netip.Addr) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	before := len(b.loadBalancers)
@@ -101,7 +101,7 @@ func (b *Bounds) RetainLoadBalancers(ips []netip.Addr) (changed bool) {
 }
 
 // Wait blocks until Run has read the cluster's ranges, or ctx is canceled.
-func (b *Bounds) Wait(ctx context.Context) {
+func (b *PodCIDRBoundsTracker) Wait(ctx context.Context) {
 	select {
 	case <-b.clusterRead:
 	case <-ctx.Done():
@@ -109,9 +109,9 @@ func (b *Bounds) Wait(ctx context.Context) {
 }
 
 // HasRead reports whether Run has read the cluster's ranges, or has been denied access for about a minute.
-func (b *Bounds) HasRead() bool { return b.hasRead.Load() }
+func (b *PodCIDRBoundsTracker) HasRead() bool { return b.hasRead.Load() }
 
-func (b *Bounds) refreshLocalReserved() {
+func (b *PodCIDRBoundsTracker) refreshLocalReserved() {
 	local, err := b.readLocalReserved()
 	if err != nil {
 		b.log.Warn("failed to read the node's gateways or DNS servers; a pod CIDR that covers them will not be refused", "error", err)
@@ -122,7 +122,7 @@ func (b *Bounds) refreshLocalReserved() {
 }
 
 // SetCluster stores the ranges read from the API server, and reports whether they changed.
-func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
+func (b *PodCIDRBoundsTracker) SetCluster(c overlay.ClusterAddresses) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if reflect.DeepEqual(b.cluster, c) {
@@ -134,7 +134,7 @@ func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 
 // withKnownRanges completes c with the earlier ranges. A denied request must not let a node claim those ranges, or end
 // the exemption of the API server's port from node encryption.
-func (b *Bounds) withKnownRanges(c overlay.ClusterAddresses) overlay.ClusterAddresses {
+func (b *PodCIDRBoundsTracker) withKnownRanges(c overlay.ClusterAddresses) overlay.ClusterAddresses {
 	b.mu.Lock()
 	known := b.cluster
 	b.mu.Unlock()
@@ -167,7 +167,7 @@ const (
 
 // Run reads the cluster's ranges periodically, and when a Node has a pod CIDR outside kubeadm's range, until ctx is
 // canceled. When the ranges change, it triggers a new validation of all nodes.
-func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Context) (overlay.ClusterAddresses, error)) error {
+func (b *PodCIDRBoundsTracker) Run(ctx context.Context, nodes NodeWatch, read func(context.Context) (overlay.ClusterAddresses, error)) error {
 	if err := nodes.WaitSynced(ctx); err != nil {
 		return nil
 	}
@@ -234,7 +234,7 @@ func awaitChange(ctx context.Context, signal <-chan struct{}, limit time.Duratio
 }
 
 // cidrsOutside returns the sorted pod CIDRs that are outside kubeadm's range, unless podCIDRs replaces that range.
-func (b *Bounds) cidrsOutside(podRanges []netip.Prefix, nodes []overlay.Node) (outside []netip.Prefix) {
+func (b *PodCIDRBoundsTracker) cidrsOutside(podRanges []netip.Prefix, nodes []overlay.Node) (outside []netip.Prefix) {
 	if len(b.configuredPodRanges) > 0 {
 		return nil
 	}

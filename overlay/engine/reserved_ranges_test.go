@@ -44,10 +44,10 @@ func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 	}
 }
 
-// rangeLab runs Bounds for the node n1 in a cluster whose podSubnet and Nodes a test changes.
+// rangeLab runs PodCIDRBoundsTracker for the node n1 in a cluster whose podSubnet and Nodes a test changes.
 type rangeLab struct {
 	countingWatch
-	bounds *Bounds
+	bounds *PodCIDRBoundsTracker
 
 	mu        sync.Mutex
 	podSubnet string

@@ -30,14 +30,15 @@ type RouteMonitor struct {
 	State func() State
 	// StateChanged fires when the result of State may have changed.
 	StateChanged <-chan struct{}
-	// Misrouted reports whether the node has dropped packets for pods since the previous call, because they were routed
-	// outside the tunnel. That is the evidence for a conflict that affects only some packets. It may be nil.
-	Misrouted func() bool
+	// HasMisroutedPackets reports whether the node has dropped packets for pods since the previous call, because they
+	// were routed outside the tunnel. That is the evidence for a conflict that affects only some packets. It may be
+	// nil.
+	HasMisroutedPackets func() bool
 
 	mu                  sync.Mutex
-	problems            []agentapi.Problem
+	lastProblems        []agentapi.Problem
 	conditionalProblems []agentapi.Problem // reported only while packets are misrouted
-	lastMisrouted       time.Time          // when Misrouted last gave evidence
+	lastMisrouted       time.Time          // when HasMisroutedPackets last gave evidence
 }
 
 const (
@@ -51,21 +52,21 @@ const (
 	misroutedRetention = time.Minute
 )
 
-// Diagnostics returns the result of the last check. Call it regularly, because a misrouted packet counts as recent at
+// Problems returns the result of the last check. Call it regularly, because a misrouted packet counts as recent at
 // the first call after it was dropped.
-func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
+func (m *RouteMonitor) Problems() []agentapi.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.conditionalProblems) == 0 || m.Misrouted == nil {
-		return slices.Clone(m.problems)
+	if len(m.conditionalProblems) == 0 || m.HasMisroutedPackets == nil {
+		return slices.Clone(m.lastProblems)
 	}
-	if m.Misrouted() {
+	if m.HasMisroutedPackets() {
 		m.lastMisrouted = time.Now()
 	}
 	if time.Since(m.lastMisrouted) > misroutedRetention {
-		return slices.Clone(m.problems)
+		return slices.Clone(m.lastProblems)
 	}
-	return slices.Concat(m.problems, m.conditionalProblems)
+	return slices.Concat(m.lastProblems, m.conditionalProblems)
 }
 
 // Run checks for conflicts after each change to the kernel's or the mesh's routes, until ctx is canceled.
@@ -101,7 +102,7 @@ func (m *RouteMonitor) appliedRoutes() overlay.Mesh {
 	return overlay.Mesh{}
 }
 
-// updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
+// updateProblems checks for conflicts, stores them as problems, and reports whether there are any.
 func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bool {
 	var found, conditional []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)
@@ -123,14 +124,14 @@ func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bo
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, p := range found {
-		if !slices.Contains(m.problems, p) {
+		if !slices.Contains(m.lastProblems, p) {
 			m.Log.Warn("routing problem", "code", p.Code, "problem", p.String())
 		}
 	}
-	if len(m.conditionalProblems) == 0 && len(conditional) > 0 && m.Misrouted != nil {
-		m.Misrouted() // packets that were dropped before the rule appeared are no evidence against it
+	if len(m.conditionalProblems) == 0 && len(conditional) > 0 && m.HasMisroutedPackets != nil {
+		m.HasMisroutedPackets() // packets that were dropped before the rule appeared are no evidence against it
 	}
-	m.problems, m.conditionalProblems = found, conditional
+	m.lastProblems, m.conditionalProblems = found, conditional
 	return len(found) > 0
 }
 

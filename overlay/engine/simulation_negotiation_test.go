@@ -88,7 +88,7 @@ func TestTrafficWithoutPresharedKeyIsReported(t *testing.T) {
 	forSeeds(t, 1, []topology{"nnn"}, func(s *simulation) {
 		verifyReporters := func(want ...*simNode) {
 			for _, n := range s.nodes {
-				got := slices.ContainsFunc(n.agent.laneSelector.Diagnostics(), func(p agentapi.Problem) bool {
+				got := slices.ContainsFunc(n.agent.laneSelector.Problems(), func(p agentapi.Problem) bool {
 					return p.Code == agentapi.CodePresharedKeyMissing
 				})
 				if got != slices.Contains(want, n) {

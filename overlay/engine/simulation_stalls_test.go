@@ -111,7 +111,7 @@ func (s *simulation) verifyFailover(reporters ...*simNode) {
 	start := s.now
 	s.runFor(s.lastFaultEnd - s.now - time.Second)
 	for _, n := range s.nodes {
-		got := n.agent.laneSelector.Diagnostics()
+		got := n.agent.laneSelector.Problems()
 		if want := slices.Contains(reporters, n); (len(got) == 1 && got[0].Severity == agentapi.SeverityWarning) != want {
 			s.fail("%s reports %v, want one warning: %t", n.name, got, want)
 		}
@@ -120,7 +120,7 @@ func (s *simulation) verifyFailover(reporters ...*simNode) {
 	s.verifyRecovery(recoveryLimit)
 	s.verifyNoLossAfter(start + failoverLimit)
 	for _, n := range s.nodes {
-		if got := n.agent.laneSelector.Diagnostics(); len(got) > 0 {
+		if got := n.agent.laneSelector.Problems(); len(got) > 0 {
 			s.fail("%s reports %v after the stall, want nothing", n.name, got)
 		}
 	}
@@ -189,8 +189,8 @@ func TestTrafficLeavesStalledLaneDuringRotation(t *testing.T) {
 	})
 }
 
-// TestTrafficLeavesClosedPortDuringRotation stalls one node's lane for all its peers. The two nodes that fail over first
-// cannot follow the third node's rotation, so that node needs a preshared key across generations.
+// TestTrafficLeavesClosedPortDuringRotation stalls one node's lane for all its peers. The two nodes that fail over
+// first cannot follow the third node's rotation, so that node needs a preshared key across generations.
 func TestTrafficLeavesClosedPortDuringRotation(t *testing.T) {
 	const closesAfter = 4 * time.Second
 	forSeeds(t, 6, []topology{"nnn"}, func(s *simulation) {
@@ -279,8 +279,8 @@ func TestOutageIsNotReportedAsStalledLane(t *testing.T) {
 		a, b := s.randomPair()
 		s.inject(0, time.Minute, []simFault{b.agentRestart(), b.wireGuardBlocked(), b.reboot()}[s.random.IntN(3)])
 		for range 60 {
-			if s.runFor(time.Second); len(a.agent.laneSelector.Diagnostics()) > 0 {
-				s.fail("got %v, want no stalled lane", a.agent.laneSelector.Diagnostics())
+			if s.runFor(time.Second); len(a.agent.laneSelector.Problems()) > 0 {
+				s.fail("got %v, want no stalled lane", a.agent.laneSelector.Problems())
 			}
 		}
 	})

@@ -122,11 +122,11 @@ func (v peerView) describeLaneFaults(now time.Time) (out [claim.Lanes]string) {
 	return out
 }
 
-// Diagnostics returns a problem for each stalled lane, and for each peer whose traffic lacks a preshared key.
-func (l *Lanes) Diagnostics() []agentapi.Problem {
+// Problems returns a problem for each stalled lane, and for each peer whose traffic lacks a preshared key.
+func (l *Lanes) Problems() []agentapi.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	out := l.keyless.diagnostics()
+	out := l.keyless.problems()
 	for _, node := range slices.Sorted(maps.Keys(l.laneFaults)) {
 		for lane, fault := range l.laneFaults[node] {
 			if fault == "" {

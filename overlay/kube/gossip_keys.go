@@ -46,7 +46,7 @@ type GossipKeys struct {
 	mu             sync.Mutex
 	keys           [][]byte
 	problem        string
-	missing        string
+	missingReason  string
 	accepted       map[string]claim.Acceptance
 	readFromSecret bool   // keys came from the Secret, not from the disk cache
 	rotateTo       string // the Secret's rotateToAnnotation
@@ -64,7 +64,7 @@ func (g *GossipKeys) Keys() ([][]byte, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.keys) == 0 {
-		return nil, errors.New("the gossip key is not known yet: " + cmp.Or(g.missing, g.problem, "waiting for Secret "+gossipSecret))
+		return nil, errors.New("the gossip key is not known yet: " + cmp.Or(g.missingReason, g.problem, "waiting for Secret "+gossipSecret))
 	}
 	return slices.Clone(g.keys), nil
 }
@@ -120,7 +120,7 @@ func (g *GossipKeys) handleSecret(object any) {
 	keys, err := parseGossipKeys(secret)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.problem, g.missing = "", ""
+	g.problem, g.missingReason = "", ""
 	g.accepted = accepted
 	if joined := errors.Join(err, acceptErr); joined != nil {
 		g.problem = joined.Error()

@@ -28,7 +28,7 @@ const (
 func (g *GossipKeys) MissingSecretReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.missing
+	return g.missingReason
 }
 
 // ensureSecret creates the Secret whenever it does not exist, until ctx is canceled. deleted fires after each deletion.
@@ -73,10 +73,10 @@ func (g *GossipKeys) reportIfMissing(exists func() bool, createErr error) bool {
 	if exists() {
 		return false
 	}
-	before := g.missing
-	g.missing, g.problem = fmt.Sprintf("secret %s/%s does not exist", g.namespace, gossipSecret), ""
+	before := g.missingReason
+	g.missingReason, g.problem = fmt.Sprintf("secret %s/%s does not exist", g.namespace, gossipSecret), ""
 	if createErr != nil {
-		if g.missing += ", and the agent cannot create it: " + createErr.Error(); g.missing != before {
+		if g.missingReason += ", and the agent cannot create it: " + createErr.Error(); g.missingReason != before {
 			g.log.Warn("failed to create the gossip Secret; retrying", "error", createErr)
 		}
 	}

@@ -165,7 +165,7 @@ func newEgressNetwork(tb testing.TB) *egressNetwork {
 
 // rulesOf returns a node's ruleset, with the names of its WireGuard devices. Pods are not masqueraded.
 func (l *egressNetwork) rulesOf(n *testNode) ruleset.Ruleset {
-	objects := egress.Resolve([]egress.Object{egress.Parse(egress.Spec{
+	objects := egress.Resolve([]egress.EgressGateway{egress.Parse(egress.Spec{
 		Subject: egress.Subject{Namespaces: &metav1.LabelSelector{}}, Destinations: []string{"198.51.100.2/32", "2001:db8:5::2/128"},
 		Nodes: []string{l.gateway.object.Name}, Addresses: []string{egressIPs()[0].String(), egressIPs()[1].String()},
 	})})
@@ -174,7 +174,7 @@ func (l *egressNetwork) rulesOf(n *testNode) ruleset.Ruleset {
 		Node: n.object.Name, NoMasquerade: kithtest.Prefixes("0.0.0.0/0", "::/0"),
 		Egress: egress.Rules{
 			Node: n.object.Name, Objects: objects, LocalIPs: egress.LocalAddresses(objects, n.object.Name, egressIPs()), Mark: overlay.EgressMark,
-			Routed: egress.RoutedRanges(objects, nil), InternalCIDRs: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/32")),
+			RoutedPrefixes: egress.RoutedRanges(objects, nil), InternalCIDRs: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00:244::/32")),
 		},
 	}}
 	for _, node := range l.nodes {
@@ -360,7 +360,8 @@ func sendLargeDatagrams(t *testing.T, from *testNode, to netip.Addr, wantMTU int
 	})
 }
 
-// TestEgressGatewayForwardsRepliesToRoutedClients has a host in nonMasqueradeCIDRs route a pod's IP through the gateway.
+// TestEgressGatewayForwardsRepliesToRoutedClients has a host in nonMasqueradeCIDRs route a pod's IP through the
+// gateway.
 func TestEgressGatewayForwardsRepliesToRoutedClients(t *testing.T) {
 	l := newEgressNetwork(t)
 	for _, n := range l.nodes {

@@ -100,7 +100,7 @@ func (c *Compiler) isSelected(id *identity.Identity) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(c.network.current.Egress.Objects, func(o egress.Object) bool { return o.Selects(id.NamespaceLabels(), id.Labels()) })
+	return slices.ContainsFunc(c.network.current.Egress.Objects, func(o egress.EgressGateway) bool { return o.Selects(id.NamespaceLabels(), id.Labels()) })
 }
 
 // closingElements returns the elements that limit an IP of a closing pod to established connections.

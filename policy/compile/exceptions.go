@@ -26,8 +26,8 @@ type Exceptions struct {
 	// FirstPrivilegedPort and LastPrivilegedPort are the SNAT port range for connections from source ports below 1024.
 	// Servers such as NFS accept only such source ports.
 	FirstPrivilegedPort, LastPrivilegedPort uint16
-	// NodeGuard configures the rules that stop traffic to other nodes' IPs from leaving outside the WireGuard mesh.
-	NodeGuard NodeGuard
+	// NodeTraffic configures the rules that stop traffic to other nodes' IPs from leaving outside the WireGuard mesh.
+	NodeTraffic TunneledNodeTraffic
 	// LaneMarks has a packet mark for each of Devices, if another firewall has a strict reverse path check. While
 	// other firewalls see a packet, it has the mark of the device on which it arrived.
 	LaneMarks [2]uint32
@@ -121,7 +121,7 @@ func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
 	}
 	if toOwn := rule.InSet(own, f.destination); !e.OnlyFromKnownNodes {
 		r.add(base.ChainFromMesh, rule.Accept(toOwn))
-	} else if len(e.NodeGuard.PodTargets)+len(e.NodeGuard.Addresses) > 0 {
+	} else if len(e.NodeTraffic.PodTargets)+len(e.NodeTraffic.Addresses) > 0 {
 		for _, senders := range []string{f.podTargetSet, f.tunneledSet, f.clusterSet} {
 			r.add(base.ChainFromMesh, rule.Accept(toOwn, rule.InSet(senders, f.source)))
 		}

@@ -12,7 +12,7 @@ func allExceptions() Exceptions {
 	return Exceptions{
 		NodeAddresses: mustAddrs("172.18.0.2", "fc00::2"), FirstPort: 10251, LastPort: 51819, Relay: netip.MustParsePrefix("248.0.0.0/6"),
 		FirstPrivilegedPort: 512, LastPrivilegedPort: 1023,
-		NodeGuard: NodeGuard{
+		NodeTraffic: TunneledNodeTraffic{
 			Addresses: mustAddrs("172.18.0.3", "fc00::3", "192.0.2.1"), SameSite: mustAddrs("172.18.0.3", "fc00::3"),
 			ExemptPorts: []ProtocolPort{{6, 6443}, {17, 51820}}, SiteExemptPorts: []ProtocolPort{{6, 10250}},
 			ExemptSources: []netip.Prefix{netip.MustParsePrefix("172.18.0.99/32")}, UnderlayMark: 0x4b000000, TunnelMark: 0x49000000, HasConntrackLabels: true,
@@ -46,7 +46,7 @@ func TestTurningOffEncryptNodesKeepsOnlyChainsForPods(t *testing.T) {
 	x := &in.Network.Exceptions
 	x.Relay, x.LaneMarks, x.PreviousInterfaces = netip.Prefix{}, [2]uint32{}, nil
 	x.OnlyFromKnownNodes = true
-	x.NodeGuard.Addresses, x.NodeGuard.SameSite, x.NodeGuard.Resolvers = nil, nil, nil
+	x.NodeTraffic.Addresses, x.NodeTraffic.SameSite, x.NodeTraffic.Resolvers = nil, nil, nil
 	c.SetNetwork(in.Network)
 	checkGoldenRuleset(t, "pods-to-nodes", c.Ruleset())
 	if d := cmp.Diff(Compile(in).String(), c.Ruleset().String()); d != "" {
@@ -60,11 +60,11 @@ func TestTurningOffEncryptNodesKeepsOnlyChainsForPods(t *testing.T) {
 func TestTunneledIPChangeUpdatesOnlySetElements(t *testing.T) {
 	in := coffeeCluster()
 	in.Network.Exceptions = Exceptions{
-		NodeAddresses: mustAddrs("172.18.0.2"), NodeGuard: NodeGuard{Addresses: mustAddrs("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, HasConntrackLabels: true},
+		NodeAddresses: mustAddrs("172.18.0.2"), NodeTraffic: TunneledNodeTraffic{Addresses: mustAddrs("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, HasConntrackLabels: true},
 	}
 	c := CompilerOf(in)
 	c.Commit()
-	in.Network.Exceptions.NodeGuard.Addresses = mustAddrs("172.18.0.3", "172.18.0.5")
+	in.Network.Exceptions.NodeTraffic.Addresses = mustAddrs("172.18.0.3", "172.18.0.5")
 	c.SetNetwork(in.Network)
 	got := c.Commit()
 	if len(got.AddElements) != 1 || len(got.DeleteElements) != 1 || len(got.SetRules)+len(got.AddSets)+len(got.DeleteSets) > 0 {

@@ -66,7 +66,7 @@ type gatewayRules struct {
 // putGatewayChains writes the chains of egress gateways, or deletes them if there are none.
 func (r *exceptionRules) putGatewayChains() {
 	rules := r.writer.current.Egress
-	if len(rules.Objects)+len(rules.Routed) == 0 {
+	if len(rules.Objects)+len(rules.RoutedPrefixes) == 0 {
 		for _, spec := range gatewayChains {
 			r.writer.desired.deleteChain(spec.Name)
 		}
@@ -101,8 +101,8 @@ func (r *exceptionRules) putGatewayChains() {
 
 func (g gatewayRules) addFamily() {
 	f := g.family
-	routed, hasRoutes := g.acquirePrefixList(f, g.Routed)
-	if !hasRoutes && !slices.ContainsFunc(g.Objects, func(o egress.Object) bool { return o.HasDestinationsInFamilyOf(f.unspecified()) }) {
+	routed, hasRoutes := g.acquirePrefixList(f, g.RoutedPrefixes)
+	if !hasRoutes && !slices.ContainsFunc(g.Objects, func(o egress.EgressGateway) bool { return o.HasDestinationsInFamilyOf(f.unspecified()) }) {
 		return
 	}
 	g.internal, _ = g.acquirePrefixList(f, g.InternalCIDRs)
@@ -152,7 +152,7 @@ func (g gatewayRules) addFamily() {
 }
 
 // addObject appends an object's rules. Each chain ends at the first object that matches.
-func (g gatewayRules) addObject(o egress.Object) {
+func (g gatewayRules) addObject(o egress.EgressGateway) {
 	f := g.family
 	destinations, ok := g.acquirePrefixList(f, o.Destinations)
 	if !ok {
@@ -220,7 +220,7 @@ func (g gatewayRules) addLogRules() {
 }
 
 // undelivered returns the destinations that an object's pods cannot reach.
-func (g gatewayRules) undelivered(o egress.Object) []netip.Prefix {
+func (g gatewayRules) undelivered(o egress.EgressGateway) []netip.Prefix {
 	if !o.Accepted() || slices.Contains(g.Outages, egress.Outage{Object: o.Name, IPv4: g.family.unspecified().Is4()}) {
 		return o.Destinations
 	}

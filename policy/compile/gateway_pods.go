@@ -42,7 +42,7 @@ func (w *gatewayPodWriter) update(rules egress.Rules, changes identity.Changes) 
 func (w *gatewayPodWriter) setRules(rules egress.Rules) {
 	sameObjects := rules.Node == w.state.Node && reflect.DeepEqual(rules.Objects, w.state.Objects)
 	if !sameObjects {
-		for addr := range w.state.Selected {
+		for addr := range w.state.SelectedPods {
 			w.assign(addr, nil)
 		}
 	}
@@ -51,7 +51,7 @@ func (w *gatewayPodWriter) setRules(rules egress.Rules) {
 	if sameObjects {
 		return
 	}
-	w.state.Selected = map[netip.Addr][]int{}
+	w.state.SelectedPods = map[netip.Addr][]int{}
 	for addr := range w.attachments.interfacesByIP {
 		w.assign(addr, w.selectingObjects(addr))
 	}
@@ -67,7 +67,7 @@ func (w *gatewayPodWriter) setRules(rules egress.Rules) {
 // putSets creates the sets that the rules refer to, and deletes the others.
 func (w *gatewayPodWriter) putSets() {
 	want := map[string]bool{}
-	if len(w.state.Objects)+len(w.state.Routed) > 0 {
+	if len(w.state.Objects)+len(w.state.RoutedPrefixes) > 0 {
 		want[ruleset.SetGatewayPods4], want[ruleset.SetGatewayPods6] = true, true
 	}
 	for _, o := range w.state.Objects {
@@ -100,7 +100,7 @@ func (w *gatewayPodWriter) selectingObjects(addr netip.Addr) (indexes []int) {
 
 // assign makes addr an element of the sets of exactly the given objects.
 func (w *gatewayPodWriter) assign(addr netip.Addr, objects []int) {
-	before := w.state.Selected[addr]
+	before := w.state.SelectedPods[addr]
 	if slices.Equal(before, objects) {
 		return
 	}
@@ -114,16 +114,16 @@ func (w *gatewayPodWriter) assign(addr netip.Addr, objects []int) {
 	}
 	if len(objects) == 0 {
 		w.desired.deleteElement(union, key)
-		delete(w.state.Selected, addr)
+		delete(w.state.SelectedPods, addr)
 		return
 	}
 	w.desired.putElement(union, key, ruleset.Value{})
-	w.state.Selected[addr] = objects
+	w.state.SelectedPods[addr] = objects
 }
 
 // mayDeselect reports whether an object selects a pod only before a change of labels.
-func mayDeselect(objects []egress.Object, before, after *identity.Identity) bool {
-	return slices.ContainsFunc(objects, func(o egress.Object) bool {
+func mayDeselect(objects []egress.EgressGateway, before, after *identity.Identity) bool {
+	return slices.ContainsFunc(objects, func(o egress.EgressGateway) bool {
 		return o.Selects(before.NamespaceLabels(), before.Labels()) && !o.Selects(after.NamespaceLabels(), after.Labels())
 	})
 }
@@ -131,13 +131,13 @@ func mayDeselect(objects []egress.Object, before, after *identity.Identity) bool
 // EgressState returns a copy of the EgressGateway state as of the last Commit, unless its version equals known.
 func (c *Compiler) EgressState(known uint64) (state egress.State, version uint64) {
 	if w := c.gatewayPods; w.version != known {
-		return egress.State{Rules: w.state.Rules, Selected: maps.Clone(w.state.Selected)}, w.version
+		return egress.State{Rules: w.state.Rules, SelectedPods: maps.Clone(w.state.SelectedPods)}, w.version
 	}
 	return egress.State{}, known
 }
 
 // EgressObjectFor returns the EgressGateway that applies to traffic from a pod IP to a destination, as of the last
 // Commit.
-func (c *Compiler) EgressObjectFor(pod, destination netip.Addr) (egress.Object, bool) {
+func (c *Compiler) EgressObjectFor(pod, destination netip.Addr) (egress.EgressGateway, bool) {
 	return c.gatewayPods.state.ObjectFor(pod, destination)
 }

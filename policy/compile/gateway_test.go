@@ -15,7 +15,7 @@ import (
 )
 
 // gatewayFor returns a dual-stack EgressGateway for the pods with the label app, in namespaces of team a.
-func gatewayFor(app, node string, destinations ...string) egress.Object {
+func gatewayFor(app, node string, destinations ...string) egress.EgressGateway {
 	o := egress.Parse(egress.Spec{
 		Subject: egress.Subject{Pods: &egress.PodSubject{
 			NamespaceSelector: metav1.LabelSelector{MatchLabels: map[string]string{"team": "a"}}, PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
@@ -27,10 +27,10 @@ func gatewayFor(app, node string, destinations ...string) egress.Object {
 }
 
 // gatewayRulesOf returns the rules of node one, which has an IPv4 address of the objects.
-func gatewayRulesOf(objects ...egress.Object) egress.Rules {
+func gatewayRulesOf(objects ...egress.EgressGateway) egress.Rules {
 	objects = egress.Resolve(objects)
 	return egress.Rules{
-		Node: "one", Objects: objects, LocalIPs: mustAddrs("192.0.2.10"), Routed: egress.RoutedRanges(objects, nil), Mark: 0x4d000000,
+		Node: "one", Objects: objects, LocalIPs: mustAddrs("192.0.2.10"), RoutedPrefixes: egress.RoutedRanges(objects, nil), Mark: 0x4d000000,
 		InternalCIDRs: egress.InternalRanges(mustPrefixes("10.244.0.0/16", "fd00::/16", "172.18.0.2/31")),
 	}
 }
@@ -62,7 +62,7 @@ func TestIncrementalGatewayRulesEqualAFreshCompilation(t *testing.T) {
 				in.Attachments = attachments[:i]
 				c.ReplaceAttachments(in.Attachments)
 			default:
-				var objects []egress.Object
+				var objects []egress.EgressGateway
 				for _, j := range r.Perm(len(apps))[:r.IntN(len(apps)+1)] {
 					objects = append(objects, gatewayFor(apps[j], []string{"one", "two"}[r.IntN(2)], []string{"0.0.0.0/0", "::/0", "198.51.100.0/24"}[r.IntN(3)]))
 				}

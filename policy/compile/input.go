@@ -34,7 +34,7 @@ type Network struct {
 	// to them leaves only through the tunnel. For enforce.Input, nil means "unknown", and keeps the table's ranges.
 	PodRanges []netip.Prefix
 	// NextPodCIDRs may become the pod CIDRs of new Nodes. Pods' new connections to them are dropped unless the table has
-	// ruleset.NodeLease.
+	// ruleset.NodeWatchTimer.
 	NextPodCIDRs []netip.Prefix
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports

@@ -86,7 +86,7 @@ func (c *Compiler) NamespaceSyncScope(n identity.Namespace) (SyncScope, bool) {
 	for _, ch := range affected {
 		ch.addPolicyNamespaces(namespaces)
 	}
-	deselects := known && slices.ContainsFunc(c.network.current.Egress.Objects, func(o egress.Object) bool {
+	deselects := known && slices.ContainsFunc(c.network.current.Egress.Objects, func(o egress.EgressGateway) bool {
 		return o.SelectsNamespace(before.LabelSet()) && !o.SelectsNamespace(n.LabelSet())
 	}) && c.attachments.hasLocalPodIn(n.Name)
 	return SyncScope{slices.Sorted(maps.Keys(namespaces)), deselects}, deselects || len(affected) > 0 || ownPolicies && len(c.chains.byName) > 0

@@ -11,10 +11,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// NodeGuard describes the traffic to other nodes' IPs that node encryption routes into the WireGuard mesh. The table
-// drops such a packet if it is about to leave on another interface, unless it is a reply on a connection that arrived
-// outside the tunnel. If Addresses and PodTargets are empty, no rule is added.
-type NodeGuard struct {
+// TunneledNodeTraffic describes the traffic to other nodes' IPs that node encryption routes into the WireGuard mesh.
+// The table drops such a packet if it is about to leave on another interface, unless it is a reply on a connection that
+// arrived outside the tunnel. If Addresses and PodTargets are empty, no rule is added.
+type TunneledNodeTraffic struct {
 	// Addresses are the IPs of other nodes that are routed into the mesh. SameSite is the subset of Addresses in this
 	// node's site.
 	Addresses, SameSite []netip.Addr
@@ -48,7 +48,7 @@ type ProtocolPort struct {
 
 // Covers reports whether a connection to the destination, from this node's IP or from a pod, must use the tunnel: its
 // packets would be dropped if they were routed outside it.
-func (g NodeGuard) Covers(protocol uint8, to netip.AddrPort) bool {
+func (g TunneledNodeTraffic) Covers(protocol uint8, to netip.AddrPort) bool {
 	port := ProtocolPort{protocol, to.Port()}
 	exempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SameSite, to.Addr()) && slices.Contains(g.SiteExemptPorts, port)
 	return !exempt && slices.Contains(g.Addresses, to.Addr()) && slices.Contains(tunneledProtocols(), protocol)
@@ -97,7 +97,7 @@ func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
 // putNodeEncryptionRules writes the sets and chains of node encryption, and deletes those that are not needed.
 func (r *exceptionRules) putNodeEncryptionRules() {
-	want, g := r.writer.desired, r.writer.current.Exceptions.NodeGuard
+	want, g := r.writer.desired, r.writer.current.Exceptions.NodeTraffic
 	chains := r.nodeEncryptionChains(g)
 	for _, name := range []string{
 		chainNodeOrigin, chainNodeMark, chainNodeArrival, chainNodeFromPeer, chainNodeCleartext, chainNodeSteer, chainNodeAdmit,
@@ -122,7 +122,7 @@ func (r *exceptionRules) putNodeEncryptionRules() {
 }
 
 // nodeEncryptionChains returns the chains for g.Addresses and g.PodTargets, which share three base chains.
-func (r *exceptionRules) nodeEncryptionChains(g NodeGuard) (chains []ruleset.Chain) {
+func (r *exceptionRules) nodeEncryptionChains(g TunneledNodeTraffic) (chains []ruleset.Chain) {
 	if len(g.Addresses) > 0 {
 		chains = slices.Concat(r.nodeGuardChains(g), r.replyPathChains(g), reversePathChains(g))
 	} else if len(g.PodTargets) > 0 {
@@ -153,7 +153,7 @@ func nodeGuardChain(rules []ruleset.Rule) ruleset.Chain {
 	return rule.BaseChain(chainNodeGuard, hook, append(rules, missingAddressRules()...))
 }
 
-func (r *exceptionRules) putNodeEncryptionSets(g NodeGuard) {
+func (r *exceptionRules) putNodeEncryptionSets(g TunneledNodeTraffic) {
 	want, e := r.writer.desired, r.writer.current.Exceptions
 	for _, s := range ruleset.NodeTrafficSets() {
 		want.putSet(s)
@@ -201,7 +201,7 @@ const anyKithInterface = "kith*"
 //
 // The postrouting chain drops only specific packets instead of all remaining ones, because with br_netfilter it also
 // sees the frames of bridged VMs, which this node does not route.
-func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
+func (r *exceptionRules) nodeGuardChains(g TunneledNodeTraffic) []ruleset.Chain {
 	rerouted := g.rerouteMark()
 	// The output hook shows the interface of the first lookup. A mark from other software may have caused another
 	// lookup since, which misses the tunnel before Linux 5.13, so such a packet is rerouted too.
@@ -266,6 +266,6 @@ func tunnelExemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 // rerouteMark returns the statement that sets UnderlayMark without its highest bit. This mark selects the routes into
 // the tunnel, and does not match the routing rule that bypasses the mesh. It still contains ArrivedBit, so if other
 // software copies it to the conntrack mark, it cannot be mistaken for the mark of a fast path connection.
-func (g NodeGuard) rerouteMark() ruleset.SetMark {
+func (g TunneledNodeTraffic) rerouteMark() ruleset.SetMark {
 	return g.setMark(g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark)))
 }

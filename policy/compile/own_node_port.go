@@ -20,7 +20,7 @@ import (
 //   - The source is the node IP by which policies match the mesh IP, so that both get the same verdict.
 func (r *exceptionRules) addOwnNodePortRules(f ipFamily) {
 	network := r.writer.current
-	if len(network.Exceptions.NodeGuard.Addresses) == 0 {
+	if len(network.Exceptions.NodeTraffic.Addresses) == 0 {
 		return // the sets of node encryption do not exist
 	}
 	var nodeIPs []netip.Addr
@@ -54,7 +54,7 @@ func (r *exceptionRules) addOwnNodePortRules(f ipFamily) {
 // that family.
 func (n Network) sameSitePodCIDRs() []netip.Prefix {
 	tunneled := map[netip.Addr]bool{}
-	for _, addr := range n.Exceptions.NodeGuard.SameSite {
+	for _, addr := range n.Exceptions.NodeTraffic.SameSite {
 		tunneled[addr] = true
 	}
 	var out []netip.Prefix

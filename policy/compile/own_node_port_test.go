@@ -18,7 +18,7 @@ func TestNodeIPIsKeptOnlyForPodsWhoseNodeTunnelsThatFamily(t *testing.T) {
 		node(mustAddrs("192.0.2.3"), "10.244.3.0/24", "fd00:3::/64"),             // in another site
 		node(mustAddrs("172.18.0.4", "fc00::4"), "10.244.4.0/24", "fd00:4::/64"), // without encryptNodes
 	}}
-	network.Exceptions.NodeGuard = NodeGuard{
+	network.Exceptions.NodeTraffic = TunneledNodeTraffic{
 		Addresses: mustAddrs("172.18.0.1", "fc00::1", "172.18.0.2", "192.0.2.3"), SameSite: mustAddrs("172.18.0.1", "fc00::1", "172.18.0.2"),
 	}
 	want := slices.Concat(network.Nodes[0].PodCIDRs, network.Nodes[1].PodCIDRs[:1])

@@ -40,7 +40,7 @@ func (r *exceptionRules) notForAPIService(f ipFamily) []ruleset.Expr {
 	return nil
 }
 
-// addNextPodCIDRRules drops new connections to the allocator's next blocks while the agent's lease has expired: those
+// addNextPodCIDRRules drops new connections to the allocator's next blocks while the agent's timer has expired: those
 // of pods, those that a Service has translated, and the node's own UDP. The agent may need a host in those blocks to
 // start again, so the node's DNS, NTP and TCP pass. TCP sends no data unless a real host answers.
 //
@@ -62,9 +62,9 @@ func (r *exceptionRules) addNextPodCIDRRules(f ipFamily) {
 	isOtherUDP := []ruleset.Expr{ruleset.Protocol{Number: uint8(identity.UDP)}, notForPort(dnsPort), notForPort(ntpPort)}
 	for _, mayBeForPod := range [][]ruleset.Expr{{rule.InSet(f.clusterSet, f.source)}, {ruleset.HasDNAT{}}, isOtherUDP} {
 		// A lookup needs a key from the packet. Clearing the priority gives all packets the same one.
-		hasNoLease := []ruleset.Expr{ruleset.ClearPriority{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeLease)}
+		timerExpired := []ruleset.Expr{ruleset.ClearPriority{}, rule.NotInSet(ruleset.Priority, ruleset.SetNodeWatchTimer)}
 		leaves := []ruleset.Expr{rule.InSet(list, f.destination), notThrough(anyKithInterface), notThrough("lo")}
-		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, slices.Concat(leaves, mayBeForPod, r.notForAPIService(f), hasNoLease)...))
+		r.add(base.ChainMeshNAT, rule.Drop(base.NodeUnknown, slices.Concat(leaves, mayBeForPod, r.notForAPIService(f), timerExpired)...))
 	}
 }
 
@@ -73,7 +73,7 @@ func (r *exceptionRules) putPodRangeSets() {
 	network, want := r.writer.current, r.writer.desired
 	for _, set := range ruleset.PodRangeSets() {
 		guarded := network.PodRanges
-		if set.Name == ruleset.SetNodeLease {
+		if set.Name == ruleset.SetNodeWatchTimer {
 			guarded = network.NextPodCIDRs
 		}
 		if len(guarded) > 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The chains that tunnel the connections of pods to NodeGuard.PodTargets, and their replies. The base chains of node
-// encryption call them first. The last three select the same packets, so the guard does not depend on a mark.
+// The chains that tunnel the connections of pods to TunneledNodeTraffic.PodTargets, and their replies. The base chains
+// of node encryption call them first. The last three select the same packets, so the guard does not depend on a mark.
 //
 //	node_steer  → node_pods_arrival remember what has arrived through the tunnel
 //	            → node_pods_steer   mark a forwarded packet for the route lookup
@@ -31,7 +31,7 @@ const (
 )
 
 // CoversPod reports whether a pod's connection to the destination must use the tunnel.
-func (g NodeGuard) CoversPod(protocol uint8, to netip.AddrPort) bool {
+func (g TunneledNodeTraffic) CoversPod(protocol uint8, to netip.AddrPort) bool {
 	port := ProtocolPort{protocol, to.Port()}
 	isDNS := to.Port() == dnsPort && (protocol == uint8(identity.TCP) || protocol == uint8(identity.UDP))
 	isExempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SiteExemptPorts, port) || isDNS && slices.Contains(g.Resolvers, to.Addr())
@@ -40,7 +40,7 @@ func (g NodeGuard) CoversPod(protocol uint8, to netip.AddrPort) bool {
 }
 
 // podsToNodesChains returns the chains for g.PodTargets, and the rules that call them, by base chain.
-func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain, calls map[string][]ruleset.Rule) {
+func (r *exceptionRules) podsToNodesChains(g TunneledNodeTraffic) (chains []ruleset.Chain, calls map[string][]ruleset.Rule) {
 	toTunnel := func(exprs ...ruleset.Expr) ruleset.Rule { return rule.Accept(append(exprs, g.setMark(g.PodsMark))...) }
 	asLocalReply := func(exprs ...ruleset.Expr) ruleset.Rule {
 		return rule.Accept(append(exprs, g.setMark(g.LocalRepliesMark))...)
@@ -81,7 +81,7 @@ func (r *exceptionRules) podsToNodesChains(g NodeGuard) (chains []ruleset.Chain,
 //
 // The set of requests keeps up to 65,535, each for requestSeconds after the last request or reply. A later reply counts
 // as the node's own traffic. Untracked TCP always uses the set of ports, which keeps a port for an hour.
-func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
+func tunnelArrivalRules(g TunneledNodeTraffic) []ruleset.Rule {
 	rules := []ruleset.Rule{rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort))}
 	if g.HasConntrackLabels {
 		rules = append(rules, rule.New(ruleset.AddConnLabel{Bit: labelTunneled}))
@@ -102,7 +102,7 @@ func tunnelArrivalRules(g NodeGuard) []ruleset.Rule {
 //
 // A connection that arrived through the tunnel stays in it in both directions, because a NodePort may forward it to a
 // third node. A pod's reply to any other connection follows its request.
-func (r *exceptionRules) podConnectionRules(g NodeGuard, request, reply func(...ruleset.Expr) ruleset.Rule) []ruleset.Rule {
+func (r *exceptionRules) podConnectionRules(g TunneledNodeTraffic, request, reply func(...ruleset.Expr) ruleset.Rule) []ruleset.Rule {
 	rules := []ruleset.Rule{
 		rule.Return(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 		rule.Return(rule.InSet(ruleset.SetSiteExemptPorts, ruleset.L4Proto, ruleset.DestinationPort)),

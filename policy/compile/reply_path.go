@@ -32,7 +32,7 @@ const firstEphemeralPort = 32768
 //     entry of an established connection gets no SYN-ACK.
 //   - A UDP request must go from an ephemeral port to a lower port. Otherwise a local client's datagrams could be
 //     mistaken for replies to the forged request.
-func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
+func (r *exceptionRules) replyPathChains(g TunneledNodeTraffic) []ruleset.Chain {
 	var fromTunnel, toOtherAddress, requests, reply []ruleset.Rule
 	if g.HasConntrackLabels {
 		label := func(bit uint8, exprs ...ruleset.Expr) ruleset.Rule {

@@ -23,7 +23,7 @@ const (
 //   - A packet that is forwarded to another peer must enter the tunnel.
 //   - A strict rp_filter sysctl must still drop cleartext that is injected into a tunneled connection. Without
 //     conntrack labels, every connection that is not exempt counts as tunneled.
-func reversePathChains(g NodeGuard) []ruleset.Chain {
+func reversePathChains(g TunneledNodeTraffic) []ruleset.Chain {
 	admit := perFamily(func(f ipFamily) ruleset.Rule {
 		return rule.Return(rule.InSet(f.tunneledSet, f.destination), g.setMark(0))
 	})
@@ -43,7 +43,7 @@ func reversePathChains(g NodeGuard) []ruleset.Chain {
 
 // setMark returns a statement that replaces the bits of the packet mark that node encryption uses. It clears all
 // of them, because a bit from other software could otherwise turn one of Kith's marks into another.
-func (g NodeGuard) setMark(value uint32) ruleset.SetMark {
+func (g TunneledNodeTraffic) setMark(value uint32) ruleset.SetMark {
 	return ruleset.SetMark{Mask: g.UnderlayMark | g.PodsMark | g.LocalRepliesMark, Value: value}
 }
 

@@ -17,15 +17,15 @@ import (
 type Revocations struct {
 	// RulesChanged is true if a policy, a label or a node has changed the ruleset.
 	RulesChanged bool
-	// OnlyAffected narrows Rules to the connections that have one of the IPs in Affected, which may be empty or repeat
+	// OnlyAffected narrows Rules to the connections that have one of the IPs in AffectedIPs, which may be empty or repeat
 	// an IP.
 	OnlyAffected bool
-	Affected     []netip.Addr
-	// Orphaned has the IPs of other nodes' pods that were deleted from the API server before their node released the
+	AffectedIPs  []netip.Addr
+	// OrphanedIPs has the IPs of other nodes' pods that were deleted from the API server before their node released the
 	// IPs. Such an IP causes a scan only if its node has not withdrawn it by the end of the reset delay.
-	Orphaned []netip.Addr
-	// Replaced has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
-	Replaced []netip.Addr
+	OrphanedIPs []netip.Addr
+	// ReplacedIPs has the IPs that other nodes' pods have given up for new ones, even if the ruleset did not change.
+	ReplacedIPs []netip.Addr
 	// ReleasedCIDRs has the pod CIDRs that were added to Network.ReleasedCIDRs, even if the ruleset did not change.
 	ReleasedCIDRs []netip.Prefix
 }
@@ -35,7 +35,7 @@ type revocationLog struct{ pending, committed Revocations }
 
 func (l *revocationLog) commit(t ruleset.Transaction) {
 	if t.Empty() {
-		l.pending = Revocations{Replaced: l.pending.Replaced, ReleasedCIDRs: l.pending.ReleasedCIDRs}
+		l.pending = Revocations{ReplacedIPs: l.pending.ReplacedIPs, ReleasedCIDRs: l.pending.ReleasedCIDRs}
 	}
 	l.committed, l.pending = l.pending, Revocations{}
 }
@@ -49,13 +49,13 @@ func (c *Compiler) recordRevocations(changes identity.Changes, oldPolicies map[p
 	affectsAll := r.RulesChanged && !r.OnlyAffected || c.network.dirty || len(oldPolicies) > maxChangedPoliciesToCheck
 	switch {
 	case affectsAll:
-		r.RulesChanged, r.OnlyAffected, r.Affected = true, false, nil
+		r.RulesChanged, r.OnlyAffected, r.AffectedIPs = true, false, nil
 	case len(oldPolicies) > 0 || changes.Relabeled:
 		r.RulesChanged, r.OnlyAffected = true, true
-		r.Affected = slices.Concat(r.Affected, c.subjectsOfChanges(oldPolicies, changes), c.relabeledForSelectors(changes))
+		r.AffectedIPs = slices.Concat(r.AffectedIPs, c.subjectsOfChanges(oldPolicies, changes), c.relabeledForSelectors(changes))
 	}
-	r.Orphaned = c.appendRemote(r.Orphaned, changes.Orphaned)
-	r.Replaced = c.appendRemote(r.Replaced, changes.Replaced)
+	r.OrphanedIPs = c.appendRemote(r.OrphanedIPs, changes.OrphanedIPs)
+	r.ReplacedIPs = c.appendRemote(r.ReplacedIPs, changes.ReplacedIPs)
 }
 
 // recordReleasedCIDRs records the pod CIDRs that lose their Node with the next network. It omits those of another CNI

@@ -45,8 +45,8 @@ func TestRevocationsListOnlyThePodsWhoseAccessChanged(t *testing.T) {
 		c.Commit()
 		tt.change(c)
 		c.Commit()
-		if got := c.Revocations(); !got.OnlyAffected || !slices.Equal(got.Affected, addresses[tt.want]) {
-			t.Errorf("%s: got Limited %t and the IPs %v, want true and %v", tt.name, got.OnlyAffected, got.Affected, addresses[tt.want])
+		if got := c.Revocations(); !got.OnlyAffected || !slices.Equal(got.AffectedIPs, addresses[tt.want]) {
+			t.Errorf("%s: got Limited %t and the IPs %v, want true and %v", tt.name, got.OnlyAffected, got.AffectedIPs, addresses[tt.want])
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 // address. It returns the zero Prefix if there is none.
 func (n Network) podSupernet(f ipFamily) netip.Prefix {
 	pods := slices.Concat(n.ReleasedCIDRs, n.PodRanges)
-	nodes := slices.Concat(n.Exceptions.NodeGuard.Addresses, n.Exceptions.NodeGuard.PodTargets, n.Exceptions.NodeAddresses)
+	nodes := slices.Concat(n.Exceptions.NodeTraffic.Addresses, n.Exceptions.NodeTraffic.PodTargets, n.Exceptions.NodeAddresses)
 	for _, node := range n.Nodes {
 		pods, nodes = append(pods, node.PodCIDRs...), append(nodes, node.Addresses...)
 	}
@@ -57,7 +57,7 @@ func (r *exceptionRules) addKeepSourceShortcuts(f ipFamily, own netip.Prefix) {
 // nodeShortcuts returns the rules that start the base chains of node encryption, by chain name. They accept the packets
 // that these chains leave alone: traffic between pods, and WireGuard's own packets.
 func (n Network) nodeShortcuts() map[string][]ruleset.Rule {
-	g, all := n.Exceptions.NodeGuard, map[string][]ruleset.Rule{}
+	g, all := n.Exceptions.NodeTraffic, map[string][]ruleset.Rule{}
 	peers := slices.Concat(g.Addresses, g.PodTargets)
 	add := func(chain string, matches ...ruleset.Expr) {
 		all[chain] = append(all[chain], rule.Shortcut(rule.Accept(matches...)))

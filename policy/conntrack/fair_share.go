@@ -87,11 +87,11 @@ type LimitedOwner struct {
 	Share   int // number of entries that the owner may keep
 }
 
-// ScanResult is the result of a scan: the owners to rate-limit (Limited), and the number of entries to evict for each
-// owner (Evictions).
+// ScanResult is the result of a scan: the owners to rate-limit (LimitedOwners), and the number of entries to evict for
+// each owner (Evictions).
 type ScanResult struct {
-	Limited   []LimitedOwner // sorted by number of entries, largest first
-	Evictions map[Owner]int
+	LimitedOwners []LimitedOwner // sorted by number of entries, largest first
+	Evictions     map[Owner]int
 }
 
 // Evaluate decides which owners to rate-limit and how many entries to evict from a table of the given capacity.
@@ -109,16 +109,16 @@ func (c *EntryCounter) Evaluate(capacity int, w LimiterState, now time.Time) Sca
 		}
 		result.Evictions[h] = n.total - share
 		if n.total-n.expendable > share || w.isRepeatOffender(h, now) {
-			result.Limited = append(result.Limited, LimitedOwner{h, n.total, share})
+			result.LimitedOwners = append(result.LimitedOwners, LimitedOwner{h, n.total, share})
 		}
 	}
-	for _, was := range w.Limited {
+	for _, was := range w.LimitedOwners {
 		entries := c.counts[was.Owner].total
 		if was.Share = min(was.Share, share); entries <= share && 2*entries >= was.Share {
-			result.Limited = append(result.Limited, LimitedOwner{was.Owner, entries, was.Share})
+			result.LimitedOwners = append(result.LimitedOwners, LimitedOwner{was.Owner, entries, was.Share})
 		}
 	}
-	slices.SortFunc(result.Limited, func(a, b LimitedOwner) int {
+	slices.SortFunc(result.LimitedOwners, func(a, b LimitedOwner) int {
 		return cmp.Or(b.Entries-a.Entries, a.Address.Compare(b.Address), cmp.Compare(a.Side, b.Side))
 	})
 	result.capEvictions()
@@ -180,14 +180,14 @@ const (
 
 // LimiterState is the limiter's state between steps: the limited owners and the result of the last scan.
 type LimiterState struct {
-	Limited  []LimitedOwner
-	lastScan time.Time
-	evicted  map[Owner]int // entries evicted per owner after the last scan
+	LimitedOwners []LimitedOwner
+	lastScan      time.Time
+	evicted       map[Owner]int // entries evicted per owner after the last scan
 }
 
 // NextAction returns the action to take at now, when the table has count entries.
 func (w LimiterState) NextAction(count, capacity int, now time.Time) Action {
-	used, limiting := count*100, len(w.Limited) > 0
+	used, limiting := count*100, len(w.LimitedOwners) > 0
 	switch {
 	case capacity <= 0:
 		return ActionNone
@@ -212,13 +212,13 @@ func (w LimiterState) scanIfDue(now time.Time) Action {
 
 // AfterScan returns the new limiter state after a table scan at time now with the given result.
 func (w LimiterState) AfterScan(result ScanResult, now time.Time) LimiterState {
-	return LimiterState{Limited: result.Limited, lastScan: now, evicted: result.Evictions}
+	return LimiterState{LimitedOwners: result.LimitedOwners, lastScan: now, evicted: result.Evictions}
 }
 
 // WithoutIPs returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does
 // not inherit a rate limit.
 func (w LimiterState) WithoutIPs(deletedIPs []netip.Addr) LimiterState {
-	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x LimitedOwner) bool { return slices.Contains(deletedIPs, x.Address) })
+	w.LimitedOwners = slices.DeleteFunc(slices.Clone(w.LimitedOwners), func(x LimitedOwner) bool { return slices.Contains(deletedIPs, x.Address) })
 	w.evicted = maps.Clone(w.evicted)
 	maps.DeleteFunc(w.evicted, func(h Owner, _ int) bool { return slices.Contains(deletedIPs, h.Address) })
 	return w
@@ -227,12 +227,12 @@ func (w LimiterState) WithoutIPs(deletedIPs []netip.Addr) LimiterState {
 // isRepeatOffender reports whether h is already limited, or had entries evicted within repeatExcessWindow.
 func (w LimiterState) isRepeatOffender(h Owner, now time.Time) bool {
 	_, evicted := w.evicted[h]
-	limited := slices.ContainsFunc(w.Limited, func(x LimitedOwner) bool { return x.Owner == h })
+	limited := slices.ContainsFunc(w.LimitedOwners, func(x LimitedOwner) bool { return x.Owner == h })
 	return limited || evicted && now.Sub(w.lastScan) <= repeatExcessWindow
 }
 
 // WithoutLimits returns the state with all rate limits removed.
 func (w LimiterState) WithoutLimits() LimiterState {
-	w.Limited = nil
+	w.LimitedOwners = nil
 	return w
 }

@@ -103,11 +103,11 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 			[]LimitedOwner{limited(0, 900, 670)}, map[Owner]int{clientOwner(0): 230}},
 		{"closing connections, repeated much later", newTestCounter(tcpTimeWait, 900, 30), LimiterState{lastScan: testNow.Add(-repeatExcessWindow - 1), evicted: map[Owner]int{clientOwner(0): 9}},
 			nil, map[Owner]int{clientOwner(0): 230}},
-		{"limited, and at its share", newTestCounter(tcpEstablished, 650, 30), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, []LimitedOwner{limited(0, 650, 650)}, map[Owner]int{}},
-		{"limited, and at half its share", newTestCounter(tcpEstablished, 325, 330), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, []LimitedOwner{limited(0, 325, 330)}, map[Owner]int{}},
-		{"limited, and below half its share", newTestCounter(tcpEstablished, 100, 330), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, nil, map[Owner]int{}},
-		{"limited, and without entries", newTestCounter(tcpEstablished, 0, 330), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}}, nil, map[Owner]int{}},
-		{"limited, and its excess is closing connections", newTestCounter(tcpTimeWait, 900), LimiterState{Limited: []LimitedOwner{limited(0, 900, 650)}},
+		{"limited, and at its share", newTestCounter(tcpEstablished, 650, 30), LimiterState{LimitedOwners: []LimitedOwner{limited(0, 900, 650)}}, []LimitedOwner{limited(0, 650, 650)}, map[Owner]int{}},
+		{"limited, and at half its share", newTestCounter(tcpEstablished, 325, 330), LimiterState{LimitedOwners: []LimitedOwner{limited(0, 900, 650)}}, []LimitedOwner{limited(0, 325, 330)}, map[Owner]int{}},
+		{"limited, and below half its share", newTestCounter(tcpEstablished, 100, 330), LimiterState{LimitedOwners: []LimitedOwner{limited(0, 900, 650)}}, nil, map[Owner]int{}},
+		{"limited, and without entries", newTestCounter(tcpEstablished, 0, 330), LimiterState{LimitedOwners: []LimitedOwner{limited(0, 900, 650)}}, nil, map[Owner]int{}},
+		{"limited, and its excess is closing connections", newTestCounter(tcpTimeWait, 900), LimiterState{LimitedOwners: []LimitedOwner{limited(0, 900, 650)}},
 			[]LimitedOwner{limited(0, 900, 700)}, map[Owner]int{clientOwner(0): 200}},
 	} {
 		j := tt.counter.Evaluate(1000, tt.before, testNow)
@@ -123,8 +123,8 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 	c := newTestCounter(tcpEstablished, 100, 50)
 	c.addConnections(addr("192.0.2.1"), tcpEstablished, 700)
-	if j := c.Evaluate(1000, LimiterState{}, testNow); len(j.Limited)+len(j.Evictions) > 0 {
-		t.Errorf("got limits %v and evictions %v, want none", j.Limited, j.Evictions)
+	if j := c.Evaluate(1000, LimiterState{}, testNow); len(j.LimitedOwners)+len(j.Evictions) > 0 {
+		t.Errorf("got limits %v and evictions %v, want none", j.LimitedOwners, j.Evictions)
 	}
 }
 
@@ -152,8 +152,8 @@ func TestEvictionKeepsMinimumShareAndReachesTarget(t *testing.T) {
 		if room := capacity * TargetUsage / 100; total-remaining < MaxEvictions-len(counts) && remaining > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
 			t.Fatalf("capacity %d, counts %v: %d entries remain, which is above the target", capacity, counts, remaining)
 		}
-		if len(j.Limited) < len(j.Evictions) {
-			t.Fatalf("got limits %v and evictions %v, want a limit for each evicted pod", j.Limited, j.Evictions)
+		if len(j.LimitedOwners) < len(j.Evictions) {
+			t.Fatalf("got limits %v and evictions %v, want a limit for each evicted pod", j.LimitedOwners, j.Evictions)
 		}
 	}
 	j := newTestCounter(tcpEstablished, 60000, 90000).Evaluate(100000, LimiterState{}, testNow)
@@ -178,10 +178,10 @@ func TestScanIsScheduledByUsageThresholdsAndIntervals(t *testing.T) {
 		{"scan interval elapsed", LimiterState{lastScan: late.Add(-scanInterval), evicted: map[Owner]int{clientOwner(0): 1}}, 1000, ActionScan},
 		{"last scan evicted nothing", LimiterState{lastScan: late.Add(-scanInterval)}, 1000, ActionNone},
 		{"idle scan interval elapsed", LimiterState{lastScan: late.Add(-idleScanInterval)}, 1000, ActionScan},
-		{"limited", LimiterState{Limited: oneLimited}, 750, ActionNone},
-		{"limited, above AgainWater", LimiterState{Limited: oneLimited}, 751, ActionScan},
-		{"limited, at CalmWater", LimiterState{Limited: oneLimited}, 600, ActionNone},
-		{"limited, below CalmWater", LimiterState{Limited: oneLimited}, 599, ActionRelease},
+		{"limited", LimiterState{LimitedOwners: oneLimited}, 750, ActionNone},
+		{"limited, above AgainWater", LimiterState{LimitedOwners: oneLimited}, 751, ActionScan},
+		{"limited, at CalmWater", LimiterState{LimitedOwners: oneLimited}, 600, ActionNone},
+		{"limited, below CalmWater", LimiterState{LimitedOwners: oneLimited}, 599, ActionRelease},
 	} {
 		if got := tt.watch.NextAction(tt.count, 1000, late); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
@@ -190,7 +190,7 @@ func TestScanIsScheduledByUsageThresholdsAndIntervals(t *testing.T) {
 	if got := (LimiterState{}).NextAction(5, 0, late); got != ActionNone {
 		t.Errorf("zero capacity: got %v, want Rest", got)
 	}
-	if got := (LimiterState{Limited: oneLimited}).WithoutLimits(); got.Limited != nil {
+	if got := (LimiterState{LimitedOwners: oneLimited}).WithoutLimits(); got.LimitedOwners != nil {
 		t.Errorf("Released = %v, want no limits", got)
 	}
 }
@@ -272,7 +272,7 @@ func TestLimitsAndEvictionsDoNotDependOnEntryOrder(t *testing.T) {
 		back.addConnections(podIP(3-n), tcpEstablished, count)
 	}
 	a, b := forth.Evaluate(1000, LimiterState{}, testNow), back.Evaluate(1000, LimiterState{}, testNow)
-	if !slices.Equal(a.Limited, b.Limited) || !maps.Equal(a.Evictions, b.Evictions) {
+	if !slices.Equal(a.LimitedOwners, b.LimitedOwners) || !maps.Equal(a.Evictions, b.Evictions) {
 		t.Errorf("got %v and %v for different orders, want equal results", a, b)
 	}
 }

@@ -226,11 +226,11 @@ func (d *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]
 		return out
 	}
 	spans, count := map[diagramVar][]span{}, map[diagramVar]int{}
-	b, first := d.nodes[r], uint32(0)
-	for _, e := range b.edges {
+	node, first := d.nodes[r], uint32(0)
+	for _, e := range node.edges {
 		if e.to != emptyRegion {
-			spans[b.variable] = append(spans[b.variable], span{first, e.end})
-			count[b.variable]++
+			spans[node.variable] = append(spans[node.variable], span{first, e.end})
+			count[node.variable]++
 			for v, varSpans := range d.valueBounds(e.to, known) {
 				spans[v] = append(spans[v], varSpans...)
 				count[v]++
@@ -240,7 +240,7 @@ func (d *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]
 	}
 	out := map[diagramVar]spanSet{}
 	for v, varSpans := range spans {
-		if all := newSpanSet(varSpans); count[v] == count[b.variable] && all[0] != (span{0, endOfValues}) {
+		if all := newSpanSet(varSpans); count[v] == count[node.variable] && all[0] != (span{0, endOfValues}) {
 			out[v] = all
 		}
 	}

@@ -103,9 +103,10 @@ type DecisionChange struct {
 // Result is the difference between two versions of a cluster.
 type Result struct {
 	Lines []Line
-	// Removed and Added list the pods and nodes that exist in only one version. Their flows are not compared.
-	Removed, Added []string
-	Endpoints      []*Endpoint // all endpoints that were compared
+	// RemovedEndpoints and AddedEndpoints list the pods and nodes that exist in only one version. Their flows are not
+	// compared.
+	RemovedEndpoints, AddedEndpoints []string
+	Endpoints                        []*Endpoint // all endpoints that were compared
 	// Selectors lists the changes for hypothetical pods (any pod that a selector could match) that Lines does not
 	// cover. TooComplex is true if the selector analysis exceeded its step limit. Compare sets both fields;
 	// CompareExisting does not.
@@ -191,7 +192,7 @@ func (d *differ) run() Result {
 		}
 		d.diffHairpin(a)
 	}
-	return Result{Lines: d.buildLines(), Removed: sortInPlace(d.removedNames), Added: sortInPlace(d.addedNames), Endpoints: d.endpoints}
+	return Result{Lines: d.buildLines(), RemovedEndpoints: sortInPlace(d.removedNames), AddedEndpoints: sortInPlace(d.addedNames), Endpoints: d.endpoints}
 }
 
 func sortInPlace(names []string) []string {

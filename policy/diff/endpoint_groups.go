@@ -107,9 +107,9 @@ func possibleRelations(a, b *endpointGroup, f int) []PeerRelation {
 		found[Unrelated] = found[Unrelated] || ownNodes < len(nodes.nodeIDs[f])
 	}
 	var out []PeerRelation
-	for relation, is := range found {
-		if is {
-			out = append(out, PeerRelation(relation))
+	for i, isPossible := range found {
+		if isPossible {
+			out = append(out, PeerRelation(i))
 		}
 	}
 	return out

@@ -58,7 +58,7 @@ func TestPortRangesAreFormattedInShortestForm(t *testing.T) {
 	}
 }
 
-// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Removed and Result.Added. A pod whose IP
+// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.RemovedEndpoints and Result.AddedEndpoints. A pod whose IP
 // family changed appears in both lists.
 func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	pod := func(name, address string) identity.Pod {
@@ -68,10 +68,10 @@ func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	after := before
 	after.Pods, after.Nodes = []identity.Pod{pod("stays", "10.0.0.2"), pod("comes", "10.0.0.1"), pod("six", "fd00::3")}, nil
 	r := CompareExisting(before, after)
-	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.Removed, want) {
-		t.Errorf("Gone = %v, want %v", r.Removed, want)
+	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.RemovedEndpoints, want) {
+		t.Errorf("Gone = %v, want %v", r.RemovedEndpoints, want)
 	}
-	if want := []string{"pod a/comes", "pod a/six"}; !slices.Equal(r.Added, want) || len(r.Lines) > 0 {
-		t.Errorf("got Fresh %v and lines %v, want %v and no lines", r.Added, r.Lines, want)
+	if want := []string{"pod a/comes", "pod a/six"}; !slices.Equal(r.AddedEndpoints, want) || len(r.Lines) > 0 {
+		t.Errorf("got Fresh %v and lines %v, want %v and no lines", r.AddedEndpoints, r.Lines, want)
 	}
 }

@@ -29,8 +29,8 @@ type ConnectionCheck struct {
 	// source IP may be unknown. Candidates has the gateways' current addresses.
 	FormerPath func(pod, destination netip.Addr) (gateway string, source netip.Addr)
 	Candidates map[string]Candidate
-	// Rebooted has the gateways that have rebooted since the last check, and so have lost their conntrack entries.
-	Rebooted map[string]bool
+	// RebootedGateways has the gateways that have rebooted since the last check, and so have lost their conntrack entries.
+	RebootedGateways map[string]bool
 	// BeforeSwitch, if set, has the connections that were open when the routes moved to another gateway. Later ones
 	// already use the new gateway.
 	BeforeSwitch map[Connection]bool
@@ -50,7 +50,7 @@ func (check ConnectionCheck) lostRemoteGateway(c Connection) bool {
 	if selected && check.Gateways[o.Name] != gateway && check.BeforeSwitch != nil {
 		return check.BeforeSwitch[c]
 	}
-	if !selected || check.Gateways[o.Name] != gateway || check.Rebooted[gateway] {
+	if !selected || check.Gateways[o.Name] != gateway || check.RebootedGateways[gateway] {
 		return true
 	}
 	keepsSource := slices.Contains(o.Addresses, source) && slices.Contains(check.Candidates[gateway].Addresses, source)

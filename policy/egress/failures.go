@@ -14,7 +14,7 @@ type Failure string
 // The failures of a gateway.
 const (
 	ProbeFailed Failure = "probe" // in some IP family, no probe target accepts a connection
-	Misrouted   Failure = "route" // see Rules.Misrouted
+	Misrouted   Failure = "route" // see Rules.MisroutedDestinations
 )
 
 func (f Failure) describe(gateway string) string {
@@ -28,13 +28,13 @@ func (f Failure) describe(gateway string) string {
 // entries of maxObjects fit.
 type Failures string
 
-func failureKey(o Object) string {
+func failureKey(o EgressGateway) string {
 	sum := sha256.Sum256([]byte(o.Name))
 	return hex.EncodeToString(sum[:6]) + "="
 }
 
 // With returns f with an entry for an object.
-func (f Failures) With(o Object, failure Failure) Failures {
+func (f Failures) With(o EgressGateway, failure Failure) Failures {
 	return Failures(strings.TrimPrefix(string(f)+","+failureKey(o)+string(failure), ","))
 }
 
@@ -45,7 +45,7 @@ func (f Failures) Without(failure Failure) Failures {
 }
 
 // Of returns the failure of an object, or "".
-func (f Failures) Of(o Object) Failure {
+func (f Failures) Of(o EgressGateway) Failure {
 	if f == "" {
 		return ""
 	}

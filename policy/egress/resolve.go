@@ -13,7 +13,7 @@ import (
 const maxObjects = 500
 
 // comparePriority orders objects by ascending priority. Objects without one come last.
-func comparePriority(a, b Object) int {
+func comparePriority(a, b EgressGateway) int {
 	unset := new(int32(MaxPriority + 1))
 	return cmp.Compare(*cmp.Or(a.Priority, unset), *cmp.Or(b.Priority, unset))
 }
@@ -22,11 +22,11 @@ func comparePriority(a, b Object) int {
 //
 // Among objects of one priority, those with a conflict take their remaining destinations last. They would otherwise
 // break an object that has no conflict.
-func Resolve(objects []Object) []Object {
-	all := slices.SortedFunc(slices.Values(objects), func(a, b Object) int {
+func Resolve(objects []EgressGateway) []EgressGateway {
+	all := slices.SortedFunc(slices.Values(objects), func(a, b EgressGateway) int {
 		return cmp.Or(comparePriority(a, b), a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
 	})
-	var postponed []*Object
+	var postponed []*EgressGateway
 	for i := range all {
 		switch o := &all[i]; {
 		case !o.Accepted():
@@ -56,7 +56,7 @@ func Resolve(objects []Object) []Object {
 
 // findOverlaps compares o with the objects that already have a group. It returns the groups that overlap o and have its
 // nodes, and adds the overlaps with the others to o.Conflicts.
-func findOverlaps(o *Object, all []Object) (groups []string) {
+func findOverlaps(o *EgressGateway, all []EgressGateway) (groups []string) {
 	for i := range all {
 		other := &all[i]
 		if _, overlaps := firstOverlap(o.Destinations, other.Destinations); !overlaps || other.Group == "" {
@@ -75,7 +75,7 @@ func findOverlaps(o *Object, all []Object) (groups []string) {
 }
 
 // join merges o and the given groups into one, which is named after its first object.
-func join(o *Object, groups []string, all []Object) {
+func join(o *EgressGateway, groups []string, all []EgressGateway) {
 	o.Group, groups = o.Name, append(groups, o.Name)
 	first := ""
 	for i := range all {
@@ -86,7 +86,7 @@ func join(o *Object, groups []string, all []Object) {
 	}
 }
 
-func describeConflict(o, earlier Object, common netip.Prefix) string {
+func describeConflict(o, earlier EgressGateway, common netip.Prefix) string {
 	reason := "has a lower spec.priority"
 	if comparePriority(o, earlier) == 0 {
 		reason = "is older, which spec.priority can override"
@@ -96,7 +96,7 @@ func describeConflict(o, earlier Object, common netip.Prefix) string {
 }
 
 // digest returns a hash that is equal on nodes that have the same versions of the resolved objects.
-func digest(objects []Object) string {
+func digest(objects []EgressGateway) string {
 	hash := sha256.New()
 	for _, o := range objects {
 		fmt.Fprintln(hash, o.Name, o.UID, o.Generation)

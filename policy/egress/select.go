@@ -27,8 +27,8 @@ type Candidate struct {
 //
 // A group of objects gets the first live node that has their addresses. It keeps that gateway until it fails or is
 // cordoned, or until another live node has an address that it lacks. Earlier objects decide first.
-func Select(objects []Object, candidates map[string]Candidate, previous map[string]string) map[string]string {
-	groups := map[string][]Object{}
+func Select(objects []EgressGateway, candidates map[string]Candidate, previous map[string]string) map[string]string {
+	groups := map[string][]EgressGateway{}
 	for _, o := range objects {
 		if o.Accepted() {
 			groups[o.Group] = append(groups[o.Group], o)
@@ -54,7 +54,7 @@ func Select(objects []Object, candidates map[string]Candidate, previous map[stri
 	return selected
 }
 
-func selectNode(group []Object, nodes []string, candidates map[string]Candidate, current string) string {
+func selectNode(group []EgressGateway, nodes []string, candidates map[string]Candidate, current string) string {
 	prefer := func(wanted func(node string) bool) {
 		if rest := filter(nodes, wanted); len(rest) > 0 {
 			nodes = rest
@@ -93,7 +93,7 @@ func filter[T any](all []T, wanted func(T) bool) []T {
 
 // SourceInFamilyOf returns the source IP that a gateway with the given addresses uses for the object, in the IP family
 // of addr. It is invalid if the gateway has none.
-func (o Object) SourceInFamilyOf(addr netip.Addr, available []netip.Addr) netip.Addr {
+func (o EgressGateway) SourceInFamilyOf(addr netip.Addr, available []netip.Addr) netip.Addr {
 	for _, source := range o.Addresses {
 		if source.Is4() == addr.Is4() && o.HasDestinationsInFamilyOf(source) && slices.Contains(available, source) {
 			return source
@@ -118,7 +118,7 @@ type Path struct {
 }
 
 // PathOf describes the path through the selected gateway, for a node with the given pod CIDRs.
-func PathOf(o Object, gateway string, candidates map[string]Candidate, podCIDRs []netip.Prefix) Path {
+func PathOf(o EgressGateway, gateway string, candidates map[string]Candidate, podCIDRs []netip.Prefix) Path {
 	c := candidates[gateway]
 	p := Path{Gateway: gateway, BootID: c.BootID}
 	var missing []netip.Addr
@@ -156,7 +156,7 @@ func PathOf(o Object, gateway string, candidates map[string]Candidate, podCIDRs 
 }
 
 // explainMissing returns the failure of a path whose gateway lacks the given addresses.
-func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[string]Candidate) string {
+func (p Path) explainMissing(o EgressGateway, missing []netip.Addr, candidates map[string]Candidate) string {
 	text := fmt.Sprintf("gateway %s has none of the addresses %v on an interface", p.Gateway, missing)
 	if len(p.Sources) > 0 {
 		text += ", so only " + phrase.Family(p.Sources[0]) + " traffic passes"
@@ -175,7 +175,7 @@ func (p Path) explainMissing(o Object, missing []netip.Addr, candidates map[stri
 
 // Unassigned returns the object's addresses that no listed node has, in the IP families in which the given node has no
 // address. The result is empty for the standby of a floating IP, because another node has that IP.
-func Unassigned(o Object, node string, candidates map[string]Candidate) []netip.Addr {
+func Unassigned(o EgressGateway, node string, candidates map[string]Candidate) []netip.Addr {
 	return filter(o.Addresses, func(a netip.Addr) bool {
 		assigned := slices.ContainsFunc(o.Nodes, func(other string) bool { return slices.Contains(candidates[other].Addresses, a) })
 		return !assigned && o.HasDestinationsInFamilyOf(a) && !o.SourceInFamilyOf(a, candidates[node].Addresses).IsValid()
@@ -183,7 +183,7 @@ func Unassigned(o Object, node string, candidates map[string]Candidate) []netip.
 }
 
 // Routes returns the prefixes to route to each selected gateway, by node name.
-func Routes(objects []Object, selected map[string]string, internal []netip.Prefix) map[string][]netip.Prefix {
+func Routes(objects []EgressGateway, selected map[string]string, internal []netip.Prefix) map[string][]netip.Prefix {
 	routes := map[string][]netip.Prefix{}
 	for _, o := range objects {
 		if gateway := selected[o.Name]; gateway != "" {
@@ -197,7 +197,7 @@ func Routes(objects []Object, selected map[string]string, internal []netip.Prefi
 }
 
 // SelectionOf recovers the result of Select from the routes that a previous agent left in the kernel.
-func SelectionOf(objects []Object, routes map[string][]netip.Prefix) map[string]string {
+func SelectionOf(objects []EgressGateway, routes map[string][]netip.Prefix) map[string]string {
 	selected := map[string]string{}
 	for gateway, all := range routes {
 		all = subtract(all, nil)

@@ -21,7 +21,7 @@ func candidate(h Health, addresses ...string) Candidate {
 
 func TestSelectKeepsAWorkingGateway(t *testing.T) {
 	const first, second, six = "192.0.2.10", "192.0.2.11", "2001:db8::10"
-	objects := Resolve([]Object{newObject("o", 0, "0.0.0.0/0 ::/0", "missing a b", first+" "+second+" "+six)})
+	objects := Resolve([]EgressGateway{newObject("o", 0, "0.0.0.0/0 ::/0", "missing a b", first+" "+second+" "+six)})
 	cordoned := func(c Candidate) Candidate { c.Cordoned = true; return c }
 	withoutUplink := func(c Candidate) Candidate { c.Failures = c.Failures.With(objects[0], ProbeFailed); return c }
 	for name, tt := range map[string]struct {
@@ -55,7 +55,7 @@ func TestSelectKeepsAWorkingGateway(t *testing.T) {
 }
 
 func TestNewerObjectCannotTakeAGatewayFromAnOlderOne(t *testing.T) {
-	objects := Resolve([]Object{newObject("old", 1, "0.0.0.0/0", "a b", "192.0.2.10"), newObject("new", 0, "198.51.100.0/24", "a b", "192.0.2.11")})
+	objects := Resolve([]EgressGateway{newObject("old", 1, "0.0.0.0/0", "a b", "192.0.2.10"), newObject("new", 0, "198.51.100.0/24", "a b", "192.0.2.11")})
 	candidates := map[string]Candidate{"a": candidate(Up, "192.0.2.11"), "b": candidate(Up, "192.0.2.10")}
 	selected := Select(objects, candidates, nil)
 	if !maps.Equal(selected, map[string]string{"old": "b", "new": "b"}) {
@@ -71,7 +71,7 @@ func TestRoutesAreDisjointAndAvoidTheCluster(t *testing.T) {
 	internal := InternalRanges(kithtest.Prefixes("10.4.5.0/24", "10.9.0.7/32"))
 	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		var objects []Object
+		var objects []EgressGateway
 		for i := range 1 + r.IntN(6) {
 			cidr := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(r.IntN(16))}), 12+r.IntN(5)).Masked()
 			objects = append(objects, newObject(fmt.Sprint(i), r.IntN(3), cidr.String(), []string{"a b", "b a", "c"}[r.IntN(3)], fmt.Sprint("192.0.2.", 1+r.IntN(2))))
@@ -119,7 +119,7 @@ func TestLivenessFollowsPingsAndFallsBackToProbes(t *testing.T) {
 }
 
 func TestPathHasOnlyTheSourcesThatWork(t *testing.T) {
-	o := Resolve([]Object{newObject("o", 0, "0.0.0.0/0 ::/0", "a b", "192.0.2.10 2001:db8::10")})[0]
+	o := Resolve([]EgressGateway{newObject("o", 0, "0.0.0.0/0 ::/0", "a b", "192.0.2.10 2001:db8::10")})[0]
 	candidates := map[string]Candidate{"a": candidate(Up, "192.0.2.10"), "b": candidate(Up, "2001:db8::10")}
 	podCIDRs := kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64")
 	if p := PathOf(o, "a", candidates, podCIDRs); len(p.Sources) != 1 || !strings.Contains(p.Failure, "only IPv4 traffic passes; b has one, but both IP families") {
@@ -156,7 +156,7 @@ func TestSwitchResetsOnlyTheConnectionsOfTheFormerGateway(t *testing.T) {
 	older := Connection{Client: pod, Server: server, Source: pod, ClientPort: 40000}
 	newer := Connection{Client: pod, Server: server, Source: pod, ClientPort: 40001}
 	check := ConnectionCheck{
-		State:    State{Selected: map[netip.Addr][]int{pod: {0}}, Rules: Rules{Node: "self", Objects: Resolve([]Object{newObject("o", 0, "0.0.0.0/0", "a b", "192.0.2.10")})}},
+		State:    State{SelectedPods: map[netip.Addr][]int{pod: {0}}, Rules: Rules{Node: "self", Objects: Resolve([]EgressGateway{newObject("o", 0, "0.0.0.0/0", "a b", "192.0.2.10")})}},
 		Gateways: map[string]string{"o": "b"}, PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), BeforeSwitch: map[Connection]bool{older: true},
 		FormerPath: func(_, _ netip.Addr) (string, netip.Addr) { return "a", netip.Addr{} },
 	}

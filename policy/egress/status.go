@@ -32,7 +32,7 @@ const (
 
 // Report encodes what a node tells the agent that writes conditions: the digest of its objects, a colon, and for each
 // object the index of a working gateway in spec.nodes, or a dash. It is empty if there are no objects.
-func Report(objects []Object, paths map[string]Path) string {
+func Report(objects []EgressGateway, paths map[string]Path) string {
 	if len(objects) == 0 {
 		return ""
 	}
@@ -85,7 +85,7 @@ func falseCondition(kind, reason, message string) metav1.Condition {
 	return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: reason, Message: message}
 }
 
-func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
+func acceptedCondition(r Rules, o EgressGateway, p Path) metav1.Condition {
 	if !o.Accepted() {
 		return falseCondition(conditionAccepted, o.Reason, o.Message)
 	}
@@ -107,7 +107,7 @@ func acceptedCondition(r Rules, o Object, p Path) metav1.Condition {
 	return trueCondition(conditionAccepted, message)
 }
 
-func enforcedCondition(o Object, r conditions.Rollout) metav1.Condition {
+func enforcedCondition(o EgressGateway, r conditions.Rollout) metav1.Condition {
 	if !o.Accepted() {
 		return falseCondition(conditionEnforced, "Rejected", fmt.Sprintf("the selected pods' traffic to the destinations is dropped on %d of %d nodes", r.Applied, r.Total))
 	}
@@ -118,7 +118,7 @@ func enforcedCondition(o Object, r conditions.Rollout) metav1.Condition {
 }
 
 // availability returns the gateways that the live nodes use for the object with the given index, and its condition.
-func (c Cluster) availability(o Object, index int, choices map[string]string) (gateways []string, _ metav1.Condition) {
+func (c Cluster) availability(o EgressGateway, index int, choices map[string]string) (gateways []string, _ metav1.Condition) {
 	if !o.Accepted() {
 		return nil, falseCondition(conditionAvailable, "Rejected", "the object is not accepted")
 	}

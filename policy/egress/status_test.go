@@ -20,7 +20,7 @@ func clusterWithReports(live string, reports ...string) (c Cluster) {
 }
 
 func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
-	objects := Resolve([]Object{newObject("o", 0, "0.0.0.0/0", "a b", "192.0.2.10")})
+	objects := Resolve([]EgressGateway{newObject("o", 0, "0.0.0.0/0", "a b", "192.0.2.10")})
 	via := func(gateway string) string { return Report(objects, map[string]Path{"o": {Gateway: gateway}}) }
 	failing := Report(objects, map[string]Path{"o": {Gateway: "a", Failure: "dead"}})
 	for name, tt := range map[string]struct{ a, b, c, live, want string }{
@@ -43,7 +43,7 @@ func TestConditionsClaimOnlyWhatNodesReported(t *testing.T) {
 }
 
 func TestRejectedObjectHasNoTrueCondition(t *testing.T) {
-	objects := Resolve([]Object{newObject("o", 0, "198.51.100.1/24", "a", "192.0.2.10")})
+	objects := Resolve([]EgressGateway{newObject("o", 0, "198.51.100.1/24", "a", "192.0.2.10")})
 	for _, c := range Statuses(Rules{Objects: objects}, clusterWithReports("a", Report(objects, nil)))[0].Conditions {
 		if c.Status != "False" {
 			t.Errorf("got %+v, want False", c)
@@ -52,7 +52,7 @@ func TestRejectedObjectHasNoTrueCondition(t *testing.T) {
 }
 
 func TestAcceptedConditionNamesWhatIsIgnoredOrDropped(t *testing.T) {
-	r := Rules{Objects: Resolve([]Object{newObject("o", 0, "10.244.1.0/24 ::/0", "a", "192.0.2.10")}), InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16"))}
+	r := Rules{Objects: Resolve([]EgressGateway{newObject("o", 0, "10.244.1.0/24 ::/0", "a", "192.0.2.10")}), InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16"))}
 	got := acceptedCondition(r, r.Objects[0], PathOf(r.Objects[0], "", nil, nil)).Message
 	for _, want := range []string{"no Node named a", "does not apply to 10.244.1.0/24", "IPv6 destinations is dropped"} {
 		if !strings.Contains(got, want) {
@@ -78,8 +78,8 @@ func TestOnlyConnectionsWithTheWrongSourceAreStale(t *testing.T) {
 		{"b", plain, server, plain, false},
 	} {
 		check := ConnectionCheck{
-			State: State{Selected: map[netip.Addr][]int{addr(selected): {0}, addr(remote): {0}}, Rules: Rules{
-				Node: "a", Objects: Resolve([]Object{newObject("o", 0, "0.0.0.0/0", "a b", address+" 192.0.2.11")}),
+			State: State{SelectedPods: map[netip.Addr][]int{addr(selected): {0}, addr(remote): {0}}, Rules: Rules{
+				Node: "a", Objects: Resolve([]EgressGateway{newObject("o", 0, "0.0.0.0/0", "a b", address+" 192.0.2.11")}),
 				LocalIPs: kithtest.Addrs(address), InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16", node+"/32")),
 			}},
 			Gateways: map[string]string{"o": tt.gateway}, PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), NodeIPs: kithtest.Addrs(node, address),

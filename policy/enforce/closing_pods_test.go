@@ -40,7 +40,7 @@ func startClosingLab(t *testing.T) *closingLab {
 	return l
 }
 
-func closingNetwork(gateways ...egress.Object) compile.Network {
+func closingNetwork(gateways ...egress.EgressGateway) compile.Network {
 	return compile.Network{Node: "n1", Nodes: []policy.Node{{Name: "n1", PodCIDRs: parsePrefixes("10.244.1.0/24")}}, Egress: egress.Rules{Objects: gateways}}
 }
 
@@ -163,7 +163,7 @@ func TestOnlyAPodThatNothingSelectsClosesInOrder(t *testing.T) {
 		"deleted namespace": {steps{deletePod, func(_ *closingLab, c *compile.Compiler) { c.DeleteNamespace("shop") }}, "blocked"},
 		"DEL":               {steps{deletePod, func(_ *closingLab, c *compile.Compiler) { c.DeleteAttachment(testAttachment.HostInterface) }}, "blocked"},
 		"EgressGateway": {steps{func(_ *closingLab, c *compile.Compiler) {
-			c.SetNetwork(closingNetwork(egress.Object{Name: "all"}))
+			c.SetNetwork(closingNetwork(egress.EgressGateway{Name: "all"}))
 		}, deletePod}, "blocked"},
 	} {
 		t.Run(name, func(t *testing.T) {

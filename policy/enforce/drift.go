@@ -65,8 +65,8 @@ func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction)
 	}
 }
 
-// Diagnostics returns a problem if another process has changed the table within the last hour.
-func (e *Enforcer) Diagnostics() []agentapi.Problem {
+// Problems returns a problem if another process has changed the table within the last hour.
+func (e *Enforcer) Problems() []agentapi.Problem {
 	u := e.Status().Drift
 	if u.Count == 0 || time.Since(u.Last) > problems.Of(agentapi.CodePolicyTableModified).Retention {
 		return nil

@@ -29,7 +29,7 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		expectProblem := func(when, want string) {
 			t.Helper()
 			synctest.Wait()
-			got := strings.Join(agentapi.ProblemTexts(e.Diagnostics()), "; ")
+			got := strings.Join(agentapi.ProblemTexts(e.Problems()), "; ")
 			if want == "" && got != "" || !strings.Contains(got, want) {
 				t.Errorf("%s: %q, want %q", when, got, want)
 			}

@@ -55,15 +55,15 @@ type Options struct {
 	// InspectAllDNS makes DNS inspect the DNS responses of pods without FQDN rules too.
 	InspectAllDNS bool
 	FastPath      FastPath
-	// Unsupported lists the optional expressions that the kernel rejects. Rules that use them are omitted.
-	Unsupported []ruleset.Expr
+	// UnsupportedExprs lists the optional expressions that the kernel rejects. Rules that use them are omitted.
+	UnsupportedExprs []ruleset.Expr
 	// ClosingPeriod is passed to [compile.Compiler.SetClosingPeriod].
 	ClosingPeriod time.Duration
 }
 
 func (o Options) newCompiler() *compile.Compiler {
 	c := compile.NewCompiler()
-	c.OmitUnsupported(o.Unsupported)
+	c.OmitUnsupported(o.UnsupportedExprs)
 	c.SetClosingPeriod(o.ClosingPeriod)
 	return c
 }
@@ -211,7 +211,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 }
 
 func (e *Enforcer) reconcile(ctx context.Context) error {
-	for _, omitted := range e.options.Unsupported {
+	for _, omitted := range e.options.UnsupportedExprs {
 		e.log.Info("the kernel refuses an optional nftables rule, as it may in a user namespace; continuing without it", "rule", omitted.String())
 	}
 	externalChanges, woken := e.table.Watch(ctx), e.wakeup.Subscribe()
@@ -303,7 +303,7 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 		lost = matchAllSets
 		transaction, err = e.diffAgainstKernel(ctx, transaction)
 		if !transaction.Empty() {
-			revocations.RulesChanged, revocations.OnlyAffected, revocations.Affected = true, false, nil
+			revocations.RulesChanged, revocations.OnlyAffected, revocations.AffectedIPs = true, false, nil
 		}
 	}
 	if err == nil {

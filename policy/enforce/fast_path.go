@@ -17,9 +17,9 @@ type FastPath struct {
 	Mask uint32
 	// Drain returns when the kernel has finished with the packets that it was evaluating at the time of the call.
 	Drain func() error
-	// Clear removes the stamps from all connections, and returns the masked values of the marks that it could not
+	// ClearStamps removes the stamps from all connections, and returns the masked values of the marks that it could not
 	// clear.
-	Clear func(mask uint32) (remaining []uint32, err error)
+	ClearStamps func(mask uint32) (remaining []uint32, err error)
 }
 
 const (
@@ -108,7 +108,7 @@ func (f FastPath) prepare(p resumePreparation) resumePreparation {
 		return p
 	}
 	start := time.Now()
-	remaining, err := f.Clear(f.Mask)
+	remaining, err := f.ClearStamps(f.Mask)
 	if err != nil {
 		return resumePreparation{err: err}
 	}

@@ -15,7 +15,7 @@ import (
 
 const testMask fastpath.Mask = 0xf0
 
-// fastPathNode is a test node with the fast path enabled, and fake Drain and Clear functions.
+// fastPathNode is a test node with the fast path enabled, and fake Drain and ClearStamps functions.
 type fastPathNode struct {
 	*testNode
 	clearCalls  atomic.Int64
@@ -35,7 +35,7 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 			time.Sleep(time.Duration(tr.drainTime.Load()))
 			return nil
 		},
-		Clear: func(uint32) ([]uint32, error) {
+		ClearStamps: func(uint32) ([]uint32, error) {
 			if err := tr.clearErr.Load(); err != nil {
 				return nil, *err
 			}

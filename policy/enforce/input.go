@@ -158,8 +158,8 @@ func (in *Input) HasDeferredLabels(pod identity.PodKey) bool { return in.barrier
 // Announcement queues another node's announcement of pod IPs, and returns immediately.
 func (in *Input) Announcement(h identity.Announcement) { in.announcements.add(h) }
 
-// Diagnostics reports untrusted pod IPs, label changes that wait long for the API server, and invalid policy modes.
-func (in *Input) Diagnostics() []agentapi.Problem {
+// Problems reports untrusted pod IPs, label changes that wait long for the API server, and invalid policy modes.
+func (in *Input) Problems() []agentapi.Problem {
 	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())
 }
 

@@ -16,7 +16,7 @@ type selector func(Endpoint) bool
 // Agents accept only these forms in a Query, so the CLI translates other names into them. svc/db is
 // therefore the pod db in the namespace svc.
 func parseSelector(text string) (selector, error) {
-	n, err := names.Parse(text, names.Syntax{Unqualified: names.Namespace, IsNamespace: func(string) bool { return true }})
+	n, err := names.Parse(text, names.Syntax{UnqualifiedKind: names.Namespace, IsNamespace: func(string) bool { return true }})
 	switch {
 	case err != nil:
 		return nil, err

@@ -11,10 +11,10 @@ import (
 
 // Servers lists the DNS servers whose responses FQDN policies trust.
 type Servers struct {
-	Known      bool         // the watch of the cluster's DNS Service has synced
-	Cluster    []netip.Addr // IPs of the cluster's DNS Service and its endpoints
-	Configured []netip.Addr
-	Node       []netip.Addr // the node's own resolvers
+	Known         bool         // the watch of the cluster's DNS Service has synced
+	Cluster       []netip.Addr // IPs of the cluster's DNS Service and its endpoints
+	ConfiguredIPs []netip.Addr
+	Node          []netip.Addr // the node's own resolvers
 }
 
 // SetServers replaces the set of trusted DNS servers.
@@ -43,9 +43,9 @@ func (t *Tracker) Trusts(server netip.Addr) bool {
 // captureFilter returns a DNS capture filter that trusts the servers in s, without duplicates. The filter trusts every
 // server in two cases: the DNS Service watch has not synced yet, or there are neither cluster nor configured servers.
 func (s Servers) captureFilter() dns.CaptureFilter {
-	all := slices.Concat(s.Cluster, s.Configured, s.Node)
+	all := slices.Concat(s.Cluster, s.ConfiguredIPs, s.Node)
 	slices.SortFunc(all, netip.Addr.Compare)
-	return dns.CaptureFilter{Servers: slices.Compact(all), AnyServer: len(s.Cluster) == 0 && len(s.Configured) == 0 || !s.Known}
+	return dns.CaptureFilter{Servers: slices.Compact(all), AnyServer: len(s.Cluster) == 0 && len(s.ConfiguredIPs) == 0 || !s.Known}
 }
 
 func logTrustedServers(log *slog.Logger, filter dns.CaptureFilter) {

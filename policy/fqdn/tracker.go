@@ -184,7 +184,7 @@ func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 	for address, client := range t.monitoredPods {
 		filter.Namespaces[address] = client.Namespace
 		if client.RecordOnly {
-			filter.Undelayed = append(filter.Undelayed, address)
+			filter.UndelayedIPs = append(filter.UndelayedIPs, address)
 		}
 	}
 	return dnsTap.SetFilter(filter)
@@ -265,5 +265,5 @@ func (t *Tracker) recordMissed(missed dns.MissedResponse) {
 	}
 }
 
-// Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.
-func (t *Tracker) Diagnostics() []agentapi.Problem { return t.missedResponses.problems() }
+// Problems reports recently used DNS servers that are not trusted, and pods that receive too many responses.
+func (t *Tracker) Problems() []agentapi.Problem { return t.missedResponses.problems() }

@@ -64,11 +64,11 @@ func TestPodWithoutRulesIsNeitherDelayedNorReported(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
 	tracker.SetClients(map[netip.Addr]compile.DNSClient{pod: {Addresses: []netip.Addr{pod}, RecordOnly: true}})
 	var filter filterTap
-	if err := tracker.applyFilter(&filter); err != nil || !slices.Equal(filter.audience.Undelayed, []netip.Addr{pod}) {
+	if err := tracker.applyFilter(&filter); err != nil || !slices.Equal(filter.audience.UndelayedIPs, []netip.Addr{pod}) {
 		t.Errorf("got the filter %+v and the error %v, want an undelayed pod", filter.audience, err)
 	}
 	tracker.recordMissed(dns.MissedResponse{Pod: pod, RateLimited: true})
-	if got := agentapi.ProblemTexts(tracker.Diagnostics()); len(got) > 0 {
+	if got := agentapi.ProblemTexts(tracker.Problems()); len(got) > 0 {
 		t.Errorf("got the problems %q", got)
 	}
 }

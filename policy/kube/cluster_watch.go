@@ -39,8 +39,8 @@ func NewClusterWatch(client dynamic.Interface, sink func([]Change)) *ClusterWatc
 	w := &ClusterWatch{sink: sink, lastDecoded: map[string]decodedPolicy{}}
 	w.watch = crdwatch.New(client, crdwatch.Kind[*unstructured.Unstructured]{
 		Resource: schema.GroupResource{Group: ClusterGroup, Resource: apiwatch.ClusterNetworkPolicies}, Versions: ClusterVersions(),
-		Parse:   func(u *unstructured.Unstructured) *unstructured.Unstructured { u.SetManagedFields(nil); return u },
-		Changed: w.handleChanges,
+		Parse:    func(u *unstructured.Unstructured) *unstructured.Unstructured { u.SetManagedFields(nil); return u },
+		OnChange: w.handleChanges,
 	})
 	return w
 }

@@ -67,8 +67,8 @@ func refusalCause(c Change) agentapi.Cause {
 	return ""
 }
 
-// Diagnostics returns all current problems, sorted by message.
-func (p *ProblemTracker) Diagnostics() (all []agentapi.Problem) {
+// Problems returns all current problems, sorted by message.
+func (p *ProblemTracker) Problems() (all []agentapi.Problem) {
 	for _, r := range p.copyProblems() {
 		for _, q := range r.problems {
 			all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePolicyRefused, Cause: r.cause, Detail: q.Error()}))

@@ -15,7 +15,7 @@ func TestOnlyAnInvalidEnforcedClusterPolicyIsAnError(t *testing.T) {
 	} {
 		var all ProblemTracker
 		all.Replace(Change{Name: p.Key(), Put: p, Problems: []Problem{{Policy: p.Key(), Field: "spec"}}})
-		if got := all.Diagnostics(); len(got) != 1 || got[0].Severity != want {
+		if got := all.Problems(); len(got) != 1 || got[0].Severity != want {
 			t.Errorf("%s: got %#v, want one %s", p.Name, got, want)
 		}
 	}

@@ -35,7 +35,7 @@ func TestPolicyChangeReplacesStoredProblems(t *testing.T) {
 		p.ForEachEvent(func(of policy.Name, uid, _, text string) {
 			got = append(got, of.Namespace+" "+of.Name+" "+uid+" "+text)
 		})
-		if !slices.Equal(got, step.wantEach) || len(p.Diagnostics()) != step.wantTotal {
+		if !slices.Equal(got, step.wantEach) || len(p.Problems()) != step.wantTotal {
 			t.Errorf("%s: got %q, want %q and %d problems in total", step.change.Name, got, step.wantEach, step.wantTotal)
 		}
 	}

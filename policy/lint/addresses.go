@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The lists of Report.Unknown for addresses that give no finding, although a policy may deny them.
+// The lists of Report.SkippedChecks for addresses that give no finding, although a policy may deny them.
 const (
 	unknownIfDialed    = "whether these denied addresses are dialed:"
 	unknownDestination = "where these addresses lead:"
@@ -164,7 +164,7 @@ func (l *linter) evaluateAddress(client pod, a Address) (denied []connectionSide
 	if d.unknownReason == "" {
 		l.declare(declaration{by: a.Object, host: a.String()}, declaredConnection{client, d.servers, d.ports})
 	} else if a.usage == dialed && len(d.ports) > 0 { // too uncertain for a finding, but it may need a wide rule
-		l.declared = append(l.declared, declaredConnection{client, d.servers, d.ports})
+		l.declaredConnections = append(l.declaredConnections, declaredConnection{client, d.servers, d.ports})
 	}
 	if denied = l.deniedSides(client, d.servers, d.ports); denied == nil && d.unknownReason == "" {
 		denied = l.deniedOverUDP(client, a, d)
@@ -231,7 +231,7 @@ func (p pod) configMaps() (names []string) {
 func (p pod) reads(a Address) bool {
 	key, whole := ConfigMapUse{a.Object.Name, a.Setting}, ConfigMapUse{Name: a.Object.Name}
 	uses := p.workload.ConfigMaps
-	getsWithAllKeys := slices.Contains(uses, whole) && !slices.Contains(p.workload.Overridden, key)
+	getsWithAllKeys := slices.Contains(uses, whole) && !slices.Contains(p.workload.OverriddenKeys, key)
 	return getsWithAllKeys || slices.Contains(uses, key)
 }
 

@@ -13,12 +13,12 @@ import (
 
 // Repository says how a directory was read that is not the manifests of exactly one cluster.
 type Repository struct {
-	Rendered     []string `json:"rendered,omitempty"`     // the directories of the kustomizations and charts
-	Alternatives []string `json:"alternatives,omitempty"` // the names of the clusters, if there are several
+	RenderedPaths []string `json:"rendered,omitempty"`     // the directories of the kustomizations and charts
+	Alternatives  []string `json:"alternatives,omitempty"` // the names of the clusters, if there are several
 	// Groups has the parts that were checked together: kustomizations, charts, and plain files or their directories.
-	Groups  [][]string `json:"groups,omitempty"`
-	Assumed []string   `json:"assumed,omitempty"`
-	// HasUnreadPolicies means that some policies are in what Report.Unknown lists.
+	Groups      [][]string `json:"groups,omitempty"`
+	Assumptions []string   `json:"assumed,omitempty"`
+	// HasUnreadPolicies means that some policies are in what Report.SkippedChecks lists.
 	HasUnreadPolicies bool `json:"hasUnreadPolicies,omitempty"`
 	// HasInvalidPolicies means that some of those policies have an error.
 	HasInvalidPolicies bool `json:"hasInvalidPolicies,omitempty"`
@@ -92,12 +92,12 @@ func (m *Merger) Add(a Alternative) {
 		m.policies[p.Key()] = true
 		m.copies[a.Input.Policies[p.Key()].Locate("").position()]++
 	}
-	m.addWorkloads(a.Input.Workloads, r.Unisolated)
+	m.addWorkloads(a.Input.Workloads, r.UnisolatedWorkloads)
 	// Alternatives share connections and findings, so a sum would count those twice. The report has the maximum.
 	m.report.Connections = max(m.report.Connections, r.Connections)
 	m.report.Silenced = max(m.report.Silenced, r.Silenced)
 	m.report.UncheckedPolicies = max(m.report.UncheckedPolicies, r.UncheckedPolicies)
-	m.report.Unknown = append(m.report.Unknown, r.Unknown...)
+	m.report.SkippedChecks = append(m.report.SkippedChecks, r.SkippedChecks...)
 }
 
 // run checks the alternative. A finding that the wider input does not confirm becomes a possible denial, and any
@@ -111,17 +111,17 @@ func (a Alternative) run() Report {
 	confirmed := subjectsOf(slices.Concat(wider.Findings, wider.Warnings))
 	isConfirmed := func(f Finding) bool {
 		if !confirmed[f.subject()] {
-			r.Unknown = append(r.Unknown, "findings that the objects of another alternative would remove: in "+a.Name)
+			r.SkippedChecks = append(r.SkippedChecks, "findings that the objects of another alternative would remove: in "+a.Name)
 		}
 		return confirmed[f.subject()]
 	}
 	r.PossibleDenials = append(r.PossibleDenials, r.Findings...) // withPossibleDenials removes the confirmed ones
 	r.Findings, r.Warnings = filter(r.Findings, isConfirmed), filter(r.Warnings, isConfirmed)
-	open := openInBoth(r.Unisolated, wider.Unisolated)
-	if !slices.EqualFunc(open, r.Unisolated, Unisolated.isSame) {
-		r.Unknown = append(r.Unknown, "workloads that only the policies of another alternative isolate: in "+a.Name)
+	open := openInBoth(r.UnisolatedWorkloads, wider.UnisolatedWorkloads)
+	if !slices.EqualFunc(open, r.UnisolatedWorkloads, Unisolated.isSame) {
+		r.SkippedChecks = append(r.SkippedChecks, "workloads that only the policies of another alternative isolate: in "+a.Name)
 	}
-	r.Unisolated = open
+	r.UnisolatedWorkloads = open
 	return mergeReportByCause(withPossibleDenials(r, a.Input))
 }
 
@@ -206,10 +206,10 @@ func (m *Merger) Report() Report {
 		r.Workloads += len(m.workloads[namespace])
 		if u, isOpen := m.open[namespace]; isOpen {
 			u.Workloads = len(m.workloads[namespace])
-			r.Unisolated = append(r.Unisolated, u)
+			r.UnisolatedWorkloads = append(r.UnisolatedWorkloads, u)
 		}
 	}
-	r.Unknown = distinctPrefixesFirst(r.Unknown)
+	r.SkippedChecks = distinctPrefixesFirst(r.SkippedChecks)
 	return r
 }
 

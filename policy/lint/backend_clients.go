@@ -29,8 +29,8 @@ func (l *linter) findAddOns() (all []pod) {
 }
 
 // knownClients returns the pods of which one must reach a backend, the most likely one first.
-func (l *linter) knownClients(b Backend) []pod {
-	if b.Code == RouteDenied && !b.IsLoadBalancer {
+func (l *linter) knownClients(b BackendRef) []pod {
+	if b.DenialCode == RouteDenied && !b.IsLoadBalancer {
 		class := b.Class
 		if b.Object.Kind == "Ingress" {
 			class = cmp.Or(l.IngressClasses[class], class)
@@ -41,7 +41,7 @@ func (l *linter) knownClients(b Backend) []pod {
 	isScrapedByAnnotation := b.Service == "" && !l.hasMonitors
 	isTarget := strings.HasSuffix(b.Object.Kind, "Monitor") || isScrapedByAnnotation
 	scrapers := filter(l.addOns, func(p pod) bool { return software.IsScraper(p.Labels) })
-	if b.Code != ScrapeDenied || !isTarget || len(scrapers) == 0 {
+	if b.DenialCode != ScrapeDenied || !isTarget || len(scrapers) == 0 {
 		return nil
 	}
 	return append(scrapers, filter(l.addOns, func(p pod) bool { return software.MayScrape(p.Labels) && !software.IsScraper(p.Labels) })...)
@@ -49,9 +49,9 @@ func (l *linter) knownClients(b Backend) []pod {
 
 // deniedAtKnownClients returns the denied sides of the connection from a backend's controller or scraper, if that
 // client's egress is denied and no other such client may connect.
-func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.Port) (first []connectionSide) {
+func (l *linter) deniedAtKnownClients(b BackendRef, servers []pod, ports []policy.Port) (first []connectionSide) {
 	clients := l.knownClients(b)
-	if len(clients) == 0 && b.Code == RouteDenied && !b.IsLoadBalancer && l.isolatesEgressOutside(b.Namespace) {
+	if len(clients) == 0 && b.DenialCode == RouteDenied && !b.IsLoadBalancer && l.isolatesEgressOutside(b.Namespace) {
 		l.addUnknown("the egress of the controller of", b.Object.String())
 	}
 	for _, client := range clients {
@@ -64,7 +64,7 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 		if denied == nil || l.mayBeFromChart(client) || slices.ContainsFunc(servers, client.isSame) {
 			return nil
 		}
-		if b.Code == ScrapeDenied && !l.hasMonitors && client.Namespace != b.Namespace && client.scrapesOnlyOwnNamespace() {
+		if b.DenialCode == ScrapeDenied && !l.hasMonitors && client.Namespace != b.Namespace && client.scrapesOnlyOwnNamespace() {
 			l.addUnknown("whether a scraper of another namespace reads the annotations of", b.Object.String())
 		} else if first == nil && denied[0].direction == policy.Egress {
 			first = denied
@@ -76,10 +76,10 @@ func (l *linter) deniedAtKnownClients(b Backend, servers []pod, ports []policy.P
 // withController completes the result of deniedToAnyClient if the servers deny the only known controller of a route's
 // class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
 // may be a controller that the input lacks, so the denial is only possible.
-func (l *linter) withController(b Backend, denied []connectionSide, servers []pod, ports []policy.Port) (_ []connectionSide, isPossible bool) {
+func (l *linter) withController(b BackendRef, denied []connectionSide, servers []pod, ports []policy.Port) (_ []connectionSide, isPossible bool) {
 	hasDefaultClass := b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
 	hasClass := b.Class != "" || hasDefaultClass
-	if b.Code != RouteDenied || !hasClass || b.HasOtherGateways {
+	if b.DenialCode != RouteDenied || !hasClass || b.HasOtherGateways {
 		return denied, false
 	}
 	controllers := l.knownClients(b)
@@ -97,9 +97,9 @@ func (l *linter) withController(b Backend, denied []connectionSide, servers []po
 
 // deniedToKonnectivity returns the sides that keep Konnectivity's agents from a webhook. That is no finding, because
 // the API server may call webhooks directly.
-func (l *linter) deniedToKonnectivity(b Backend, servers []pod, ports []policy.Port) (denied []connectionSide) {
+func (l *linter) deniedToKonnectivity(b BackendRef, servers []pod, ports []policy.Port) (denied []connectionSide) {
 	isInScope := l.OnlyNamespace == "" || b.Namespace == l.OnlyNamespace
-	if b.Code != WebhookDenied || !isInScope {
+	if b.DenialCode != WebhookDenied || !isInScope {
 		return nil
 	}
 	for _, agent := range filter(l.pods["kube-system"], func(p pod) bool { return software.IsKonnectivityAgent(p.Namespace, p.Labels) }) {

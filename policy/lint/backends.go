@@ -15,7 +15,7 @@ import (
 // checkBackends finds the backends that no possible client may reach.
 func (l *linter) checkBackends() {
 	for _, b := range l.Backends {
-		if isOnlyPortName := b.Code == ScrapeDenied && b.Service != ""; isOnlyPortName && l.hasMonitors {
+		if isOnlyPortName := b.DenialCode == ScrapeDenied && b.Service != ""; isOnlyPortName && l.hasMonitors {
 			continue // the monitors show which ports are scraped
 		}
 		found := false
@@ -32,9 +32,9 @@ func (l *linter) checkBackends() {
 }
 
 // inEachNamespace returns a copy of a backend for each namespace in which it may have targets.
-func (l *linter) inEachNamespace(b Backend) (all []Backend) {
+func (l *linter) inEachNamespace(b BackendRef) (all []BackendRef) {
 	if b.Namespace != "" {
-		return []Backend{b}
+		return []BackendRef{b}
 	}
 	for _, b.Namespace = range l.namespaceNames {
 		all = append(all, b)
@@ -43,7 +43,7 @@ func (l *linter) inEachNamespace(b Backend) (all []Backend) {
 }
 
 // checkTargets checks the pods or Services of a backend, and reports whether any of them has the backend's port.
-func (l *linter) checkTargets(b Backend) (found bool) {
+func (l *linter) checkTargets(b BackendRef) (found bool) {
 	hasPort := func(p pod) bool {
 		port, exists := p.resolve(b.Port)
 		isUndeclared := b.IsContainerPort && !p.isSynthetic() && !slices.Contains(p.workload.Ports, port)
@@ -90,7 +90,7 @@ func (sp ServicePort) hasNameOf(port policy.Port) bool {
 }
 
 // addUnknownBackend lists a backend that was not checked, if a policy may deny its ingress or its client's egress.
-func (l *linter) addUnknownBackend(text string, b Backend) {
+func (l *linter) addUnknownBackend(text string, b BackendRef) {
 	if l.OnlyNamespace != "" && b.Namespace != l.OnlyNamespace && b.Object.Namespace != l.OnlyNamespace {
 		return
 	}
@@ -112,7 +112,7 @@ func (l *linter) addUnknownBackend(text string, b Backend) {
 	}
 }
 
-func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []policy.Port) {
+func (l *linter) checkBackend(b BackendRef, target Object, servers []pod, ports []policy.Port) {
 	for _, client := range append(l.knownClients(b), pod{cannotMatch: b.isForOtherClients}) {
 		l.declare(declaration{by: b.Object, target: target}, declaredConnection{client, servers, ports})
 	}
@@ -126,7 +126,7 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 	if denied == nil {
 		return
 	}
-	verb := map[Code]string{RouteDenied: "leads to", WebhookDenied: "calls", ScrapeDenied: "declares metrics on"}[b.Code]
+	verb := map[Code]string{RouteDenied: "leads to", WebhookDenied: "calls", ScrapeDenied: "declares metrics on"}[b.DenialCode]
 	if b.IsLoadBalancer {
 		verb = "has type LoadBalancer and"
 	}
@@ -135,13 +135,13 @@ func (l *linter) checkBackend(b Backend, target Object, servers []pod, ports []p
 	if target != b.Object {
 		message += " of " + target.String()
 	}
-	l.addDenial(Finding{Code: b.Code, Location: b.Location, Message: message, key: backendKey{target, port}, isPossible: isPossible}, denied, target)
+	l.addDenial(Finding{Code: b.DenialCode, Location: b.Location, Message: message, key: backendKey{target, port}, isPossible: isPossible}, denied, target)
 }
 
 // deniedToAnyClient returns the servers' side of a connection if they admit no possible client of the backend.
 // Any ipBlock counts as a client, and so does any other namespace that isForOtherClients does not exclude.
-func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port) []connectionSide {
-	if b.Code == WebhookDenied && slices.ContainsFunc(servers, l.sharesNodeWithAPIServer) {
+func (l *linter) deniedToAnyClient(b BackendRef, servers []pod, ports []policy.Port) []connectionSide {
+	if b.DenialCode == WebhookDenied && slices.ContainsFunc(servers, l.sharesNodeWithAPIServer) {
 		return nil
 	}
 	denied := l.deniedSides(pod{cannotMatch: b.isForOtherClients}, servers, ports)
@@ -149,7 +149,7 @@ func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port
 		return nil
 	}
 	neighbors, scraper := l.sameNamespaceClients(b), l.knownScraper(denied[0].subject)
-	if b.Code == ScrapeDenied && !l.hasScraper && scraper.Namespace == "" {
+	if b.DenialCode == ScrapeDenied && !l.hasScraper && scraper.Namespace == "" {
 		// A future scraper may run in this namespace, but will not have the labels of another client.
 		neighbors = append(neighbors, l.newPod(identity.Pod{Namespace: b.Namespace}, &Workload{}))
 	}
@@ -158,21 +158,21 @@ func (l *linter) deniedToAnyClient(b Backend, servers []pod, ports []policy.Port
 			return nil
 		}
 	}
-	denied[0].peer.sourceRanges, denied[0].peer.callsWebhook = l.visibleSourceRanges(b), b.Code == WebhookDenied
-	if b.Code == ScrapeDenied && scraper.Namespace != "" {
+	denied[0].peer.sourceRanges, denied[0].peer.callsWebhook = l.visibleSourceRanges(b), b.DenialCode == WebhookDenied
+	if b.DenialCode == ScrapeDenied && scraper.Namespace != "" {
 		denied[0].peer = scraper
 	}
 	return denied
 }
 
 // isForOtherClients reports whether the pods of a scope have another job than that of a backend's client.
-func (b Backend) isForOtherClients(scope policy.Policy) bool {
+func (b BackendRef) isForOtherClients(scope policy.Policy) bool {
 	_, exactPods := exactLabels(scope.Subject)
 	if _, exactNamespaces := exactLabels(scope.Namespaces); !exactPods || !exactNamespaces {
 		return false
 	}
 	text := scope.Namespaces.String() + " " + scope.Subject.String()
-	if b.Code == ScrapeDenied {
+	if b.DenialCode == ScrapeDenied {
 		return strings.HasSuffix(b.Object.Kind, "Monitor") && controllerWords.occursIn(text) && !scraperWords.occursIn(text)
 	}
 	isOtherController := b.IsForTraefik && ingressNginxWords.occursIn(text)
@@ -195,13 +195,13 @@ func (l *linter) knownScraper(server pod) pod {
 
 // sameNamespaceClients returns the pods of a backend's own namespace that may be its client. A pod may be a route's
 // controller if it has a role or is named like a proxy. It needs both if it is itself behind such a route.
-func (l *linter) sameNamespaceClients(b Backend) []pod {
+func (l *linter) sameNamespaceClients(b BackendRef) []pod {
 	namespace, isForProxy := b.Namespace, false
 	namesClient, labelsClient := proxyWords.occursIn, proxyWords.occursIn
 	switch {
-	case b.Code == ScrapeDenied:
+	case b.DenialCode == ScrapeDenied:
 		namesClient, labelsClient = scraperWords.occursIn, scraperWords.occursIn
-	case b.Code == WebhookDenied:
+	case b.DenialCode == WebhookDenied:
 		namesClient, labelsClient = apiProxyWords.occursIn, apiProxyWords.occursIn
 	case b.Object.Kind == "VirtualService":
 		namesClient, labelsClient = istioGatewayName.MatchString, istioGatewayLabels.MatchString
@@ -220,7 +220,7 @@ func (l *linter) sameNamespaceClients(b Backend) []pod {
 		hasName := namesClient(p.String()) || labelsClient(labels.Set(p.Labels).String())
 		// A controller under any other name still needs a role, to find the routes.
 		hasRole := isForProxy && l.Roles[Object{"ServiceAccount", namespace, p.workload.ServiceAccount}] != nil
-		if b.Code == RouteDenied && hasName != hasRole {
+		if b.DenialCode == RouteDenied && hasName != hasRole {
 			return !l.isBehindRoute(p, b.Object.Kind)
 		}
 		return hasName
@@ -239,7 +239,7 @@ func (l *linter) sameNamespaceClients(b Backend) []pod {
 // application's API gateway, is rarely the controller of those routes.
 func (l *linter) isBehindRoute(p pod, kind string) bool {
 	return slices.ContainsFunc(l.servicesOf(p), func(s service) bool {
-		return slices.ContainsFunc(l.Backends, func(b Backend) bool {
+		return slices.ContainsFunc(l.Backends, func(b BackendRef) bool {
 			return b.Service == s.Object.Name && b.Namespace == p.Namespace && b.Object.Kind == kind
 		})
 	})

@@ -17,7 +17,7 @@ type declaredConnection struct {
 type declaration struct {
 	by     Object
 	host   string // with its port, if the object names one
-	target Object // of a Backend, which counts once for each list of ports
+	target Object // of a BackendRef, which counts once for each list of ports
 }
 
 // declare records that a connection is checked. An object that names one destination several times counts once.
@@ -25,7 +25,7 @@ func (l *linter) declare(d declaration, c declaredConnection) {
 	if len(c.servers) == 0 || len(c.ports) == 0 {
 		return
 	}
-	l.declared = append(l.declared, c)
+	l.declaredConnections = append(l.declaredConnections, c)
 	isInScope := l.OnlyNamespace == "" || d.by.Namespace == l.OnlyNamespace || c.servers[0].Namespace == l.OnlyNamespace
 	isSame := func(ports []policy.Port) bool { return d.host != "" || slices.Equal(ports, c.ports) }
 	if isInScope && !slices.ContainsFunc(l.countedPorts[d], isSame) {
@@ -40,7 +40,7 @@ func (l *linter) declareOutsideClients() {
 	for _, f := range l.Frontends {
 		servers := filter(l.pods[f.Namespace], func(p pod) bool { return f.IsExternal && f.TargetPortOn(p.Pod) != 0 })
 		if servers != nil {
-			l.declared = append(l.declared, declaredConnection{pod{}, servers, []policy.Port{f.Target}})
+			l.declaredConnections = append(l.declaredConnections, declaredConnection{pod{}, servers, []policy.Port{f.Target}})
 		}
 	}
 }
@@ -58,7 +58,7 @@ func (l *linter) isNeeded(r rule, replacement policy.Rule, subjects []pod) bool 
 		}
 		return p
 	}
-	return slices.ContainsFunc(l.declared, func(c declaredConnection) bool {
+	return slices.ContainsFunc(l.declaredConnections, func(c declaredConnection) bool {
 		client, servers := c.client, c.servers
 		switch {
 		case r.direction == policy.Egress && isSubject(client):

@@ -248,10 +248,10 @@ func (l *linter) deniedSides(client pod, servers []pod, ports []policy.Port) (fi
 // addDenial completes a finding with the evidence and the fix for the denied sides of one connection, and reports it.
 func (l *linter) addDenial(f Finding, denied []connectionSide, related ...Object) {
 	// Later checks cannot assume a fix that has no edit, so they find its connection again.
-	if f.Connection = connectionOf(denied...); l.reported[f.Connection.key()] {
+	if f.Connection = connectionOf(denied...); l.reportedConnections[f.Connection.key()] {
 		return
 	}
-	l.reported[f.Connection.key()] = !f.isPossible
+	l.reportedConnections[f.Connection.key()] = !f.isPossible
 	if f.hidesPort {
 		f.Connection.Port = 0
 	}

@@ -14,7 +14,7 @@ import (
 type destination struct {
 	servers []pod // empty if they are unknown, or if the client does not dial the address
 	ports   []policy.Port
-	// unknownReason, if set, is the list of Report.Unknown that gets the address instead of a finding.
+	// unknownReason, if set, is the list of Report.SkippedChecks that gets the address instead of a finding.
 	unknownReason string
 }
 

@@ -26,7 +26,7 @@ func (l *linter) checkChartValues() {
 }
 
 // checkDatabase checks that the instances of a CloudNativePG Cluster may reach the API server and each other.
-func (l *linter) checkDatabase(db Database) {
+func (l *linter) checkDatabase(db CNPGCluster) {
 	const postgresPort = 5432
 	instance := l.syntheticPod(db.Object.Namespace, db.Labels)
 	instance.cannotMatch = func(scope policy.Policy) bool {
@@ -49,7 +49,7 @@ func (l *linter) unknownService(client pod, name Object, a Address, alternatives
 	s := Service{Ports: l.possibleTargets(client, name.Namespace, a)}
 	for _, p := range l.policies[name.Namespace] {
 		wanted, exact := exactLabels(p.Subject)
-		hasSameName := appName(wanted) == name.Name || wanted[DatabaseLabel]+"-rw" == name.Name
+		hasSameName := appName(wanted) == name.Name || wanted[CNPGClusterLabel]+"-rw" == name.Name
 		if exact && len(wanted) == 1 && hasSameName && len(l.selectedPods(p)) == 0 {
 			return service{s, []pod{l.syntheticPod(name.Namespace, wanted)}}
 		}

@@ -23,7 +23,7 @@ func newWordList(words ...string) wordList {
 
 func (w wordList) occursIn(text string) bool { return w.pattern.MatchString(settingWords(text)) }
 
-// The words in the names and labels of pods that may be the client of a Backend.
+// The words in the names and labels of pods that may be the client of a BackendRef.
 var (
 	proxyWords    = newWordList(software.IngressControllerWords().Possible...)
 	apiProxyWords = newWordList("konnectivity", "kube system")
@@ -47,11 +47,11 @@ var (
 	openShiftAPIServerWords = newWordList("openshift kube apiserver")
 )
 
-// admissionRoleWords names the roles that only let a pod start, and are no evidence that it calls the API server.
-var admissionRoleWords = newWordList("scc", "psp", "*privileged", "anyuid", "image puller")
+// podSecurityRoleWords names the roles that only let a pod start, and are no evidence that it calls the API server.
+var podSecurityRoleWords = newWordList("scc", "psp", "*privileged", "anyuid", "image puller")
 
-// IsAdmissionRole reports whether a role only lets a pod start.
-func IsAdmissionRole(name string) bool { return admissionRoleWords.occursIn(name) }
+// IsPodSecurityRole reports whether a role only lets a pod start.
+func IsPodSecurityRole(name string) bool { return podSecurityRoleWords.occursIn(name) }
 
 // What the webhooks of Istio, Linkerd and Dapr add to a pod, and what a pod template therefore lacks.
 var (
@@ -115,8 +115,8 @@ func ConfigurationKindSuffixes() []string {
 	}
 }
 
-// ConfigurationFields returns the fields that only a route or an autoscaler has.
-func ConfigurationFields() []string {
+// RouteAndAutoscalerFields returns the fields that only a route or an autoscaler has.
+func RouteAndAutoscalerFields() []string {
 	return []string{"spec.routes", "spec.rules", "spec.scaleTargetRef"}
 }
 

@@ -21,42 +21,43 @@ type Input struct {
 	Policies   map[policy.Name]PolicySource
 	Workloads  []Workload
 	Services   []Service
-	Backends   []Backend
+	Backends   []BackendRef
 	Frontends  []frontend.Port
 	ConfigMaps map[Object][]Address
-	// PolicyDirectories has the directory for a policy that must be applied together with the given one. If it is
-	// nil, that is the directory of the given policy's file.
+	// PolicyDirectories maps a policy to the directory for a new policy that must be applied with it. If the map is
+	// nil, the directory of the policy's file is used.
 	PolicyDirectories map[policy.Name]string
 	// SkippedBackends holds the backends with IsSkipped, which Backends omits.
-	SkippedBackends []Backend
+	SkippedBackends []BackendRef
 	// IngressClasses has the controller of each IngressClass. The default class also has the key "".
 	IngressClasses map[string]string
-	// Ignored has the value of IgnoreKey for each object with that annotation.
-	Ignored map[Object]string
+	// IgnoreAnnotations has the value of IgnoreKey for each object with that annotation.
+	IgnoreAnnotations map[Object]string
 	// PodGenerators lists, by namespace, the charts and custom resources that may create pods which the input lacks.
 	PodGenerators map[string][]PodGenerator
-	// HasChart is the set of namespaces with a chart that is not rendered. Its pods may come with their own policies.
-	HasChart map[string]bool
+	// ChartNamespaces is the set of namespaces with a chart that is not rendered. Its pods may come with their own
+	// policies.
+	ChartNamespaces map[string]bool
 	// ChartValues has the addresses in the values of those charts, by namespace.
-	ChartValues map[string][]Address
-	Databases   []Database
-	Roles       map[Object][]Object // by ServiceAccount
-	// ConfigReaders is the set of Roles that only read ConfigMaps and Secrets. Many pods have such a Role but only
-	// mount those objects. WithoutToken is the set of ServiceAccounts that mount no token by default.
-	ConfigReaders, WithoutToken map[Object]bool
+	ChartValues  map[string][]Address
+	CNPGClusters []CNPGCluster
+	Roles        map[Object][]Object // by ServiceAccount
+	// ConfigReaderRoles is the set of Roles that only read ConfigMaps and Secrets. Many pods have such a Role but only
+	// mount those objects. TokenlessAccounts is the set of ServiceAccounts that mount no token by default.
+	ConfigReaderRoles, TokenlessAccounts map[Object]bool
 	// Endpoints holds the endpoints that are not pods, by Service.
 	Endpoints map[Object][]ServiceEndpoint
 	// ClusterHosts is the set of host names and IPs that lead into the cluster, such as those of Ingresses.
 	ClusterHosts    map[string]bool
 	ForeignPolicies []ForeignPolicy
 	PluginEvidence  PluginEvidence
-	// OtherPluginPolicies counts the policies of other plugins, including those that have no entry in ForeignPolicies.
-	OtherPluginPolicies int
-	// LacksForeignPolicies means that another plugin may have policies which could not be read.
-	LacksForeignPolicies bool
-	// Unread describes the input that could not be read.
-	Unread []string
-	// HasUnreadObjects means that Unread has more than files without any sign of an object.
+	// ForeignPolicyCount counts the policies of other plugins, including those that have no entry in ForeignPolicies.
+	ForeignPolicyCount int
+	// HasUnreadForeignPolicies means that another plugin may have policies which could not be read.
+	HasUnreadForeignPolicies bool
+	// UnreadInputs describes the input that could not be read.
+	UnreadInputs []string
+	// HasUnreadObjects means that UnreadInputs includes something that appears to contain API objects.
 	HasUnreadObjects bool
 	// OnlyNamespace, if set, limits the report to the findings that involve this namespace.
 	OnlyNamespace string
@@ -89,11 +90,11 @@ type Location struct {
 type PolicySource struct {
 	// Locate returns the location of a field, such as spec.ingress[0].
 	Locate func(field string) Location
-	// Omitted holds the rules whose direction is not in policyTypes.
-	Omitted map[policy.Direction]policy.Rules
-	// NullLabels lists the fields of selector labels without a value.
+	// InactiveRules holds the rules whose direction is not in policyTypes.
+	InactiveRules map[policy.Direction]policy.Rules
+	// NullLabels has the paths of the selector labels whose value is null.
 	NullLabels []string
-	// EmptyLists lists the fields from, to and ports that are present but have no entry, and the null rules and ports.
+	// EmptyLists has the paths of the empty from, to and ports lists, and of the rules and ports that are null.
 	EmptyLists []string
 	Labels     labels.Set // of the policy itself
 	// LacksNamespace means that the manifest leaves the namespace to kubectl.
@@ -103,40 +104,40 @@ type PolicySource struct {
 // Workload is a pod that represents the equally labeled pods of its controller.
 type Workload struct {
 	Location
-	Pod         identity.Pod
-	HasRealIP   bool // otherwise the pod's IPs, if any, are placeholders
-	HostNetwork bool
-	Finished    bool
-	CustomDNS   bool          // the pod does not depend on the cluster's DNS servers
-	Ports       []policy.Port // the container ports, by number
-	Addresses   []Address     // from the environment and the arguments
-	ConfigMaps  []ConfigMapUse
-	Overridden  []ConfigMapUse // the keys that a variable in env replaces
-	Replicated  bool
-	NodeIP      string
+	Pod            identity.Pod
+	HasRealIP      bool // otherwise the pod's IPs, if any, are placeholders
+	HostNetwork    bool
+	Finished       bool
+	CustomDNS      bool          // the pod does not depend on the cluster's DNS servers
+	Ports          []policy.Port // the container ports, by number
+	Addresses      []Address     // from the environment and the arguments
+	ConfigMaps     []ConfigMapUse
+	OverriddenKeys []ConfigMapUse // the keys that a variable in env replaces
+	Replicated     bool
+	NodeIP         string
 	// ServiceAccount is empty if the pod refuses its token. MountsToken means that it asks for the token.
 	ServiceAccount string
 	MountsToken    bool
 }
 
-// PodGenerator is a custom resource whose controller may create pods.
+// PodGenerator is a chart or custom resource that may create pods.
 type PodGenerator struct {
 	Object
 	// IsInstaller is set if the resource applies manifests from elsewhere, so that its pods may have any labels.
 	IsInstaller bool
 	// IsUnread means that the generator is no resource, but stands for files that were not read.
 	IsUnread bool
-	// LabelSubstrings holds the lowercase texts of which the labels of any other resource's pods probably contain one.
+	// LabelSubstrings are lowercase. Unless IsInstaller is set, the labels of its pods probably contain one of them.
 	LabelSubstrings []string
 	// Labels are the resource's own, which many operators copy to its pods.
 	Labels labels.Set
 }
 
-// DatabaseLabel has the name of a Database on each of its pods.
-const DatabaseLabel = "cnpg.io/cluster"
+// CNPGClusterLabel is the label whose value, on each pod of a CNPGCluster, is the cluster's name.
+const CNPGClusterLabel = "cnpg.io/cluster"
 
-// Database is a CloudNativePG Cluster.
-type Database struct {
+// CNPGCluster is a CloudNativePG Cluster.
+type CNPGCluster struct {
 	Location
 	Labels     labels.Set // of its pods
 	Replicated bool
@@ -167,10 +168,10 @@ type ServiceEndpoint struct {
 	Port     policy.Port
 }
 
-// Backend is a port that an object, such as an Ingress, tells an unknown client to connect to.
-type Backend struct {
+// BackendRef is a port that an object, such as an Ingress, tells an unknown client to connect to.
+type BackendRef struct {
 	Location
-	Code           Code
+	DenialCode     Code
 	Namespace      string // empty for all namespaces
 	IsLoadBalancer bool   // the clients are outside the cluster
 	IsForTraefik   bool
@@ -178,7 +179,7 @@ type Backend struct {
 	Class string
 	// HasOtherGateways is set if the route also belongs to a Gateway that Class does not name.
 	HasOtherGateways bool
-	// One of these fields is set. Port is a port of the pods or of the Services.
+	// Only one of Service, Services and Pods is set. Port is a port of the pods or of the Services.
 	Service        string
 	Services, Pods labels.Selector
 	Port           policy.Port
@@ -215,10 +216,10 @@ func (in Input) WithPolicies(from Input, now time.Time) Input {
 	c.Policies = append(slices.DeleteFunc(c.Policies, isReplaced), from.Cluster.AllEnforced().Policies...)
 	slices.SortFunc(c.Policies, func(a, b policy.Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 	in.Cluster = c.SeparateUnenforced(now)
-	in.Policies, in.Ignored = maps.Clone(in.Policies), maps.Clone(in.Ignored)
+	in.Policies, in.IgnoreAnnotations = maps.Clone(in.Policies), maps.Clone(in.IgnoreAnnotations)
 	for name, source := range from.Policies {
 		object := source.Locate("").Object
-		in.Policies[name], in.Ignored[object] = source, from.Ignored[object]
+		in.Policies[name], in.IgnoreAnnotations[object] = source, from.IgnoreAnnotations[object]
 	}
 	return in
 }

@@ -37,7 +37,7 @@ func (l *linter) summarizeIsolation() {
 		}
 		l.report.Workloads += u.Workloads
 		if len(u.Ingress)+len(u.Egress)+len(u.HostNetwork) > 0 {
-			l.report.Unisolated = append(l.report.Unisolated, u)
+			l.report.UnisolatedWorkloads = append(l.report.UnisolatedWorkloads, u)
 		}
 	}
 }
@@ -62,7 +62,7 @@ func (l *linter) isOpen(p pod, d policy.Direction) bool {
 		f.OnlyHosts, f.OnlyDenies = false, false // such a policy isolates the pod too
 		return s.isAffectedBy(f)
 	}
-	if !p.isActive() || p.isHostNetwork() || l.LacksForeignPolicies || slices.ContainsFunc(l.ForeignPolicies, mayBeSelected) {
+	if !p.isActive() || p.isHostNetwork() || l.HasUnreadForeignPolicies || slices.ContainsFunc(l.ForeignPolicies, mayBeSelected) {
 		return false
 	}
 	if len(s.isolating()) > 0 && !slices.ContainsFunc(p.rules(d), allowsEverything) {

@@ -58,11 +58,11 @@ type Report struct {
 	Silenced          int `json:"silenced"` // the number of findings that IgnoreKey removed
 	// Workloads and Connections count what was checked. A connection counts if an object declares it, and so does DNS
 	// for each workload whose egress is restricted.
-	Workloads   int          `json:"workloads"`
-	Connections int          `json:"connections"`
-	Unisolated  []Unisolated `json:"unisolated,omitempty"` // sorted by namespace
-	// Unknown describes what could not be checked.
-	Unknown []string `json:"unknown,omitempty"`
+	Workloads           int          `json:"workloads"`
+	Connections         int          `json:"connections"`
+	UnisolatedWorkloads []Unisolated `json:"unisolated,omitempty"` // sorted by namespace
+	// SkippedChecks describes what could not be checked.
+	SkippedChecks []string `json:"unknown,omitempty"`
 	// Repository is set if the input was split into parts.
 	Repository *Repository `json:"repository,omitempty"`
 }
@@ -114,24 +114,24 @@ type Endpoint struct {
 // linter holds the indexes and the result of one run. Its maps are keyed by namespace, unless they say otherwise.
 type linter struct {
 	Input
-	report         Report
-	namespaceNames []string // of all namespaces that the input mentions, sorted
-	namespaces     map[string]identity.Namespace
-	pods           map[string][]pod
-	services       map[string][]service
-	servicesByPod  map[*Workload][]service
-	policies       map[string][]policy.Policy // the ClusterNetworkPolicies have the key ""
-	fixes          map[string][]policy.Policy // what the fixes of the findings so far would allow
-	newRules       map[string][]policy.Policy // the same for the fixes that add a rule
-	lacksPods      map[string]bool            // set if a policy refers to pods that may exist outside the input
-	unchecked      map[string][]string        // the names of other unknown things, by the text that introduces them
-	reported       map[connectionKey]bool
-	declared       []declaredConnection
-	countedPorts   map[declaration][][]policy.Port // the ports of each counted connection
-	hasProxy       map[*Workload]bool              // caches usesProxy
-	hasMonitors    bool                            // the input has a ServiceMonitor or a PodMonitor
-	addOns         []pod                           // the ingress controllers and scrapers
-	hasScraper     bool                            // the input has a monitor, or a namespace for monitoring
+	report              Report
+	namespaceNames      []string // of all namespaces that the input mentions, sorted
+	namespaces          map[string]identity.Namespace
+	pods                map[string][]pod
+	services            map[string][]service
+	servicesByPod       map[*Workload][]service
+	policies            map[string][]policy.Policy // the ClusterNetworkPolicies have the key ""
+	fixes               map[string][]policy.Policy // what the fixes of the findings so far would allow
+	newRules            map[string][]policy.Policy // the same for the fixes that add a rule
+	lacksPods           map[string]bool            // set if a policy refers to pods that may exist outside the input
+	unchecked           map[string][]string        // the names of other unknown things, by the text that introduces them
+	reportedConnections map[connectionKey]bool
+	declaredConnections []declaredConnection
+	countedPorts        map[declaration][][]policy.Port // the ports of each counted connection
+	hasProxy            map[*Workload]bool              // caches usesProxy
+	hasMonitors         bool                            // the input has a ServiceMonitor or a PodMonitor
+	addOns              []pod                           // the ingress controllers and scrapers
+	hasScraper          bool                            // the input has a monitor, or a namespace for monitoring
 
 	missingServices map[Object]bool // caches findMissingServices
 }
@@ -150,7 +150,7 @@ func runChecks(in Input) Report {
 	l.findDenials()
 	l.findOpenTraffic()
 	l.summarizeIsolation()
-	l.report.Unknown = l.unknown()
+	l.report.SkippedChecks = l.unknown()
 	return l.report
 }
 
@@ -160,12 +160,12 @@ func runChecks(in Input) Report {
 func (l *linter) findDenials() []Finding {
 	l.checkEachPolicy(l.checkManifest, l.checkSelectors, l.checkPorts, l.checkServiceIPs)
 	l.checkPriorities()
-	if !l.LacksForeignPolicies {
+	if !l.HasUnreadForeignPolicies {
 		l.checkDNS()
 		l.checkAPIServer()
 		l.checkAddresses()
 		l.checkChartValues()
-		for _, db := range l.Databases {
+		for _, db := range l.CNPGClusters {
 			l.checkDatabase(db)
 		}
 		l.checkBackends()
@@ -227,10 +227,10 @@ func newLinter(in Input) *linter {
 		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies)},
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
-		servicesByPod: map[*Workload][]service{}, reported: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
+		servicesByPod: map[*Workload][]service{}, reportedConnections: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
 		newRules: map[string][]policy.Policy{}, countedPorts: map[declaration][][]policy.Port{},
 	}
-	l.report.UncheckedPolicies = in.OtherPluginPolicies + len(in.Cluster.Audited)
+	l.report.UncheckedPolicies = in.ForeignPolicyCount + len(in.Cluster.Audited)
 	names := map[string]bool{}
 	for _, ns := range in.Cluster.Namespaces {
 		l.namespaces[ns.Name], names[ns.Name] = ns, true
@@ -255,7 +255,7 @@ func newLinter(in Input) *linter {
 	delete(names, "")
 	l.namespaceNames = slices.Sorted(maps.Keys(names))
 	l.addOns = l.findAddOns()
-	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b Backend) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
+	l.hasMonitors = slices.ContainsFunc(l.Backends, func(b BackendRef) bool { return strings.HasSuffix(b.Object.Kind, "Monitor") })
 	l.hasScraper = l.hasMonitors || slices.ContainsFunc(l.namespaceNames, scraperWords.occursIn)
 	return l
 }
@@ -289,14 +289,14 @@ func (l *linter) add(f Finding, related ...Object) {
 }
 
 func (l *linter) ignores(o Object, code Code) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(l.Ignored[o], ",", " ")), string(code))
+	return slices.Contains(strings.Fields(strings.ReplaceAll(l.IgnoreAnnotations[o], ",", " ")), string(code))
 }
 
 func (l *linter) locate(p policy.Policy, field string) Location {
 	return l.Policies[p.Key()].Locate(field)
 }
 
-// addUnknown adds a name to the list in Report.Unknown that starts with the given text.
+// addUnknown adds a name to the list in Report.SkippedChecks that starts with the given text.
 func (l *linter) addUnknown(text, name string) {
 	l.unchecked[text] = append(l.unchecked[text], name)
 }
@@ -327,5 +327,5 @@ func (l *linter) unknown() (texts []string) {
 		names := slices.Compact(slices.Sorted(slices.Values(l.unchecked[text])))
 		texts = append(texts, text+" "+phrase.ListWithOthers(names, maxNames))
 	}
-	return append(texts, l.Unread...)
+	return append(texts, l.UnreadInputs...)
 }

@@ -14,7 +14,7 @@ const reservedKeys = reservedkeys.Peer + ", " + reservedkeys.Domain + " and " + 
 // checkManifest finds the mistakes that show in a policy's manifest alone.
 func (l *linter) checkManifest(p policy.Policy) {
 	source := l.Policies[p.Key()]
-	for d, rules := range source.Omitted {
+	for d, rules := range source.InactiveRules {
 		l.assumeFixed(p, d, rules...)
 		l.add(Finding{
 			Code: PolicyTypeMissing, Location: source.Locate("spec." + d.String()),

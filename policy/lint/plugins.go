@@ -29,8 +29,8 @@ const (
 
 // PluginEvidence is what the input shows about which plugin enforces the policies.
 type PluginEvidence struct {
-	Installed    Plugins // the input has their DaemonSet, chart or configuration
-	WithPolicies Plugins // the input has policies of their own kinds
+	InstalledPlugins Plugins // the input has their DaemonSet, chart or configuration
+	WithPolicies     Plugins // the input has policies of their own kinds
 	// HasSystemDaemonSets means that a cluster's DaemonSets were read. Policies of a plugin without one are left over.
 	HasSystemDaemonSets bool
 }
@@ -38,8 +38,8 @@ type PluginEvidence struct {
 // mayEnforce reports whether a plugin other than Kith may enforce the policies.
 func (s PluginEvidence) mayEnforce(plugin Plugins) bool {
 	hasCurrentPolicies := s.WithPolicies&plugin != 0 && !s.HasSystemDaemonSets
-	isUsed := s.Installed&plugin != 0 || hasCurrentPolicies
-	return isUsed && s.Installed&Kith == 0
+	isUsed := s.InstalledPlugins&plugin != 0 || hasCurrentPolicies
+	return isUsed && s.InstalledPlugins&Kith == 0
 }
 
 // denies corrects the result of deniesUnderKith for the cluster's plugin. It lists a side as unknown if that plugin may

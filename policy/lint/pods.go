@@ -70,7 +70,7 @@ func (p pod) rules(d policy.Direction) (all policy.Rules) {
 }
 
 // mayBeFromChart reports whether a pod may come from an unrendered chart, and thus have policies that the input lacks.
-func (l *linter) mayBeFromChart(p pod) bool { return p.isSynthetic() && l.HasChart[p.Namespace] }
+func (l *linter) mayBeFromChart(p pod) bool { return p.isSynthetic() && l.ChartNamespaces[p.Namespace] }
 
 func (p pod) endpoint() Endpoint {
 	if p.host != nil {

@@ -12,9 +12,9 @@ import (
 
 // assumingComplete returns the input as if it were complete, and whether that changed it.
 func (in Input) assumingComplete() (complete Input, wasIncomplete bool) {
-	wasIncomplete = len(in.ForeignPolicies) > 0 || len(in.HasChart) > 0 || in.LacksForeignPolicies
-	in.ForeignPolicies, in.HasChart = nil, nil
-	in.LacksForeignPolicies = false
+	wasIncomplete = len(in.ForeignPolicies) > 0 || len(in.ChartNamespaces) > 0 || in.HasUnreadForeignPolicies
+	in.ForeignPolicies, in.ChartNamespaces = nil, nil
+	in.HasUnreadForeignPolicies = false
 	in.PodGenerators = maps.Clone(in.PodGenerators)
 	for namespace, all := range in.PodGenerators {
 		in.PodGenerators[namespace] = filter(all, func(g PodGenerator) bool { return !g.IsUnread })

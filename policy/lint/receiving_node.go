@@ -9,7 +9,7 @@ import (
 
 // checkReceivingNodes warns of the ports on which an outside client's verdict depends on the node that receives it.
 func (l *linter) checkReceivingNodes() {
-	if l.LacksForeignPolicies {
+	if l.HasUnreadForeignPolicies {
 		return
 	}
 	c := l.Cluster

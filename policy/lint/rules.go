@@ -111,7 +111,7 @@ func isMonitoring(peer policy.Peer) bool {
 // and with egress rules for other backends. Its chart then has no policy that allows all backends.
 func (l *linter) isRestrictedController(s connectionSide) bool {
 	isForBackend := func(r policy.Rule) bool { return !hasDNS(r) && slices.ContainsFunc(r.Peers, requiresLabels) }
-	isRoute := func(b Backend) bool { return b.Code == RouteDenied && b.Namespace == s.peer.Namespace }
+	isRoute := func(b BackendRef) bool { return b.DenialCode == RouteDenied && b.Namespace == s.peer.Namespace }
 	return s.direction == policy.Egress && hasValue(controllerWords, s.subject.namespaceLabels, s.subject.Labels) &&
 		slices.ContainsFunc(s.subject.rules(policy.Egress), isForBackend) && slices.ContainsFunc(l.Backends, isRoute)
 }

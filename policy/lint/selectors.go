@@ -18,7 +18,7 @@ func (l *linter) checkSelectors(p policy.Policy) {
 	if p.Tier != policy.NetworkPolicy {
 		return
 	}
-	if l.HasChart[p.Namespace] {
+	if l.ChartNamespaces[p.Namespace] {
 		l.lacksPods[p.Namespace] = true
 	}
 	if intended := l.checkPodSelector(p, p, "spec.podSelector", rulesOf(p, policy.Ingress)); intended != nil {

@@ -38,7 +38,7 @@ func (r rule) isForAnyone() bool {
 // adviceForOpenRule returns the advice that replaces an edit of p, if a rule for anyone would then admit more.
 func (l *linter) adviceForOpenRule(p policy.Policy, e Edit) string {
 	rules := slices.Collect(eachRule(p))
-	for d, omitted := range l.Policies[p.Key()].Omitted {
+	for d, omitted := range l.Policies[p.Key()].InactiveRules {
 		if e.Field == "spec.policyTypes" {
 			rules = slices.Collect(eachRule(withRules(p, d, omitted)))
 		}
@@ -73,7 +73,7 @@ func (s connectionSide) adviceForUnknownPeer() string {
 
 // visibleSourceRanges returns the source ranges of a load balancer, if a rule for them admits exactly its clients. With
 // externalTrafficPolicy: Cluster, nodes hide the clients. A private range may contain pods.
-func (l *linter) visibleSourceRanges(b Backend) []netip.Prefix {
+func (l *linter) visibleSourceRanges(b BackendRef) []netip.Prefix {
 	mayHavePods := func(p netip.Prefix) bool {
 		return slices.ContainsFunc(append(peercidrs.PrivateRanges(), netip.MustParsePrefix("fc00::/7")), p.Overlaps)
 	}

@@ -15,7 +15,7 @@ import (
 // checkVoidRules finds the peers of a NetworkPolicy that restrict nothing, because a wider peer has the same ports.
 func (l *linter) checkVoidRules(p policy.Policy) {
 	// Without another plugin's policies, no connection was checked, so any wide rule may be needed.
-	if p.Tier != policy.NetworkPolicy || l.LacksForeignPolicies {
+	if p.Tier != policy.NetworkPolicy || l.HasUnreadForeignPolicies {
 		return
 	}
 	subjects, rules := l.selectedPods(p), slices.Collect(eachRule(p))

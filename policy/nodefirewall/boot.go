@@ -24,9 +24,9 @@ const BootSet = "boot_lifetime"
 //
 // A dump of the kernel's table cannot replace this script: the dump has the owner flag, so its table disappears when
 // nft exits.
-func BootScript(in Input, lease time.Duration) string {
-	in.Objects = permanentObjects(in.Objects, in.Now)
-	if len(in.Objects) == 0 {
+func BootScript(in Input, reopenAfter time.Duration) string {
+	in.Firewalls = permanentObjects(in.Firewalls, in.Now)
+	if len(in.Firewalls) == 0 {
 		return ""
 	}
 	in.Logging, in.Network.UnresponsiveNATNodes = Logging{}, nil
@@ -47,15 +47,15 @@ func BootScript(in Input, lease time.Duration) string {
 		protocols[number] = fmt.Sprintf("%d timeout %.0fs", number, bootRulesLifetime.Seconds())
 	}
 	script += fmt.Sprintf("add element inet %s %s { %s }\n", Table, BootSet, strings.Join(protocols, ", "))
-	if Enforced(in.Objects, in.Network, in.Now).Restricted {
-		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, LeaseSet, identity.TCP, min(lease, bootRulesLifetime).Seconds())
+	if Enforced(in.Firewalls, in.Network, in.Now).Restricted {
+		script += fmt.Sprintf("add element inet %s %s { %d timeout %.0fs }\n", Table, ReopenTimerSet, identity.TCP, min(reopenAfter, bootRulesLifetime).Seconds())
 	}
 	return script
 }
 
 // permanentObjects returns the objects that are enforced with no end time, without their start times. During a trial,
 // the suspended version is the permanent one.
-func permanentObjects(all []Object, now time.Time) (permanent []Object) {
+func permanentObjects(all []NodeFirewall, now time.Time) (permanent []NodeFirewall) {
 	for _, o := range all {
 		if !o.Audit && o.Window.Until.IsZero() && (o.Suspended || o.Window.Contains(now)) {
 			o.Window = policy.EnforcementWindow{}

@@ -11,8 +11,8 @@ import (
 
 func TestBootScriptHasOnlyPermanentObjects(t *testing.T) {
 	script := func(annotations string) string {
-		o := firewalltest.Object(t, "web", "ingress: [{ports: [{port: 80}]}]", strings.Fields(annotations)...)
-		return nodefirewall.BootScript(nodefirewall.Input{Objects: []nodefirewall.Object{o}, Now: time.Date(2050, 1, 1, 0, 0, 0, 0, time.UTC)}, time.Hour)
+		o := firewalltest.NodeFirewall(t, "web", "ingress: [{ports: [{port: 80}]}]", strings.Fields(annotations)...)
+		return nodefirewall.BootScript(nodefirewall.Input{Firewalls: []nodefirewall.NodeFirewall{o}, Now: time.Date(2050, 1, 1, 0, 0, 0, 0, time.UTC)}, time.Hour)
 	}
 	permanent := script("")
 	if !strings.Contains(permanent, "web rule 0") {

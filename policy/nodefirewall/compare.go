@@ -28,10 +28,10 @@ type Change struct {
 
 // Compare returns the changes for every node that could exist. It ignores the protocols and ports that are always open.
 // It returns false if the selectors or destinations are too complex.
-func Compare(before, after []Object, n Network, now time.Time) (changes []Change, complete bool) {
+func Compare(before, after []NodeFirewall, n Network, now time.Time) (changes []Change, complete bool) {
 	c := comparison{network: n, now: now}
-	for v, objects := range [][]Object{before, after} {
-		c.versions[v] = slices.DeleteFunc(slices.Clone(objects), func(o Object) bool { return !o.EnforcedAt(now) })
+	for v, objects := range [][]NodeFirewall{before, after} {
+		c.versions[v] = slices.DeleteFunc(slices.Clone(objects), func(o NodeFirewall) bool { return !o.EnforcedAt(now) })
 	}
 	c.search = newLabelSearch(slices.Concat(c.versions[:]...))
 	c.classifyObjects()
@@ -44,7 +44,7 @@ func Compare(before, after []Object, n Network, now time.Time) (changes []Change
 
 // comparison divides all possible nodes by one criterion after the other, and compares the filters of each part.
 type comparison struct {
-	versions [2][]Object // only the enforced objects
+	versions [2][]NodeFirewall // only the enforced objects
 	network  Network
 	now      time.Time
 	search   *labelSearch
@@ -56,15 +56,15 @@ type comparison struct {
 	changesAllNodes bool // a changed object has an empty selector
 	// unrelated are the unchanged objects that share no port with a changed one. They matter only because a node
 	// without any object is open, so they form a single criterion.
-	unrelated []Object
+	unrelated []NodeFirewall
 }
 
 // classifyObjects sets the criteria.
 func (c *comparison) classifyObjects() {
-	var changed, unchanged []Object
+	var changed, unchanged []NodeFirewall
 	for v, objects := range c.versions {
 		for _, o := range objects {
-			if !slices.ContainsFunc(c.versions[1-v], func(other Object) bool { return reflect.DeepEqual(o, other) }) {
+			if !slices.ContainsFunc(c.versions[1-v], func(other NodeFirewall) bool { return reflect.DeepEqual(o, other) }) {
 				changed = append(changed, o)
 			} else if v == 0 {
 				unchanged = append(unchanged, o)
@@ -97,7 +97,7 @@ func (c *comparison) addCriterion(s labels.Selector) {
 }
 
 // portsDecidedBy returns the sorted ports whose verdict the objects can alter on a node that another object selects.
-func (c *comparison) portsDecidedBy(objects ...Object) (ports []PortRange) {
+func (c *comparison) portsDecidedBy(objects ...NodeFirewall) (ports []PortRange) {
 	for _, o := range objects {
 		for _, r := range o.Rules {
 			if ports = append(ports, r.Ports...); r.Ports == nil {
@@ -105,7 +105,7 @@ func (c *comparison) portsDecidedBy(objects ...Object) (ports []PortRange) {
 			}
 		}
 		if o.Management.Requested || len(o.Management.Ports) > 0 {
-			all := Filter{Network: c.network, Objects: slices.Concat(c.versions[:]...)}
+			all := Filter{Network: c.network, Firewalls: slices.Concat(c.versions[:]...)}
 			ports = append(ports, singlePorts(identity.TCP, all.ManagementPorts())...)
 		}
 	}
@@ -159,14 +159,14 @@ func (c *comparison) changesOf(nodeLabels labels.Set) []Change {
 		c.search.giveUp()
 	}
 	for i := range changes {
-		changes[i].Before, changes[i].After = c.names(before.Objects), c.names(after.Objects)
+		changes[i].Before, changes[i].After = c.names(before.Firewalls), c.names(after.Firewalls)
 	}
 	return changes
 }
 
 // names returns the names of the objects that select an example node. An unrelated object is only an example itself,
 // so all unrelated objects are listed as alternatives in its place.
-func (c *comparison) names(selected []Object) []string {
+func (c *comparison) names(selected []NodeFirewall) []string {
 	unrelated := Names(c.unrelated)
 	names := slices.DeleteFunc(Names(selected), func(name string) bool { return slices.Contains(unrelated, name) })
 	if len(names) < len(selected) {

@@ -11,7 +11,7 @@ const maxDestinationClasses = 256
 // compareByDestination is like compareFilters, for rules that may name destinations. It returns false if they name too
 // many different ones.
 func compareByDestination(before, after Filter) (changes []Change, complete bool) {
-	classes := destinationClasses(slices.Concat(before.Objects, after.Objects))
+	classes := destinationClasses(slices.Concat(before.Firewalls, after.Firewalls))
 	if len(classes) > maxDestinationClasses {
 		return nil, false
 	}
@@ -36,7 +36,7 @@ func compareByDestination(before, after Filter) (changes []Change, complete bool
 
 // destinationClasses divides all addresses into sets within which no rule makes a distinction. It stops early once
 // there are too many.
-func destinationClasses(objects []Object) [][]netip.Prefix {
+func destinationClasses(objects []NodeFirewall) [][]netip.Prefix {
 	classes := [][]netip.Prefix{allAddresses()}
 	for _, o := range objects {
 		for _, r := range o.Rules {

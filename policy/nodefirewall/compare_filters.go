@@ -30,7 +30,7 @@ func compareFilters(before, after Filter) (changes []Change) {
 	}
 	indexesByKind := map[rangeKind][]int{}
 	ranges := uniformPortRanges(before, after)
-	for i, rules := range rulesByRange(ranges, slices.Concat(before.Objects, after.Objects)) {
+	for i, rules := range rulesByRange(ranges, slices.Concat(before.Firewalls, after.Firewalls)) {
 		s := service{protocol: ranges[i].Protocol, port: ranges[i].First}
 		kind := rangeKind{string(rules), before.isManagement(s), after.isManagement(s)}
 		indexes, known := indexesByKind[kind]
@@ -79,7 +79,7 @@ func uniformPortRanges(filters ...Filter) []PortRange {
 	var mentioned []PortRange
 	for _, f := range filters {
 		mentioned = append(mentioned, singlePorts(identity.TCP, f.ManagementPorts())...)
-		for _, o := range f.Objects {
+		for _, o := range f.Firewalls {
 			for _, r := range o.Rules {
 				mentioned = append(mentioned, r.Ports...)
 			}
@@ -102,7 +102,7 @@ func uniformPortRanges(filters ...Filter) []PortRange {
 }
 
 // rulesByRange returns, for each result of uniformPortRanges, the encoded numbers of the rules that list its ports.
-func rulesByRange(ranges []PortRange, objects []Object) [][]byte {
+func rulesByRange(ranges []PortRange, objects []NodeFirewall) [][]byte {
 	out, number := make([][]byte, len(ranges)), uint64(0)
 	for _, o := range objects {
 		for _, r := range o.Rules {

@@ -16,9 +16,9 @@ import (
 )
 
 // randomVersions returns two lists of objects with random selectors. Some objects are in both lists.
-func randomVersions(t *testing.T, r *rand.Rand) (versions [2][]nodefirewall.Object) {
+func randomVersions(t *testing.T, r *rand.Rand) (versions [2][]nodefirewall.NodeFirewall) {
 	for n := range 4 {
-		objects := append(firewalltest.RandomInput(t, r, testTime).Objects, singlePortObject("", firewalltest.Pick(r, firewalltest.Ports()...)))
+		objects := append(firewalltest.RandomInput(t, r, testTime).Firewalls, singlePortObject("", firewalltest.Pick(r, firewalltest.Ports()...)))
 		for i, o := range objects[r.IntN(len(objects)):] {
 			o = firewalltest.Confirmed(o)
 			o.Name = fmt.Sprint(n, "-", i)
@@ -32,9 +32,9 @@ func randomVersions(t *testing.T, r *rand.Rand) (versions [2][]nodefirewall.Obje
 }
 
 // singlePortObject returns an object that opens one TCP port on the nodes that have a label with its name.
-func singlePortObject(name string, port uint16) nodefirewall.Object {
+func singlePortObject(name string, port uint16) nodefirewall.NodeFirewall {
 	rule := nodefirewall.Rule{Ports: []nodefirewall.PortRange{{Protocol: identity.TCP, First: port, Last: port}}}
-	return nodefirewall.Object{Name: name, Selector: labels.SelectorFromValidatedSet(labels.Set{name: "true"}), Rules: []nodefirewall.Rule{rule}}
+	return nodefirewall.NodeFirewall{Name: name, Selector: labels.SelectorFromValidatedSet(labels.Set{name: "true"}), Rules: []nodefirewall.Rule{rule}}
 }
 
 func TestCompareListsExactlyTheChangedConnections(t *testing.T) {
@@ -75,7 +75,7 @@ func TestCompareListsExactlyTheChangedConnections(t *testing.T) {
 }
 
 func TestUnrelatedObjectsDoNotMultiplyTheChanges(t *testing.T) {
-	var others []nodefirewall.Object
+	var others []nodefirewall.NodeFirewall
 	for i := range 40 {
 		others = append(others, singlePortObject(fmt.Sprint("role-", i), uint16(2000+i)))
 	}
@@ -100,9 +100,9 @@ func TestUnrelatedObjectsDoNotMultiplyTheChanges(t *testing.T) {
 // BenchmarkCompareAtLimits compares two versions of an object that has the maximum numbers of rules, ports and CIDRs.
 func BenchmarkCompareAtLimits(b *testing.B) {
 	r := rand.New(rand.NewPCG(1, 1))
-	var versions [2][]nodefirewall.Object
+	var versions [2][]nodefirewall.NodeFirewall
 	for v := range versions {
-		o := nodefirewall.Object{Name: "large", Selector: labels.Everything(), Rules: make([]nodefirewall.Rule, nodefirewall.MaxRules)}
+		o := nodefirewall.NodeFirewall{Name: "large", Selector: labels.Everything(), Rules: make([]nodefirewall.Rule, nodefirewall.MaxRules)}
 		for i := range o.Rules {
 			for range nodefirewall.MaxPortsPerRule {
 				port := uint16(1 + r.IntN(65535))
@@ -112,11 +112,11 @@ func BenchmarkCompareAtLimits(b *testing.B) {
 				o.Rules[i].From = append(o.Rules[i].From, netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(r.Uint32()), byte(r.Uint32()), byte(r.Uint32())}), 24))
 			}
 		}
-		versions[v] = []nodefirewall.Object{o}
+		versions[v] = []nodefirewall.NodeFirewall{o}
 	}
 	edited := slices.Clone(versions[0])
 	edited[0].Rules = edited[0].Rules[1:]
-	for name, after := range map[string][]nodefirewall.Object{"deleted": nil, "edited": edited, "replaced": versions[1]} {
+	for name, after := range map[string][]nodefirewall.NodeFirewall{"deleted": nil, "edited": edited, "replaced": versions[1]} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				nodefirewall.Compare(versions[0], after, nodefirewall.Network{}, testTime)

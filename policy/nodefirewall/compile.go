@@ -15,12 +15,12 @@ import (
 // that neither waits for the other at startup, and a change in one does not suspend the other's fast path.
 const Table = "kith_firewall"
 
-// LeaseSet holds the management lease: one element with a timeout, without which the management ports are open.
-const LeaseSet = "management_lease"
+// ReopenTimerSet holds the reopen timer: one element with a timeout, without which the management ports are open.
+const ReopenTimerSet = "management_lease"
 
-// LeaseElement returns the element of LeaseSet.
-func LeaseElement() ruleset.ElementChange {
-	return ruleset.ElementChange{Set: LeaseSet, Key: ruleset.ExactKey(ruleset.ProtocolPart(uint8(identity.TCP)))}
+// ReopenTimerElement returns the element of ReopenTimerSet.
+func ReopenTimerElement() ruleset.ElementChange {
+	return ruleset.ElementChange{Set: ReopenTimerSet, Key: ruleset.ExactKey(ruleset.ProtocolPart(uint8(identity.TCP)))}
 }
 
 const (
@@ -34,19 +34,19 @@ const (
 
 // Input is what a node's table is compiled from.
 type Input struct {
-	Objects []Object // those that select the node
-	Network Network
-	Logging Logging
-	Now     time.Time
+	Firewalls []NodeFirewall // those that select the node
+	Network   Network
+	Logging   Logging
+	Now       time.Time
 }
 
 // Compile returns the contents of [Table]. The result is empty if the node needs no table.
 func Compile(in Input) ruleset.Ruleset {
 	c := compiler{in, tableBuilder{ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}}}
-	if slices.ContainsFunc(in.Objects, func(o Object) bool { return !o.Audit && !o.Window.Expired(in.Now) }) {
+	if slices.ContainsFunc(in.Firewalls, func(o NodeFirewall) bool { return !o.Audit && !o.Window.Expired(in.Now) }) {
 		c.addEnforcement()
 	}
-	if f, audited := Audited(in.Objects, in.Network, in.Now); audited {
+	if f, audited := Audited(in.Firewalls, in.Network, in.Now); audited {
 		c.addAudit(f)
 	}
 	return c.Ruleset
@@ -105,7 +105,7 @@ func (c compiler) addBaseChain(name, hook string, priority int32, rules ...[]rul
 // directions of an open connection. Forwarded traffic without NAT, such as that of a VM on a bridge, is not filtered.
 func (c compiler) addEnforcement() {
 	const noEntry = ruleset.StateInvalid | ruleset.StateUntracked
-	c.addDynamicSet(LeaseSet, ruleset.L4Proto)
+	c.addDynamicSet(ReopenTimerSet, ruleset.L4Proto)
 	decide := when().jump(c.addDecision("decide", conntrackView(), c.scheduledFilters(conntrackView())))
 	decideByHeaders := when().jump(c.addDecision("decide_untracked", headerView(), c.scheduledFilters(headerView())))
 	untracked := c.addChain("untracked",
@@ -190,14 +190,14 @@ func (c compiler) addDecision(name string, v packetView, filters []ruleset.Rule)
 		when().goTo(c.addChain("control_protocols", controlProtocols().accept())))
 }
 
-// provedSet, followed by a family's suffix, names the set of Network.Proved. The name is fixed, so that the next agent
-// finds the set.
+// provedSet, followed by a family's suffix, names the set of Network.ProvedAddresses. The name is fixed, so that the
+// next agent finds the set.
 const provedSet = "proved"
 
 func (c compiler) fromProvedAddress(v packetView) (m match) {
 	for _, f := range families() {
 		set := &ruleset.Set{SetSpec: ruleset.SetSpec{Name: provedSet + f.suffix, Key: []ruleset.Type{f.source.Type()}}, Elements: map[ruleset.Key]ruleset.Value{}}
-		for _, addr := range c.Network.Proved {
+		for _, addr := range c.Network.ProvedAddresses {
 			if addr.BitLen() == f.bits {
 				set.Elements[ruleset.ExactKey(ruleset.AddrPart(addr))] = ruleset.Value{}
 			}
@@ -210,7 +210,7 @@ func (c compiler) fromProvedAddress(v packetView) (m match) {
 	return m
 }
 
-// IsProvedIn reports whether a result of Compile has addr as one of Network.Proved.
+// IsProvedIn reports whether a result of Compile has addr as one of Network.ProvedAddresses.
 func IsProvedIn(table ruleset.Ruleset, addr netip.Addr) (found bool) {
 	if set := table.Sets[provedSet+families()[addr.BitLen()/128].suffix]; set != nil {
 		_, found = set.Elements[ruleset.ExactKey(ruleset.AddrPart(addr))]
@@ -233,9 +233,9 @@ func controlProtocols() match {
 
 // scheduledFilters returns the rules that select the enforced objects by the node's clock.
 func (c compiler) scheduledFilters(v packetView) (rules []ruleset.Rule) {
-	leaseExpired := when(ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto}, Op: ruleset.NotEqual, Set: LeaseSet})
-	filterAt := func(t time.Time) string { return c.addFilter(Enforced(c.Objects, c.Network, t), v, leaseExpired) }
-	start, transitions := c.Now, Transitions(c.Objects, c.Now)
+	timerExpired := when(ruleset.Lookup{Fields: []ruleset.Field{ruleset.L4Proto}, Op: ruleset.NotEqual, Set: ReopenTimerSet})
+	filterAt := func(t time.Time) string { return c.addFilter(Enforced(c.Firewalls, c.Network, t), v, timerExpired) }
+	start, transitions := c.Now, Transitions(c.Firewalls, c.Now)
 	for _, end := range transitions[:min(len(transitions), maxTransitions)] {
 		rules = append(rules, when(ruleset.TimeBefore{Second: end.Unix()}).goTo(filterAt(start))...)
 		start = end
@@ -245,11 +245,11 @@ func (c compiler) scheduledFilters(v packetView) (rules []ruleset.Rule) {
 
 // addFilter adds the chain for f. reopened matches while a restriction of the management ports is lifted.
 func (c compiler) addFilter(f Filter, v packetView, reopened match) string {
-	if len(f.Objects) == 0 {
+	if len(f.Firewalls) == 0 {
 		return c.addChain("unfiltered", when().accept())
 	}
 	var rules []ruleset.Rule
-	for _, o := range f.Objects {
+	for _, o := range f.Firewalls {
 		rules = append(rules, when().jump(c.addObject(o, v))...)
 	}
 	management := c.addHashedChain("management",
@@ -283,7 +283,7 @@ func (c compiler) managementClients(f Filter, v packetView, reopened match) matc
 	return slices.Concat(reopened, c.addressIn("net", v.client, f.managementSources()), nodes)
 }
 
-func (c compiler) addObject(o Object, v packetView) string {
+func (c compiler) addObject(o NodeFirewall, v packetView) string {
 	var rules []ruleset.Rule
 	for _, r := range o.Rules {
 		m := when()

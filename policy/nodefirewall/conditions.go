@@ -31,12 +31,12 @@ type ReportingNode struct {
 // rollout is the state of the nodes that an object selects.
 type rollout struct {
 	conditions.Rollout
-	unrestricted []string // live, up-to-date nodes whose management ports are open
-	publicPorts  []uint16
+	unrestrictedNodes []string // live, up-to-date nodes whose management ports are open
+	publicPorts       []uint16
 }
 
 // Conditions returns the conditions of each object, by name.
-func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) map[string][]metav1.Condition {
+func Conditions(all []NodeFirewall, nodes []ReportingNode, n Network, now time.Time) map[string][]metav1.Condition {
 	rollouts, publicByVersion := map[string]rollout{}, map[string][]uint16{}
 	n.UnresponsiveNATNodes = nil // each node reports the ports that it has reopened for lost nodes
 	for _, node := range nodes {
@@ -51,7 +51,7 @@ func Conditions(all []Object, nodes []ReportingNode, n Network, now time.Time) m
 			r.Add(node.Node, version, want)
 			r.publicPorts = sortedSet(append(r.publicPorts, publicByVersion[want]...))
 			if node.Live && version == want && management != string(agentapi.ManagementRestricted) {
-				r.unrestricted = append(r.unrestricted, node.Name)
+				r.unrestrictedNodes = append(r.unrestrictedNodes, node.Name)
 			}
 			rollouts[o.Name] = r
 		}
@@ -72,14 +72,14 @@ func condition(status metav1.ConditionStatus, reason, format string, args ...any
 	return metav1.Condition{Status: status, Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-func accepted(o Object) metav1.Condition {
+func accepted(o NodeFirewall) metav1.Condition {
 	if len(o.Errors) > 0 {
 		return condition(metav1.ConditionFalse, "Invalid", "%s. An invalid ingress rule allows nothing, and an invalid management section leaves the last confirmed one in force.", o.ErrorSummary())
 	}
 	return condition(metav1.ConditionTrue, "Accepted", "All rules are valid.")
 }
 
-func (r rollout) enforced(o Object, now time.Time) metav1.Condition {
+func (r rollout) enforced(o NodeFirewall, now time.Time) metav1.Condition {
 	switch {
 	case r.Total == 0:
 		return condition(metav1.ConditionFalse, "NoNodeSelected", "spec.nodeSelector matches no node.")
@@ -98,7 +98,7 @@ func (r rollout) enforced(o Object, now time.Time) metav1.Condition {
 	return c
 }
 
-func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav1.Condition {
+func (r rollout) managementRestricted(o NodeFirewall, enforced metav1.Condition) metav1.Condition {
 	switch m := o.Management; {
 	case !m.Requested:
 		return condition(metav1.ConditionFalse, "NotRequested", "The object has no spec.management.from.")
@@ -107,8 +107,8 @@ func (r rollout) managementRestricted(o Object, enforced metav1.Condition) metav
 	case o.AwaitsConfirmation():
 		return condition(metav1.ConditionFalse, reasonUnconfirmed, "The restriction is not confirmed, so %s. Confirm it with kith policy apply or, without any check, with: %s",
 			o.UnconfirmedEffect(), o.confirmCommand())
-	case len(r.unrestricted) > 0 && (enforced.Status != metav1.ConditionFalse || enforced.Reason == "Pending"):
-		return condition(metav1.ConditionFalse, "PortsOpen", "Management ports are open to all on %s. kith status shows why.", abbreviate(r.unrestricted, ", "))
+	case len(r.unrestrictedNodes) > 0 && (enforced.Status != metav1.ConditionFalse || enforced.Reason == "Pending"):
+		return condition(metav1.ConditionFalse, "PortsOpen", "Management ports are open to all on %s. kith status shows why.", abbreviate(r.unrestrictedNodes, ", "))
 	case enforced.Status != metav1.ConditionTrue:
 		return enforced
 	case len(r.publicPorts) > 0:

@@ -47,7 +47,7 @@ func parseRestriction(value any) *Restriction {
 }
 
 // ListAnnotation returns the value of ConfirmedListAnnotation that goes with Management.Digest, or "" without a digest.
-func (o Object) ListAnnotation() string {
+func (o NodeFirewall) ListAnnotation() string {
 	if o.Management.Digest == "" {
 		return ""
 	}
@@ -57,7 +57,7 @@ func (o Object) ListAnnotation() string {
 
 // StatusFields returns the fields of the object's status that must change with its confirmation. A nil value removes a
 // field.
-func (o Object) StatusFields() map[string]any {
+func (o NodeFirewall) StatusFields() map[string]any {
 	switch m := o.Management; {
 	case !m.Requested || m.Confirmation == "":
 		return map[string]any{confirmedField: nil}
@@ -71,7 +71,7 @@ func (o Object) StatusFields() map[string]any {
 
 // findConfirmed returns the restriction that was confirmed before o was edited, or nil. o is parsed from u. A recreated
 // object has no status, so its restriction is then identified by the digest.
-func findConfirmed(o Object, u *unstructured.Unstructured) *Restriction {
+func findConfirmed(o NodeFirewall, u *unstructured.Unstructured) *Restriction {
 	stored, _, _ := unstructured.NestedFieldNoCopy(u.Object, "status", confirmedField)
 	if r := parseRestriction(stored); r != nil {
 		return r

@@ -17,7 +17,7 @@ func TestRecreatedObjectRestrictsOnlyWithItsConfirmedList(t *testing.T) {
 		extended = "from: [10.0.0.0/16, 10.1.0.0/16, 10.2.0.0/16, 10.3.0.0/16], ports: [23, 2222]"
 		replaced = "from: [10.1.0.0/16, 10.9.0.0/16], ports: [2222]"
 	)
-	confirmed := firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.1.0.0/16, 10.3.0.0/16], ports: [2222]}"))
+	confirmed := firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", "management: {from: [10.1.0.0/16, 10.3.0.0/16], ports: [2222]}"))
 	for name, tt := range map[string]struct {
 		management, list   string
 		restricted, awaits bool
@@ -31,7 +31,7 @@ func TestRecreatedObjectRestrictsOnlyWithItsConfirmedList(t *testing.T) {
 		"replaced, no list":      {replaced, "", false, true},
 		"long, no list":          {"from: [" + strings.Repeat("10.9.0.0/16, ", 1000) + "]", "", false, true},
 	} {
-		o := firewalltest.Object(t, "a", "management: {"+tt.management+"}", "management-confirmed="+confirmed.Management.Digest, "management-confirmed-list="+tt.list)
+		o := firewalltest.NodeFirewall(t, "a", "management: {"+tt.management+"}", "management-confirmed="+confirmed.Management.Digest, "management-confirmed-list="+tt.list)
 		if got := !allows(22, o); got != tt.restricted || o.AwaitsConfirmation() != tt.awaits {
 			t.Errorf("%s: got restricted %t and awaiting confirmation %t, want %t and %t", name, got, o.AwaitsConfirmation(), tt.restricted, tt.awaits)
 		}
@@ -39,13 +39,13 @@ func TestRecreatedObjectRestrictsOnlyWithItsConfirmedList(t *testing.T) {
 			t.Errorf("%s: got the status %v, want %v", name, o.StatusFields(), confirmed.StatusFields())
 		}
 	}
-	if o := firewalltest.Object(t, "a", "management: {"+extended+"}", "management-confirmed-list="+saved); !allows(22, o) {
+	if o := firewalltest.NodeFirewall(t, "a", "management: {"+extended+"}", "management-confirmed-list="+saved); !allows(22, o) {
 		t.Error("got restricted ports without the digest, want them open")
 	}
 }
 
 func TestUpgradeKeepsPortsOpenThatAreReportedAsUnconfirmed(t *testing.T) {
-	confirmed := firewalltest.Object(t, "a", "management: {from: [10.1.0.0/16]}")
+	confirmed := firewalltest.NodeFirewall(t, "a", "management: {from: [10.1.0.0/16]}")
 	for reason, wantOpen := range map[string]bool{"Unconfirmed": true, "Pending": false} {
 		u := unstructured.Unstructured{Object: map[string]any{
 			"spec":   map[string]any{"nodeSelector": map[string]any{}, "management": map[string]any{"from": []any{"10.1.0.0/16", "10.3.0.0/16"}}},

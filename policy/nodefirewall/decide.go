@@ -40,35 +40,35 @@ const ManagementTier = "NodeManagement"
 // Filter is the combined effect of the objects that apply to one node.
 type Filter struct {
 	Network
-	Objects []Object
+	Firewalls []NodeFirewall
 	// Restricted is true if the management ports are closed to sources that no object lists. It presumes that the node
-	// has the management lease.
+	// has a running reopen timer.
 	Restricted bool
 }
 
 // Enforced returns the filter that is in force at the given time, on a node that the objects select. An unconfirmed
 // list restricts nothing by itself, but adds to the confirmed ones.
-func Enforced(selected []Object, n Network, now time.Time) Filter {
-	objects := slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return !o.EnforcedAt(now) })
-	return Filter{n, objects, slices.ContainsFunc(objects, Object.restricts) && !slices.ContainsFunc(objects, Object.HasLostList)}
+func Enforced(selected []NodeFirewall, n Network, now time.Time) Filter {
+	objects := slices.DeleteFunc(slices.Clone(selected), func(o NodeFirewall) bool { return !o.EnforcedAt(now) })
+	return Filter{n, objects, slices.ContainsFunc(objects, NodeFirewall.restricts) && !slices.ContainsFunc(objects, NodeFirewall.HasLostList)}
 }
 
 // AsWritten returns the filter that would be in force if all objects were enforced and confirmed.
-func AsWritten(selected []Object, n Network) Filter {
-	return Filter{n, selected, slices.ContainsFunc(selected, func(o Object) bool { return o.Management.Requested })}
+func AsWritten(selected []NodeFirewall, n Network) Filter {
+	return Filter{n, selected, slices.ContainsFunc(selected, func(o NodeFirewall) bool { return o.Management.Requested })}
 }
 
 // Audited returns the filter whose denials audit mode reports, and whether any object is audited. An expired object is
 // left out. Otherwise, an object left over from a trial would hide what a draft denies.
-func Audited(selected []Object, n Network, now time.Time) (Filter, bool) {
-	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o Object) bool { return o.Window.Expired(now) }), n)
-	return f, slices.ContainsFunc(f.Objects, func(o Object) bool { return !o.EnforcedAt(now) })
+func Audited(selected []NodeFirewall, n Network, now time.Time) (Filter, bool) {
+	f := AsWritten(slices.DeleteFunc(slices.Clone(selected), func(o NodeFirewall) bool { return o.Window.Expired(now) }), n)
+	return f, slices.ContainsFunc(f.Firewalls, func(o NodeFirewall) bool { return !o.EnforcedAt(now) })
 }
 
 // ManagementPorts returns the TCP ports that are open unless the filter is Restricted.
 func (f Filter) ManagementPorts() []uint16 {
 	ports := append(f.ControlPlanePorts(), SSHPort)
-	for _, o := range f.Objects {
+	for _, o := range f.Firewalls {
 		_, more := o.Management.withLastConfirmed()
 		ports = append(ports, more...)
 	}
@@ -92,7 +92,7 @@ func (f Filter) PublicManagementPorts() []uint16 {
 // node is not awaited if management.from lists one of its public addresses.
 func (f Filter) AwaitedNodes() (names []string) {
 	for _, n := range f.UnresponsiveNATNodes {
-		if !slices.ContainsFunc(f.Objects, func(o Object) bool { return slices.ContainsFunc(n.Addresses, o.Management.Admits) }) {
+		if !slices.ContainsFunc(f.Firewalls, func(o NodeFirewall) bool { return slices.ContainsFunc(n.Addresses, o.Management.Admits) }) {
 			names = append(names, n.Name)
 		}
 	}
@@ -103,7 +103,7 @@ func (f Filter) AwaitedNodes() (names []string) {
 func (f Filter) Decide(c Connection) Decision {
 	port, translated := c.Dialed.Port(), c.Dialed != c.Server
 	switch {
-	case len(f.Objects) == 0:
+	case len(f.Firewalls) == 0:
 		return Decision{Allowed: true, Reason: "no NodeFirewall is enforced on the node"}
 	case f.Contains(c.Client):
 		return Decision{Allowed: true, Reason: "NodeFirewalls do not apply to the cluster's own addresses"}
@@ -117,7 +117,7 @@ func (f Filter) Decide(c Connection) Decision {
 			return d
 		}
 	}
-	for _, o := range f.Objects {
+	for _, o := range f.Firewalls {
 		for _, r := range o.Rules {
 			if r.matchesPort(c.Protocol, port) && (r.From == nil || anyContains(r.From, c.Client)) && r.matchesDestination(c.Dialed.Addr()) {
 				return Decision{Allowed: true, Reason: fmt.Sprintf("rule %d of NodeFirewall %s allows it", r.Index, o.Name), Object: o.Name}
@@ -127,13 +127,13 @@ func (f Filter) Decide(c Connection) Decision {
 	if c.Protocol == identity.TCP && slices.Contains(f.ManagementPorts(), port) && !f.IsPod(c.Server.Addr()) {
 		return f.decideManagement(c.Client, port)
 	}
-	return Decision{Reason: fmt.Sprintf("no rule of NodeFirewall %s allows it", abbreviate(Names(f.Objects), ", "))}
+	return Decision{Reason: fmt.Sprintf("no rule of NodeFirewall %s allows it", abbreviate(Names(f.Firewalls), ", "))}
 }
 
 // DependsOnNAT reports whether the verdict for c may differ from that of Decide, because a NAT in front of the node
 // changes the address that a rule's destinations must match.
 func (f Filter) DependsOnNAT(c Connection) bool {
-	return anyContains(f.NATAddresses, c.Dialed.Addr()) && slices.ContainsFunc(f.Objects, func(o Object) bool {
+	return anyContains(f.NATAddresses, c.Dialed.Addr()) && slices.ContainsFunc(f.Firewalls, func(o NodeFirewall) bool {
 		return slices.ContainsFunc(o.Rules, func(r Rule) bool { return r.To != nil && r.matchesPort(c.Protocol, c.Dialed.Port()) })
 	})
 }
@@ -147,17 +147,17 @@ func (f Filter) aliasesManagementPort(c Connection) bool {
 
 func (f Filter) decideManagement(client netip.Addr, port uint16) Decision {
 	toControlPlane := slices.Contains(f.ControlPlanePorts(), port)
-	switch i := slices.IndexFunc(f.Objects, func(o Object) bool { return o.Management.Admits(client) }); {
+	switch i := slices.IndexFunc(f.Firewalls, func(o NodeFirewall) bool { return o.Management.Admits(client) }); {
 	case !f.Restricted:
 		return Decision{Allowed: true, Reason: "the management ports are open to all"}
 	case i >= 0:
-		return Decision{Allowed: true, Reason: fmt.Sprintf("management.from of NodeFirewall %s lists the client", f.Objects[i].Name)}
+		return Decision{Allowed: true, Reason: fmt.Sprintf("management.from of NodeFirewall %s lists the client", f.Firewalls[i].Name)}
 	case toControlPlane && anyContains(f.NATAddresses, client):
 		return Decision{Allowed: true, Reason: "a node reaches the API server from this address"}
 	case toControlPlane && len(f.AwaitedNodes()) > 0:
 		return Decision{Allowed: true, Reason: "the API server's ports are open to all while a node behind NAT is missing"}
 	}
-	return Decision{ManagementDenied: true, Reason: fmt.Sprintf("it is a management port, and management.from of NodeFirewall %s does not list the client", abbreviate(Names(f.Objects), ", "))}
+	return Decision{ManagementDenied: true, Reason: fmt.Sprintf("it is a management port, and management.from of NodeFirewall %s does not list the client", abbreviate(Names(f.Firewalls), ", "))}
 }
 
 func (r Rule) matchesDestination(addr netip.Addr) bool { return r.To == nil || anyContains(r.To, addr) }

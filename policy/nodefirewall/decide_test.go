@@ -32,17 +32,17 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 	for seed := range testscale.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		in := firewalltest.RandomInput(t, r, testTime)
-		table, hasLease := nodefirewall.Compile(in), seed%4 > 0
-		if lease := table.Sets[nodefirewall.LeaseSet]; lease != nil && hasLease {
-			lease.Elements = map[ruleset.Key]ruleset.Value{nodefirewall.LeaseElement().Key: {}}
+		table, timerRuns := nodefirewall.Compile(in), seed%4 > 0
+		if lease := table.Sets[nodefirewall.ReopenTimerSet]; lease != nil && timerRuns {
+			lease.Elements = map[ruleset.Key]ruleset.Value{nodefirewall.ReopenTimerElement().Key: {}}
 		}
 		for range 100 {
 			c, now := randomConnection(r), testTime.Add(firewalltest.Pick(r, 0, time.Hour-time.Second, time.Hour))
 			if r.IntN(4) == 0 {
 				c.Server = netip.AddrPortFrom(c.Dialed.Addr().Next(), firewalltest.Pick[uint16](r, 22, 80, 6443))
 			}
-			f := nodefirewall.Enforced(in.Objects, in.Network, now)
-			f.Restricted = f.Restricted && hasLease
+			f := nodefirewall.Enforced(in.Firewalls, in.Network, now)
+			f.Restricted = f.Restricted && timerRuns
 			if got, err := nodefirewall.Simulate(compiletest.MemoryTable(table), c, now); got != f.Decide(c).Allowed || err != nil {
 				t.Fatalf("seed %d, %+v at %s: got %t (%v), want %+v\n%s", seed, c, now, got, err, f.Decide(c), table)
 			}
@@ -67,7 +67,7 @@ func TestNetworkTrustsOnlyVerifiedAddresses(t *testing.T) {
 		{"192.0.2.9", "192.0.2.3/32", "home", "[]"},
 	} {
 		n := nodefirewall.NewNetwork(nodes[0], nodes, kithtest.AddrPorts("192.0.2.1:8443"), []string{tt.unresponsive})
-		f := nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "a", "management: {from: ["+tt.listed+"]}")}, n)
+		f := nodefirewall.AsWritten([]nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "a", "management: {from: ["+tt.listed+"]}")}, n)
 		got := slices.DeleteFunc([]uint16{22, 8443, 10250}, func(port uint16) bool {
 			to := netip.AddrPortFrom(nodes[0].Addresses[0], port)
 			return !f.Decide(nodefirewall.Connection{Client: netip.MustParseAddr(tt.client), Protocol: identity.TCP, Dialed: to, Server: to}).Allowed
@@ -80,9 +80,9 @@ func TestNetworkTrustsOnlyVerifiedAddresses(t *testing.T) {
 
 func TestConditionsAreTrueOnlyWithEveryNodesReport(t *testing.T) {
 	const spec = "management: {from: [10.0.0.0/8]}"
-	confirmed := firewalltest.Confirmed(firewalltest.Object(t, "a", spec))
+	confirmed := firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", spec))
 	for _, tt := range []struct {
-		object nodefirewall.Object
+		object nodefirewall.NodeFirewall
 		report string
 		live   bool
 		want   string
@@ -92,12 +92,12 @@ func TestConditionsAreTrueOnlyWithEveryNodesReport(t *testing.T) {
 		{confirmed, "VERSION:reopened", true, "True/Enforced False/PortsOpen"},
 		{confirmed, "older:restricted", true, "False/Pending False/Pending"},
 		{confirmed, "", true, "False/Pending False/Pending"},
-		{firewalltest.Object(t, "a", spec), "VERSION:open", true, "True/Enforced False/Unconfirmed"},
-		{firewalltest.Confirmed(firewalltest.Object(t, "a", spec, "mode=audit")), "VERSION:open", true, "False/AuditMode False/AuditMode"},
-		{firewalltest.Confirmed(firewalltest.Object(t, "a", spec+`, ingress: [{from: ["::/1", "8000::/1"]}]`)), "VERSION:restricted", true, "True/Enforced False/OpenedByRule"},
-		{firewalltest.Object(t, "a", "nodeSelector: {matchLabels: {a: b}}"), "", true, "False/NoNodeSelected False/NotRequested"},
+		{firewalltest.NodeFirewall(t, "a", spec), "VERSION:open", true, "True/Enforced False/Unconfirmed"},
+		{firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", spec, "mode=audit")), "VERSION:open", true, "False/AuditMode False/AuditMode"},
+		{firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", spec+`, ingress: [{from: ["::/1", "8000::/1"]}]`)), "VERSION:restricted", true, "True/Enforced False/OpenedByRule"},
+		{firewalltest.NodeFirewall(t, "a", "nodeSelector: {matchLabels: {a: b}}"), "", true, "False/NoNodeSelected False/NotRequested"},
 	} {
-		all := []nodefirewall.Object{tt.object}
+		all := []nodefirewall.NodeFirewall{tt.object}
 		node := nodefirewall.ReportingNode{Node: conditions.Node{Name: "n", Live: tt.live}}
 		node.Report.Firewall = strings.Replace(tt.report, "VERSION", nodefirewall.Version(all), 1)
 		c := nodefirewall.Conditions(all, []nodefirewall.ReportingNode{node}, firewalltest.Network(), testTime)["a"]
@@ -108,7 +108,7 @@ func TestConditionsAreTrueOnlyWithEveryNodesReport(t *testing.T) {
 }
 
 func TestRuleDoesNotExposeRestrictedAPIServerThroughAService(t *testing.T) {
-	f := nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "a", "ingress: [{ports: [{port: 443}]}], management: {from: [192.0.2.200/32]}")}, firewalltest.Network())
+	f := nodefirewall.AsWritten([]nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "a", "ingress: [{ports: [{port: 443}]}], management: {from: [192.0.2.200/32]}")}, firewalltest.Network())
 	for client, want := range map[string]bool{"192.0.2.9": false, "192.0.2.200": true, "192.0.2.3": true} {
 		to := kithtest.AddrPorts("10.96.0.1:443", "192.0.2.2:6443")
 		if got := f.Decide(nodefirewall.Connection{Client: netip.MustParseAddr(client), Protocol: identity.TCP, Dialed: to[0], Server: to[1]}); got.Allowed != want {
@@ -119,8 +119,8 @@ func TestRuleDoesNotExposeRestrictedAPIServerThroughAService(t *testing.T) {
 
 func TestSuspendedObjectResumesWhenItsTrialIsDeleted(t *testing.T) {
 	const end = "=2026-01-01T00:05:00Z"
-	all := []nodefirewall.Object{
-		firewalltest.Object(t, "a", "ingress: [{ports: [{port: 80}]}]", "trial=waits", "enforce-from"+end), firewalltest.Object(t, "a-trial", "", "trial=lapses", "enforce-until"+end),
+	all := []nodefirewall.NodeFirewall{
+		firewalltest.NodeFirewall(t, "a", "ingress: [{ports: [{port: 80}]}]", "trial=waits", "enforce-from"+end), firewalltest.NodeFirewall(t, "a-trial", "", "trial=lapses", "enforce-until"+end),
 	}
 	if nodefirewall.ResumeAbandoned(all); allows(80, all...) {
 		t.Error("got the old version enforced during the trial")

@@ -9,6 +9,6 @@
 //   - An invalid rule allows nothing. An invalid or unconfirmed management list never removes a client's access.
 //   - The kernel follows enforcement windows and reopens the management ports without the agent.
 //
-// Out of scope: writing the table, renewing the management lease and recording flows
+// Out of scope: writing the table, renewing the reopen timer and recording flows
 // (policy/nodefirewall/controller), and confirming a restriction (cli/trial).
 package nodefirewall

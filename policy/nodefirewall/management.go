@@ -58,7 +58,7 @@ func (m Management) onNode(nodeLabels labels.Set) Management {
 }
 
 // restricts reports whether the object closes the management ports to unlisted sources.
-func (o Object) restricts() bool {
+func (o NodeFirewall) restricts() bool {
 	m := o.Management
 	listInTrial := m.Digest != "" && o.InTrial
 	return m.Confirmed() || listInTrial || m.LastConfirmed != nil
@@ -66,13 +66,13 @@ func (o Object) restricts() bool {
 
 // HasLostList reports whether the object was edited after its confirmation, and the confirmed list is unknown. It then
 // keeps the management ports open, because that list may have had the operator's address.
-func (o Object) HasLostList() bool {
+func (o NodeFirewall) HasLostList() bool {
 	return o.Management.Requested && o.Management.Confirmation != "" && !o.restricts()
 }
 
 // AwaitsConfirmation reports whether the object's restriction is not in force as it is written. An edit that only adds
 // sources or ports needs no confirmation.
-func (o Object) AwaitsConfirmation() bool {
+func (o NodeFirewall) AwaitsConfirmation() bool {
 	m := o.Management
 	if m.LastConfirmed == nil {
 		return m.Requested && !o.restricts()
@@ -83,7 +83,7 @@ func (o Object) AwaitsConfirmation() bool {
 }
 
 // UnconfirmedEffect returns a clause that says what applies while the object awaits its confirmation.
-func (o Object) UnconfirmedEffect() string {
+func (o NodeFirewall) UnconfirmedEffect() string {
 	switch {
 	case o.Management.LastConfirmed != nil:
 		return "the last confirmed list stays in force on its nodes, with the new entries added"
@@ -94,11 +94,11 @@ func (o Object) UnconfirmedEffect() string {
 }
 
 // confirmCommand returns the command that confirms the object's restriction without a trial.
-func (o Object) confirmCommand() string {
+func (o NodeFirewall) confirmCommand() string {
 	return fmt.Sprintf("kubectl annotate --overwrite nodefirewall %s %s=%s", o.Name, ConfirmedAnnotation, o.Management.Digest)
 }
 
 // Restriction returns the object's restriction as it is written.
-func (o Object) Restriction() *Restriction {
+func (o NodeFirewall) Restriction() *Restriction {
 	return &Restriction{o.Selector, o.Management.From, o.Management.Ports}
 }

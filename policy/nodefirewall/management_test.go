@@ -16,8 +16,8 @@ import (
 )
 
 // editedAfterConfirmation returns an object with the given spec, and with the annotation and status of an older one.
-func editedAfterConfirmation(t *testing.T, confirmedSpec, spec string) nodefirewall.Object {
-	confirmed := firewalltest.Confirmed(firewalltest.Object(t, "a", confirmedSpec))
+func editedAfterConfirmation(t *testing.T, confirmedSpec, spec string) nodefirewall.NodeFirewall {
+	confirmed := firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", confirmedSpec))
 	var u unstructured.Unstructured
 	if err := yaml.Unmarshal([]byte("{metadata: {name: a}, spec: {"+spec+"}}"), &u.Object); err != nil {
 		t.Fatal(err)
@@ -46,12 +46,12 @@ func TestEditAdmitsOnlyTheConfirmedAndTheNewList(t *testing.T) {
 		if o.AwaitsConfirmation() != tt.awaits {
 			t.Errorf("%s: got awaiting confirmation %t, want %t", name, !tt.awaits, tt.awaits)
 		}
-		confirmed := firewalltest.Object(t, "a", edge+"management: {from: [198.51.100.1/32]}")
-		recreated := firewalltest.Object(t, "a", tt.spec, "management-confirmed="+confirmed.Management.Digest, "management-confirmed-list="+confirmed.ListAnnotation())
+		confirmed := firewalltest.NodeFirewall(t, "a", edge+"management: {from: [198.51.100.1/32]}")
+		recreated := firewalltest.NodeFirewall(t, "a", tt.spec, "management-confirmed="+confirmed.Management.Digest, "management-confirmed-list="+confirmed.ListAnnotation())
 		if !reflect.DeepEqual(recreated.Management, o.Management) {
 			t.Errorf("%s: got the confirmed list %v without the status, want %v", name, recreated.Management.LastConfirmed, o.Management.LastConfirmed)
 		}
-		f := nodefirewall.Enforced(nodefirewall.Select([]nodefirewall.Object{o}, labels.Set{"role": tt.role}), firewalltest.Network(), testTime)
+		f := nodefirewall.Enforced(nodefirewall.Select([]nodefirewall.NodeFirewall{o}, labels.Set{"role": tt.role}), firewalltest.Network(), testTime)
 		for client, address := range clients {
 			ssh := netip.MustParseAddrPort("192.0.2.1:22")
 			if got := f.Decide(nodefirewall.Connection{Client: netip.MustParseAddr(address), Protocol: identity.TCP, Dialed: ssh, Server: ssh}).Allowed; got != strings.Contains(tt.admitted, client) {
@@ -63,7 +63,7 @@ func TestEditAdmitsOnlyTheConfirmedAndTheNewList(t *testing.T) {
 
 func TestRuleWithDestinationsLeavesOtherAddressesClosed(t *testing.T) {
 	for to, want := range map[string]bool{"192.0.2.100/32": false, "192.0.2.1/32": true} {
-		o := firewalltest.Object(t, "a", "ingress: [{to: ["+to+"], ports: [{port: 22}]}], management: {from: [10.0.0.0/8]}")
+		o := firewalltest.NodeFirewall(t, "a", "ingress: [{to: ["+to+"], ports: [{port: 22}]}], management: {from: [10.0.0.0/8]}")
 		if got := allows(22, firewalltest.Confirmed(o)); got != want {
 			t.Errorf("to %s: got the node's SSH open %t, want %t", to, got, want)
 		}

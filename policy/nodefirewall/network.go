@@ -21,8 +21,8 @@ type Network struct {
 	// Nodes has the verified addresses of all nodes, and those of the API server.
 	Nodes    []netip.Prefix
 	PodCIDRs []netip.Prefix
-	// Proved are the sorted addresses among [AddressClaims] at which a node has shown that it receives packets.
-	Proved []netip.Addr
+	// ProvedAddresses are the sorted addresses among [AddressClaims] at which a node has shown that it receives packets.
+	ProvedAddresses []netip.Addr
 	// NATAddresses are the addresses from which nodes may appear, but which other hosts may share. They reach only the
 	// control plane ports.
 	NATAddresses []netip.Prefix
@@ -129,7 +129,7 @@ func natAddressesByNode(nodes []overlay.Node) map[string][]netip.Addr {
 
 // Contains reports whether addr is inside the cluster.
 func (n Network) Contains(addr netip.Addr) bool {
-	return anyContains(n.Nodes, addr) || n.IsPod(addr) || slices.Contains(n.Proved, addr)
+	return anyContains(n.Nodes, addr) || n.IsPod(addr) || slices.Contains(n.ProvedAddresses, addr)
 }
 
 // IsPod reports whether addr is in a pod CIDR.

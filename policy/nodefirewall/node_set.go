@@ -64,7 +64,7 @@ type literal struct {
 // clause holds if all literals of one of its alternatives hold.
 type clause [][]literal
 
-func newLabelSearch(all []Object) *labelSearch {
+func newLabelSearch(all []NodeFirewall) *labelSearch {
 	const otherValue = "?" // not a valid label value, so no selector lists it
 	values := map[string][]string{}
 	for _, o := range all {

@@ -33,9 +33,9 @@ const (
 	maxManagementPorts     = 16
 )
 
-// Parse converts a NodeFirewall. It accepts any content, and lists what is invalid in Object.Errors.
-func Parse(u *unstructured.Unstructured) Object {
-	p := parser{Object: Object{Name: u.GetName(), UID: string(u.GetUID()), Generation: u.GetGeneration()}}
+// Parse converts a NodeFirewall. It accepts any content, and lists what is invalid in NodeFirewall.Errors.
+func Parse(u *unstructured.Unstructured) NodeFirewall {
+	p := parser{NodeFirewall: NodeFirewall{Name: u.GetName(), UID: string(u.GetUID()), Generation: u.GetGeneration()}}
 	spec := p.mapping("spec", u.Object["spec"], "nodeSelector", "ingress", "management")
 	p.parseSelector(spec["nodeSelector"])
 	selectorIsValid := len(p.Errors) == 0
@@ -51,9 +51,9 @@ func Parse(u *unstructured.Unstructured) Object {
 	}
 	p.parseAnnotations(u.GetAnnotations())
 	if p.HasLostList() {
-		p.Management.LastConfirmed = findConfirmed(p.Object, u)
+		p.Management.LastConfirmed = findConfirmed(p.NodeFirewall, u)
 	}
-	return p.Object
+	return p.NodeFirewall
 }
 
 // restoreNullLists returns the rules as the user wrote them, if kubectl apply has dropped a list without a value and so
@@ -86,7 +86,7 @@ func selectorTerms(s labels.Selector) (terms []string) {
 	return sortedSet(terms)
 }
 
-type parser struct{ Object }
+type parser struct{ NodeFirewall }
 
 func (p *parser) fail(field, format string, args ...any) {
 	p.Errors = append(p.Errors, FieldError{field, fmt.Sprintf(format, args...)})

@@ -17,7 +17,7 @@ import (
 
 var testTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func allows(port uint16, objects ...nodefirewall.Object) bool {
+func allows(port uint16, objects ...nodefirewall.NodeFirewall) bool {
 	to := netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), port)
 	c := nodefirewall.Connection{Client: netip.MustParseAddr("192.0.2.9"), Protocol: identity.TCP, Dialed: to, Server: to}
 	return nodefirewall.Enforced(nodefirewall.Select(objects, nil), firewalltest.Network(), testTime).Decide(c).Allowed
@@ -40,7 +40,7 @@ func TestInvalidRuleAllowsNothingAndNamesItsField(t *testing.T) {
 		"{ports: [{port: 80}, {port: http}]}":          "ports[1].port: must be a number",
 		"{ports: [{port: 80, protocol: {name: TCP}}]}": "use TCP, UDP or SCTP",
 	} {
-		o := firewalltest.Object(t, "a", "ingress: ["+rule+", {ports: [{port: 443}]}]")
+		o := firewalltest.NodeFirewall(t, "a", "ingress: ["+rule+", {ports: [{port: 443}]}]")
 		if got := o.ErrorSummary(); !strings.Contains(got, want) || allows(80, o) || !allows(443, o) {
 			t.Errorf("%s: got %q and the rules %v, want %q and only the second rule", rule, got, o.Rules, want)
 		}
@@ -54,7 +54,7 @@ func TestRulesBeyondALimitOrWithAnInvalidSelectorAllowNothing(t *testing.T) {
 		"CIDRs":    "ingress: [{from: [" + strings.Repeat("10.0.0.0/8, ", nodefirewall.MaxCIDRs) + "]}, " + last,
 		"selector": "nodeSelector: {role: edge}, ingress: [" + last,
 	} {
-		if o := firewalltest.Object(t, "a", spec); len(o.Errors) != 1 || allows(80, o) || !allows(22, o) {
+		if o := firewalltest.NodeFirewall(t, "a", spec); len(o.Errors) != 1 || allows(80, o) || !allows(22, o) {
 			t.Errorf("%s: got the errors %v, want one, and only the management ports open", name, o.Errors)
 		}
 	}
@@ -64,11 +64,11 @@ func TestManagementPortsCloseOnlyWhenConfirmed(t *testing.T) {
 	const spec = "management: {from: [10.0.0.0/8, 172.16.0.0/12]}"
 	// The digest is stored in users' repositories, so it is a literal here.
 	const confirmation, until = "management-confirmed=0e8bdb8005c8b511", "enforce-until=2026-01-01T00:05:00Z"
-	object := func(spec string, annotations ...string) []nodefirewall.Object {
-		return []nodefirewall.Object{firewalltest.Object(t, "a", spec, annotations...)}
+	object := func(spec string, annotations ...string) []nodefirewall.NodeFirewall {
+		return []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "a", spec, annotations...)}
 	}
 	for name, tt := range map[string]struct {
-		objects  []nodefirewall.Object
+		objects  []nodefirewall.NodeFirewall
 		wantOpen bool
 	}{
 		"unconfirmed":             {object(spec), true},
@@ -101,7 +101,7 @@ func TestNullListThatKubectlDroppedStillInvalidatesItsRule(t *testing.T) {
 		}
 		u.SetAnnotations(map[string]string{nodefirewall.LastAppliedAnnotation: `{"spec":{"ingress":[{` + applied + `}]}}`})
 		o := nodefirewall.Parse(&u)
-		if versions[nodefirewall.Version([]nodefirewall.Object{o})] = true; allows(80, o) != wantOpen {
+		if versions[nodefirewall.Version([]nodefirewall.NodeFirewall{o})] = true; allows(80, o) != wantOpen {
 			t.Errorf("%s: got the rules %v, want open %t", applied, o.Rules, wantOpen)
 		}
 	}
@@ -120,7 +120,7 @@ func FuzzParse(f *testing.F) {
 		if json.Unmarshal([]byte(text), &u.Object) != nil {
 			return
 		}
-		table := nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{nodefirewall.Parse(&u)}, Network: firewalltest.Network(), Now: testTime})
+		table := nodefirewall.Compile(nodefirewall.Input{Firewalls: []nodefirewall.NodeFirewall{nodefirewall.Parse(&u)}, Network: firewalltest.Network(), Now: testTime})
 		etcd := netip.MustParseAddrPort("192.0.2.1:2379")
 		if ok, err := nodefirewall.Simulate(compiletest.MemoryTable(table), nodefirewall.Connection{Client: etcd.Addr().Next(), Protocol: identity.TCP, Dialed: etcd, Server: etcd}, testTime); !ok || err != nil {
 			t.Errorf("got another node accepted: %t (%v), want true", ok, err)

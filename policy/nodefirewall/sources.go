@@ -19,7 +19,7 @@ func (f Filter) isManagement(s service) bool {
 }
 
 func (f Filter) managementSources() (all []netip.Prefix) {
-	for _, o := range f.Objects {
+	for _, o := range f.Firewalls {
 		from, _ := o.Management.withLastConfirmed()
 		all = append(all, from...)
 	}
@@ -28,22 +28,22 @@ func (f Filter) managementSources() (all []netip.Prefix) {
 
 // withRules returns f with only the rules that keep accepts.
 func (f Filter) withRules(keep func(Rule) bool) Filter {
-	f.Objects = slices.Clone(f.Objects)
-	for i, o := range f.Objects {
-		f.Objects[i].Rules = slices.DeleteFunc(slices.Clone(o.Rules), func(r Rule) bool { return !keep(r) })
+	f.Firewalls = slices.Clone(f.Firewalls)
+	for i, o := range f.Firewalls {
+		f.Firewalls[i].Rules = slices.DeleteFunc(slices.Clone(o.Rules), func(r Rule) bool { return !keep(r) })
 	}
 	return f
 }
 
 // allowedSources returns the clients that the objects let reach s. It ignores the rules' destinations.
 func (f Filter) allowedSources(s service) (all []netip.Prefix) {
-	if len(f.Objects) == 0 || f.isManagement(s) && !f.Restricted {
+	if len(f.Firewalls) == 0 || f.isManagement(s) && !f.Restricted {
 		return allAddresses()
 	}
 	if f.isManagement(s) {
 		all = f.managementSources()
 	}
-	for _, o := range f.Objects {
+	for _, o := range f.Firewalls {
 		for _, r := range o.Rules {
 			if !r.matchesPort(s.protocol, s.port) {
 				continue

@@ -2,20 +2,22 @@ package ruleset
 
 // The dynamic sets of the pod range's guard. A ruleset has each only while a rule uses it.
 const (
-	// SetNodeLease has one element with a timeout, which the agent renews while it would notice a new Node.
-	SetNodeLease = "nodelease"
+	// SetNodeWatchTimer has one element with a timeout, which the agent renews while it would notice a new Node.
+	SetNodeWatchTimer = "nodelease"
 	// SetUnknown4 and SetUnknown6 record the destinations in the pod range for which packets were dropped.
 	SetUnknown4 = "unknown4"
 	SetUnknown6 = "unknown6"
 )
 
-// NodeLease returns the element of SetNodeLease. Its key is the packet priority zero.
-func NodeLease() ElementChange { return ElementChange{Set: SetNodeLease, Key: ExactKey(NumberPart(0))} }
+// NodeWatchTimer returns the element of SetNodeWatchTimer. Its key is the packet priority zero.
+func NodeWatchTimer() ElementChange {
+	return ElementChange{Set: SetNodeWatchTimer, Key: ExactKey(NumberPart(0))}
+}
 
 // PodRangeSets returns the sets of the pod range's guard.
 func PodRangeSets() []SetSpec {
 	return []SetSpec{
-		{Name: SetNodeLease, Key: []Type{TypeClassID}, Dynamic: true},
+		{Name: SetNodeWatchTimer, Key: []Type{TypeClassID}, Dynamic: true},
 		{Name: SetUnknown4, Key: []Type{TypeIPv4Addr}, Dynamic: true},
 		{Name: SetUnknown6, Key: []Type{TypeIPv6Addr}, Dynamic: true},
 	}

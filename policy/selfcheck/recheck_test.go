@@ -21,7 +21,7 @@ func (n *fakeNode) expectSeverityAfter(d time.Duration, want agentapi.Severity) 
 		n.t.Fatal(err)
 	}
 	var got agentapi.Severity
-	for _, p := range n.Diagnostics() {
+	for _, p := range n.Problems() {
 		got += p.Severity
 	}
 	if got != want {

@@ -81,8 +81,8 @@ func (c *Checker) State() agentapi.SelfCheck {
 	return state
 }
 
-// Diagnostics returns an error for each ongoing mismatch, and a warning for each other one of the last hour.
-func (c *Checker) Diagnostics() []agentapi.Problem {
+// Problems returns an error for each ongoing mismatch, and a warning for each other one of the last hour.
+func (c *Checker) Problems() []agentapi.Problem {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []agentapi.Problem

@@ -2,7 +2,7 @@
 //
 // The input is flow records whose kernel verdict differs from the reference evaluator's (Enqueue). For each, the
 // checker reads the current policies from the compiler and simulates the flow against the kernel's rules, with no
-// commit in between. It counts the remaining mismatches and reports them with their inputs (Diagnostics, State).
+// commit in between. It counts the remaining mismatches and reports them with their inputs (Problems, State).
 //
 // Invariants:
 //   - A difference that is caused by a change between the packet and its record is not a mismatch.

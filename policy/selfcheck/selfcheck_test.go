@@ -284,7 +284,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 
 func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	t.Helper()
-	got := strings.Join(agentapi.ProblemTexts(w.Diagnostics()), "\n")
+	got := strings.Join(agentapi.ProblemTexts(w.Problems()), "\n")
 	if len(want) == 0 && got != "" {
 		t.Errorf("got problems %q, want none", got)
 	}

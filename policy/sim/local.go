@@ -12,8 +12,8 @@ import (
 // attachments and the kernel's table. Other nodes are assumed to pass every packet. The chains of egress gateways and
 // the guard of the pod range are skipped, because their verdict depends on routes: see Forward.
 func ForNode(network compile.Network, attached []compile.Attachment, table Table) *Simulator {
-	p := &Simulator{nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}, tunneledNodeIPs: network.Exceptions.NodeGuard.Addresses}
-	p.podTargets = network.Exceptions.NodeGuard.PodTargets
+	p := &Simulator{nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}, tunneledNodeIPs: network.Exceptions.NodeTraffic.Addresses}
+	p.podTargets = network.Exceptions.NodeTraffic.PodTargets
 	for _, n := range network.Nodes {
 		p.nodes[n.Name] = &simulatedNode{Node: n}
 	}

@@ -20,7 +20,7 @@ func allowsLocally(c *compile.Compiler, f policy.Flow) bool {
 }
 
 func coversFlow(r compile.Revocations, f policy.Flow) bool {
-	return r.RulesChanged && (!r.OnlyAffected || slices.ContainsFunc(r.Affected, func(a netip.Addr) bool { return a == f.Source || a == f.Destination }))
+	return r.RulesChanged && (!r.OnlyAffected || slices.ContainsFunc(r.AffectedIPs, func(a netip.Addr) bool { return a == f.Source || a == f.Destination }))
 }
 
 func TestRevocationsCoverEveryFlowThatBecomesDenied(t *testing.T) {

@@ -98,8 +98,8 @@ func (c budgetCluster) tables(t *testing.T) []ruleset.Ruleset {
 	tables := []ruleset.Ruleset{compiler.Ruleset()}
 	stampMask.PutChains(tables[0], 1)
 	if c.firewall {
-		closed := firewalltest.Object(t, "closed", "ingress: []")
-		tables = append(tables, nodefirewall.Compile(nodefirewall.Input{Network: firewalltest.Network(), Objects: []nodefirewall.Object{closed}}))
+		closed := firewalltest.NodeFirewall(t, "closed", "ingress: []")
+		tables = append(tables, nodefirewall.Compile(nodefirewall.Input{Network: firewalltest.Network(), Firewalls: []nodefirewall.NodeFirewall{closed}}))
 	}
 	return tables
 }
@@ -121,8 +121,8 @@ var featureBudgets = []struct {
 	{"default", func(c *budgetCluster) {
 		encryptNodes(&c.Network)
 		x := &c.Network.Exceptions
-		x.NodeGuard.Addresses, x.NodeGuard.SameSite = nil, nil
-		x.OnlyFromKnownNodes, x.TargetsBySource = true, map[netip.Addr][]netip.Addr{x.NodeAddresses[0]: x.NodeGuard.PodTargets[:1]}
+		x.NodeTraffic.Addresses, x.NodeTraffic.SameSite = nil, nil
+		x.OnlyFromKnownNodes, x.TargetsBySource = true, map[netip.Addr][]netip.Addr{x.NodeAddresses[0]: x.NodeTraffic.PodTargets[:1]}
 	}, ruleBudget{[2]int{44, 67}, [2]int{115, 146}, 27}},
 	{"encryptPodsToNodes: false", func(*budgetCluster) {}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"hub", func(c *budgetCluster) { c.Network.Exceptions.Relay = overlay.RelayRange() }, ruleBudget{[2]int{39, 56}, [2]int{112, 137}, 20}},

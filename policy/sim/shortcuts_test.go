@@ -55,7 +55,7 @@ func encryptNodes(n *compile.Network) {
 	n.Exceptions.NodeAddresses = n.Nodes[0].Addresses
 	n.Exceptions.FirstPort, n.Exceptions.LastPort = 61000, 65535
 	n.Exceptions.FirstPrivilegedPort, n.Exceptions.LastPrivilegedPort = 512, 1023
-	n.Exceptions.NodeGuard = compile.NodeGuard{
+	n.Exceptions.NodeTraffic = compile.TunneledNodeTraffic{
 		Addresses: n.Nodes[1].Addresses, SameSite: n.Nodes[1].Addresses, UnderlayMark: overlay.UnderlayMark, TunnelMark: overlay.TunnelMark, HasConntrackLabels: true,
 		PodTargets: n.Nodes[1].Addresses, PodsMark: overlay.PodsToNodesMark, LocalRepliesMark: overlay.LocalRepliesMark,
 		ExemptPorts: []compile.ProtocolPort{{Protocol: 17, Port: wireGuardPort}, {Protocol: 17, Port: wireGuardPort + 1}, {Protocol: 6, Port: 22}},
@@ -96,7 +96,7 @@ func randomNetwork(r *rand.Rand) compile.Network {
 	}
 	if r.IntN(3) > 0 {
 		encryptNodes(&n)
-		guard := &n.Exceptions.NodeGuard
+		guard := &n.Exceptions.NodeTraffic
 		guard.HasConntrackLabels, guard.ExemptPorts = r.IntN(4) > 0, guard.ExemptPorts[r.IntN(2):]
 		switch r.IntN(3) {
 		case 0:
@@ -109,11 +109,11 @@ func randomNetwork(r *rand.Rand) compile.Network {
 }
 
 func gatewayRules(gateway string) egress.Rules {
-	objects := egress.Resolve([]egress.Object{egress.Parse(egress.Spec{
+	objects := egress.Resolve([]egress.EgressGateway{egress.Parse(egress.Spec{
 		Subject: egress.Subject{Namespaces: &metav1.LabelSelector{}}, Destinations: []string{"0.0.0.0/0", "::/0"}, Nodes: []string{gateway},
 	})})
 	return egress.Rules{
-		Node: "one", Objects: objects, Routed: egress.RoutedRanges(objects, nil), Mark: overlay.EgressMark,
+		Node: "one", Objects: objects, RoutedPrefixes: egress.RoutedRanges(objects, nil), Mark: overlay.EgressMark,
 		InternalCIDRs: egress.InternalRanges(kithtest.Prefixes("10.244.0.0/16", "fd00::/16", "192.0.2.0/30")),
 	}
 }

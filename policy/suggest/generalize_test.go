@@ -47,8 +47,8 @@ func (s *scenario) checkVerdicts(t *testing.T, r Result, connections ...string) 
 
 func checkUndecided(t *testing.T, r Result, want ...string) {
 	t.Helper()
-	if !slices.EqualFunc(r.Undecided, want, strings.Contains) {
-		t.Errorf("got undecided %q, want %q\n%s", r.Undecided, want, r.fullText())
+	if !slices.EqualFunc(r.OpenQuestions, want, strings.Contains) {
+		t.Errorf("got undecided %q, want %q\n%s", r.OpenQuestions, want, r.fullText())
 	}
 }
 
@@ -263,8 +263,8 @@ func TestMergedPrivateClientsDoNotProveAPublicPort(t *testing.T) {
 			}
 		}
 		r := s.suggestWith(t, Request{})
-		if got := len(r.Undecided) > 0; got != tt.isUndecided {
-			t.Errorf("%s: got the undecided rules %q, want one: %t", tt.cidr, r.Undecided, tt.isUndecided)
+		if got := len(r.OpenQuestions) > 0; got != tt.isUndecided {
+			t.Errorf("%s: got the undecided rules %q, want one: %t", tt.cidr, r.OpenQuestions, tt.isUndecided)
 		}
 		if got := strings.Contains(fmt.Sprint(r.Notes), "denies private IPs"); got != tt.hasNote {
 			t.Errorf("%s: got the notes %q, want one on private IPs: %t", tt.cidr, r.Notes, tt.hasNote)

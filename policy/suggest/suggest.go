@@ -13,7 +13,7 @@
 //   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in
 //     Omissions.
 //   - Traffic that the current policies deny is not allowed by a new rule, unless Request.IncludeDenied is set.
-//   - A rule that may fail once pods move, run again or get new clients is listed in Result.Undecided.
+//   - A rule that may fail once pods move, run again or get new clients is listed in Result.OpenQuestions.
 //   - A rule that goes beyond the records has a comment with its reason, and counts in Result.WidenedCount.
 //   - A policy selects only the pods of its workloads. A policy by namespace selects no pod that has its own policy.
 //   - Applying the result overwrites nothing, except that policies by workload replace those by namespace.
@@ -94,14 +94,14 @@ type Result struct {
 	Notes        []string   // warnings to read before applying the policies
 	AllowedCount uint64     // number of recorded connections that the policies allow
 	Since        time.Time
-	// Undecided lists what the records cannot decide. Wanted connections may be denied until the user has decided it.
-	Undecided []string
+	// OpenQuestions lists what the records cannot decide. Wanted connections may be denied until the user has decided it.
+	OpenQuestions []string
 	// WidenedCount is the number of rules that go beyond the records.
 	WidenedCount int
 
 	usedNames                  map[policy.Name]bool // of the current and the suggested policies
 	isSubject                  map[*workload]bool   // the workloads of the targets
-	isolated                   []*workload          // see noteIsolated
+	isolatedWorkloads          []*workload          // see noteIsolated
 	isNoted                    map[string]bool      // the set of Notes
 	omittedTraffic             []omittedGroup
 	snapshot                   *clusterSnapshot
@@ -284,7 +284,7 @@ func (r *Result) addNote(format string, args ...any) {
 }
 
 func (r *Result) addUndecided(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(r.Undecided, text) {
-		r.Undecided = append(r.Undecided, text)
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.OpenQuestions, text) {
+		r.OpenQuestions = append(r.OpenQuestions, text)
 	}
 }

@@ -33,7 +33,7 @@ func (r Result) fullText() string {
 	for _, l := range r.Omissions {
 		fmt.Fprintf(&b, "left out: %s\n", l)
 	}
-	return b.String() + strings.Join(slices.Concat(r.Notes, r.Undecided), "\n")
+	return b.String() + strings.Join(slices.Concat(r.Notes, r.OpenQuestions), "\n")
 }
 
 // webAndDBSpec is the base scenario of most tests: web pods that connect to a database.

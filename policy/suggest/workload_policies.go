@@ -67,15 +67,15 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 
 // noteIsolated remembers a workload for noteIsolatedWorkloads, if a current policy isolates it in direction d.
 func (r *Result) noteIsolated(w *workload, d policy.Direction) {
-	if len(r.snapshot.isolatingPolicies(w, d)) > 0 && !slices.Contains(r.isolated, w) {
-		r.isolated = append(r.isolated, w)
+	if len(r.snapshot.isolatingPolicies(w, d)) > 0 && !slices.Contains(r.isolatedWorkloads, w) {
+		r.isolatedWorkloads = append(r.isolatedWorkloads, w)
 	}
 }
 
 // noteIsolatedWorkloads adds one note for all such workloads, so that it does not bury the others during an outage.
 func (r *Result) noteIsolatedWorkloads(req Request) {
 	var names []string
-	for _, w := range r.isolated {
+	for _, w := range r.isolatedWorkloads {
 		names = append(names, w.String())
 	}
 	if len(names) > 0 {

@@ -16,7 +16,7 @@ const clusterDomain = "svc.cluster.local"
 func (c *connectionPath) destinationDomains(to Target) []string {
 	switch {
 	case c.from.pod == nil, to.Uninspected, c.to.address.IsLinkLocalUnicast():
-	case slices.Contains(to.Resolved, c.to.address): // false after DNAT
+	case slices.Contains(to.ResolvedIPs, c.to.address): // false after DNAT
 		return append([]string{to.Name}, to.Aliases...)
 	case c.service != nil && c.service.frontendType == viaHeadless:
 		return []string{strings.Join([]string{c.service.Name, c.service.Namespace, clusterDomain}, ".")}

@@ -16,11 +16,11 @@ const excludedFromLoadBalancers = "node.kubernetes.io/exclude-from-external-load
 
 // EntryResult is the outcome of a connection if one node receives it. Its fields mean the same as those of Result.
 type EntryResult struct {
-	Node    string  `json:"node"`
-	Verdict Verdict `json:"verdict"`
-	AtHop   HopKind `json:"at,omitempty"`
-	Cause   string  `json:"cause,omitempty"`
-	Partial bool    `json:"partial,omitempty"`
+	Node            string  `json:"node"`
+	Verdict         Verdict `json:"verdict"`
+	AtHop           HopKind `json:"at,omitempty"`
+	Cause           string  `json:"cause,omitempty"`
+	OtherPathPasses bool    `json:"partial,omitempty"`
 }
 
 // eligibleNodes returns the nodes that may receive the outside clients of a path, starting with the backend's node. A
@@ -53,7 +53,7 @@ func (snap Snapshot) planEntryNodes(trace Trace, all []connectionPath) Trace {
 	if !trace.path.hasUnknownEntryNode() || trace.path.dialsAddressBehindNAT() || snap.Gaps.IncompleteIPs {
 		return trace
 	}
-	if len(trace.path.excludingSourceRanges()) > 0 { // kube-proxy drops the client on every node
+	if len(trace.path.sourceRangesThatExcludeClient()) > 0 { // kube-proxy drops the client on every node
 		return trace
 	}
 	frontends := slices.CompactFunc(slices.Clone(all), func(a, b connectionPath) bool { return a.dialedAddr == b.dialedAddr })
@@ -91,7 +91,7 @@ func (trace Trace) CompareNodes(results []Result) (r Result, shown int) {
 	nodes, entries := map[Verdict][]string{}, make([]EntryResult, len(results))
 	worstFirst := []Verdict{Blocked, Unclear, Passes}
 	for i, each := range results {
-		entries[i] = EntryResult{trace.entryNodes[i], each.Verdict, each.AtHop, each.Cause, each.Partial}
+		entries[i] = EntryResult{trace.entryNodes[i], each.Verdict, each.AtHop, each.Cause, each.OtherPathPasses}
 		nodes[each.Verdict] = append(nodes[each.Verdict], trace.entryNodes[i])
 		if slices.Index(worstFirst, each.Verdict) < slices.Index(worstFirst, results[shown].Verdict) {
 			shown = i
@@ -112,12 +112,12 @@ func (trace Trace) CompareNodes(results []Result) (r Result, shown int) {
 		r.Verdict, r.AtHop = Unclear, HopService
 		r.Cause = strings.TrimSuffix(summary+": "+r.Cause, ": ")
 	}
-	r.Partial = r.Verdict == Blocked && slices.ContainsFunc(results, func(each Result) bool { return each.Partial })
+	r.OtherPathPasses = r.Verdict == Blocked && slices.ContainsFunc(results, func(each Result) bool { return each.OtherPathPasses })
 	if i := slices.IndexFunc(r.Hops, func(hop Hop) bool { return hop.Kind == HopService }); i >= 0 {
 		r.Hops = slices.Clone(r.Hops)
 		r.Hops[i].Notes = append(slices.Clip(r.Hops[i].Notes), summary)
 	}
-	return trace.withOwnFamily(r), shown
+	return trace.withFamilyResult(r), shown
 }
 
 // describeNodes says through which nodes a connection has each verdict. The worst verdict is last.

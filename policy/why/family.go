@@ -19,11 +19,11 @@ const (
 
 // FamilyResult is the outcome of a connection in one IP family. Its fields mean the same as those of Result.
 type FamilyResult struct {
-	Family  Family  `json:"family"`
-	Verdict Verdict `json:"verdict"`
-	AtHop   HopKind `json:"at,omitempty"`
-	Cause   string  `json:"cause,omitempty"`
-	Partial bool    `json:"partial,omitempty"`
+	Family          Family  `json:"family"`
+	Verdict         Verdict `json:"verdict"`
+	AtHop           HopKind `json:"at,omitempty"`
+	Cause           string  `json:"cause,omitempty"`
+	OtherPathPasses bool    `json:"partial,omitempty"`
 	// Source is the source's IP in this family, if it is known. A trace from that IP shows the family's hops.
 	Source netip.Addr `json:"source,omitzero"`
 	Probe  *Probe     `json:"probe,omitempty"`
@@ -58,7 +58,7 @@ func (s *Service) families() []Family {
 
 // destinationFamilies returns the families in which the destination of q has an IP, with its primary family first.
 func (snap Snapshot) destinationFamilies(q Query, from []endpoint) []Family {
-	if s, err := snap.findService(q.To); q.To.Kind == kindService && len(q.To.Resolved) == 0 && err == nil {
+	if s, err := snap.findService(q.To); q.To.Kind == kindService && len(q.To.ResolvedIPs) == 0 && err == nil {
 		return s.families()
 	}
 	to, _, _ := snap.resolveTarget(q.To) // findPaths reports a target without IPs
@@ -148,11 +148,11 @@ func (trace Trace) OtherFamily() (Trace, bool) {
 	return *trace.otherFamily, true
 }
 
-// withOwnFamily returns r with its verdict recorded as that of the family that trace covers.
-func (trace Trace) withOwnFamily(r Result) Result {
+// withFamilyResult returns r with its verdict recorded as that of the family that trace covers.
+func (trace Trace) withFamilyResult(r Result) Result {
 	if trace.source.IsValid() {
 		r.Families = []FamilyResult{{
-			Family: familyOf(trace.source), Verdict: r.Verdict, AtHop: r.AtHop, Cause: r.Cause, Partial: r.Partial, Source: trace.source, Probe: r.Probe,
+			Family: familyOf(trace.source), Verdict: r.Verdict, AtHop: r.AtHop, Cause: r.Cause, OtherPathPasses: r.OtherPathPasses, Source: trace.source, Probe: r.Probe,
 		}}
 		if c := trace.path; c != nil && (c.from.isPlaceholder() || c.from.isAPIServerPlaceholder()) {
 			r.Families[0].Source = netip.Addr{}

@@ -111,8 +111,8 @@ func TestProbeIsComparedWithItsOwnFamily(t *testing.T) {
 	trace := mustPlan(t, snap, "web", "api:8080")
 	other, _ := trace.OtherFamily()
 	r := trace.CompleteWithProbe(completeHealthy(trace).WithOtherFamily(completeHealthy(other)), agentapi.Probe{Outcome: agentapi.ProbeFailed})
-	if r.Probe.Predicted != Blocked || r.AtHop != HopIngress {
-		t.Errorf("got the prediction %s and the hop %s, want a confirmed denial at ingress", r.Probe.Predicted, r.AtHop)
+	if r.Probe.PredictedVerdict != Blocked || r.AtHop != HopIngress {
+		t.Errorf("got the prediction %s and the hop %s, want a confirmed denial at ingress", r.Probe.PredictedVerdict, r.AtHop)
 	}
 	for outcome, want := range map[agentapi.ProbeOutcome]Verdict{agentapi.ProbeConnected: Unclear, agentapi.ProbeFailed: Blocked} {
 		both := r.WithOtherFamily(other.CompleteWithProbe(completeHealthy(other), agentapi.Probe{Outcome: outcome}))
@@ -154,7 +154,7 @@ func TestNodeMayConnectFromAnUnlistedIP(t *testing.T) {
 
 func TestPlaceholderIsNotReportedAsTheSourceIP(t *testing.T) {
 	snap, from := dualStackCluster().WithUnreadable(Target{Namespace: "den", Name: "thief"})
-	trace, err := snap.Plan(Query{From: from, To: Target{Namespace: "shop", Name: "api"}, Port: Port{Number: 8080}})
+	trace, err := snap.FindPath(Query{From: from, To: Target{Namespace: "shop", Name: "api"}, Port: Port{Number: 8080}})
 	if err != nil {
 		t.Fatal(err)
 	}

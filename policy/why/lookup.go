@@ -23,12 +23,12 @@ type Lookup struct {
 }
 
 // Lookup returns the name that the caller must resolve, if there is one. The caller stores the result in the Target,
-// and calls [Snapshot.Plan] again.
+// and calls [Snapshot.FindPath] again.
 func (trace Trace) Lookup() (l Lookup, needed bool) { return trace.lookup, trace.lookup.Name != "" }
 
 func (snap Snapshot) isUnresolved(t Target) bool {
 	_, isDomain := snap.domain(t)
-	return isDomain && len(t.Resolved) == 0
+	return isDomain && len(t.ResolvedIPs) == 0
 }
 
 // planLookup completes trace for a connection with an unresolved domain name at one end. The first running pod, or the
@@ -63,9 +63,9 @@ func (snap Snapshot) planLookup(trace Trace) (Trace, error) {
 // external host. If there is no path, it returns the hop at which the connection stops.
 func (snap Snapshot) resolvedPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
 	staysLocal := func(a netip.Addr) bool { return a.IsLoopback() || a.IsUnspecified() }
-	addresses := slices.DeleteFunc(slices.Clone(q.To.Resolved), staysLocal)
+	addresses := slices.DeleteFunc(slices.Clone(q.To.ResolvedIPs), staysLocal)
 	if len(addresses) == 0 {
-		return nil, end, fmt.Errorf("%s resolves to %s: traffic to it never leaves the pod or node", q.To.Name, q.To.Resolved[0])
+		return nil, end, fmt.Errorf("%s resolves to %s: traffic to it never leaves the pod or node", q.To.Name, q.To.ResolvedIPs[0])
 	}
 	for _, a := range addresses {
 		paths, hop, err := snap.findPaths(Query{From: q.From, To: Target{Address: a}, Port: q.Port}, from)

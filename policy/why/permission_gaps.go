@@ -10,8 +10,8 @@ import (
 
 // PermissionGaps describes what is missing from a Snapshot because the user lacks permission to read it.
 type PermissionGaps struct {
-	// Unchecked lists what could not be read, each entry with the missing permission.
-	Unchecked []string
+	// MissingPermissions lists what could not be read, each entry with the missing permission.
+	MissingPermissions []string
 	// IncompleteIPs is true if pods, Services or nodes are missing from the snapshot. An IP that matches no known
 	// object may then still be inside the cluster.
 	IncompleteIPs bool

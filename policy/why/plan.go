@@ -57,8 +57,9 @@ type Trace struct {
 // every pair is a path.
 const maxPaths = 200
 
-// Plan finds the path of the connection in q. It returns an error if a target or port does not exist or is ambiguous.
-func (snap Snapshot) Plan(q Query) (Trace, error) {
+// FindPath finds the path of the connection in q. It returns an error if a target or port does not exist or is
+// ambiguous.
+func (snap Snapshot) FindPath(q Query) (Trace, error) {
 	q.From, q.To = snap.inferKind(q.From), snap.inferKind(q.To)
 	for _, t := range []Target{q.From, q.To} {
 		if t.Address.IsLoopback() {
@@ -126,14 +127,14 @@ func isGroupAddress(a netip.Addr) bool {
 // findPaths returns every path from the given endpoints to the target of q. If there is none, it returns the hop at
 // which the connection stops.
 func (snap Snapshot) findPaths(q Query, from []endpoint) (all []connectionPath, end Hop, err error) {
-	if len(q.To.Resolved) > 0 {
+	if len(q.To.ResolvedIPs) > 0 {
 		return snap.resolvedPaths(q, from)
 	}
 	if all := snap.hostPortPaths(q, from); len(all) > 0 {
 		return all, end, nil
 	}
 	if addresses := snap.primaryAddresses(q.To); slices.ContainsFunc(addresses, func(a netip.Addr) bool { return snap.serviceAt(a, q.Port) != nil }) {
-		q.To.Resolved = addresses
+		q.To.ResolvedIPs = addresses
 		return snap.resolvedPaths(q, from)
 	}
 	return snap.pathsWithoutHostPorts(q, from)

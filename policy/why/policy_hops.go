@@ -30,7 +30,7 @@ func (c *connectionPath) policyHop(kind HopKind, agents agentResponses) Hop {
 		hop.addNote("the kernel will allow %s once %s has received it in a DNS response", c.to.address, c.from.pod)
 	default:
 		expected := d.Allowed && (!shared || c.Egress.Allowed)
-		hop.Kernel = &KernelVerdict{Passes: trace.Accepted, DroppedBy: trace.DroppedBy, Differs: trace.Accepted != expected && len(agents.gaps.Unchecked) == 0}
+		hop.Kernel = &KernelVerdict{Passes: trace.Accepted, DroppedBy: trace.DroppedBy, Differs: trace.Accepted != expected && len(agents.gaps.MissingPermissions) == 0}
 		if trace.Accepted && !expected {
 			hop.Verdict, hop.cause = Unclear, fmt.Sprintf("the kernel of %s allows traffic that the policies deny", node)
 		} else if !trace.Accepted {
@@ -113,7 +113,7 @@ func (c *connectionPath) describeDecision(d policy.Decision, f policy.Flow, at p
 	}
 	if d.Tier == policy.NetworkPolicy.String() {
 		for _, p := range policy.ApplicablePolicies(c.cluster, f, at, policy.NetworkPolicy) {
-			out.Isolating = append(out.Isolating, p.Key().String())
+			out.IsolatingPolicies = append(out.IsolatingPolicies, p.Key().String())
 		}
 	}
 	out.Nearest = c.ruleForServiceIP(d, f)

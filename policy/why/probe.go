@@ -18,10 +18,10 @@ type Probe struct {
 	agentapi.Probe
 	// Flow is the connection that was attempted, if any.
 	Flow agentapi.Flow `json:"flow,omitzero"`
-	// Predicted, PredictedHop and PredictedCause are the result's Verdict, AtHop and Cause without the probe.
-	Predicted      Verdict `json:"predicted"`
-	PredictedHop   HopKind `json:"predictedAt,omitempty"`
-	PredictedCause string  `json:"predictedCause,omitempty"`
+	// PredictedVerdict, PredictedHop and PredictedCause are the result's Verdict, AtHop and Cause without the probe.
+	PredictedVerdict Verdict `json:"predicted"`
+	PredictedHop     HopKind `json:"predictedAt,omitempty"`
+	PredictedCause   string  `json:"predictedCause,omitempty"`
 	// Differs is true if the outcome contradicts the prediction.
 	Differs bool `json:"differs"`
 }
@@ -69,7 +69,7 @@ func (trace Trace) CompleteWithProbe(r Result, outcome agentapi.Probe) Result {
 		r.Hops[i].Summary = cmp.Or(hop.summaryAfterProbe, hop.Summary)
 	}
 	request, _ := trace.ProbeRequest()
-	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedHop: r.AtHop, PredictedCause: r.Cause}
+	p := &Probe{Probe: outcome, Flow: request.Flow, PredictedVerdict: r.Verdict, PredictedHop: r.AtHop, PredictedCause: r.Cause}
 	r.Probe = p
 	unresolved := slices.ContainsFunc(r.Hops, func(hop Hop) bool { return hop.Kernel != nil && !hop.Kernel.Passes }) && trace.path.allowedOnlyByDomain()
 	switch {
@@ -94,8 +94,8 @@ func (trace Trace) CompleteWithProbe(r Result, outcome agentapi.Probe) Result {
 		r.AtHop = HopProbe
 		r.Cause = "a real connection failed: " + p.Detail
 	}
-	r.Partial = r.Partial && r.Verdict == Blocked
-	return trace.withOwnFamily(r)
+	r.OtherPathPasses = r.OtherPathPasses && r.Verdict == Blocked
+	return trace.withFamilyResult(r)
 }
 
 func (hop Hop) redirectsToProxy() bool {

@@ -47,8 +47,8 @@ type Result struct {
 	// it passes.
 	AtHop HopKind `json:"at,omitempty"`
 	Cause string  `json:"cause,omitempty"`
-	// Partial is true if the connection stops, but gets through to another pod or IP of the same destination.
-	Partial bool `json:"partial,omitempty"`
+	// OtherPathPasses is true if the connection stops, but gets through to another pod or IP of the same destination.
+	OtherPathPasses bool `json:"partial,omitempty"`
 	// Families has the verdict in each IP family that was traced. Hops describes the first.
 	Families []FamilyResult `json:"families,omitempty"`
 	// EntryNodes has the verdict through each node that may receive an outside client, if the dialed IP is on no node.
@@ -60,8 +60,8 @@ type Result struct {
 	Hops          []Hop                `json:"stations"`
 	// RecentFlows holds the nodes' latest flow records for the connection, as "kith flows" shows them.
 	RecentFlows []flow.Record `json:"seen,omitempty"`
-	// Unchecked lists what the user may not read, each entry with the missing permission.
-	Unchecked []string `json:"unchecked,omitempty"`
+	// MissingPermissions lists what the user may not read, each entry with the missing permission.
+	MissingPermissions []string `json:"unchecked,omitempty"`
 	// Probe is the real connection attempt, if one was requested.
 	Probe *Probe `json:"probe,omitempty"`
 }
@@ -103,8 +103,8 @@ type Decision struct {
 	// Policy and Rule identify the deciding rule, if there is one.
 	Policy string `json:"policy,omitempty"`
 	Rule   *int   `json:"rule,omitempty"`
-	// Isolating lists the policies that isolate the pod, if none of their rules allows the connection.
-	Isolating []string `json:"isolating,omitempty"`
+	// IsolatingPolicies lists the policies that isolate the pod, if none of their rules allows the connection.
+	IsolatingPolicies []string `json:"isolating,omitempty"`
 	// Nearest is the rule that came closest to allowing a denied connection.
 	Nearest *NearestRule `json:"nearest,omitempty"`
 }
@@ -130,7 +130,7 @@ type KernelVerdict struct {
 
 // Complete completes the trace with the agents' responses, which must be in the order of [Trace.Requests].
 func (trace Trace) Complete(responses []Response, now time.Time) Result {
-	r := Result{From: trace.query.From.Text, To: trace.query.To.Text, OtherPaths: trace.otherPathsSummary, Hops: trace.failedHops, Unchecked: trace.gaps.Unchecked}
+	r := Result{From: trace.query.From.Text, To: trace.query.To.Text, OtherPaths: trace.otherPathsSummary, Hops: trace.failedHops, MissingPermissions: trace.gaps.MissingPermissions}
 	if c := trace.path; c != nil {
 		r.Protocol, r.Port = Port{Protocol: c.ingressFlow.Protocol}.protocolName(), c.ingressFlow.Port
 		if c.from.node != "" {
@@ -148,7 +148,7 @@ func (trace Trace) Complete(responses []Response, now time.Time) Result {
 		r.RecentFlows = c.recentFlows(responses)
 	}
 	r.Verdict, r.AtHop, r.Cause = overallVerdict(r.Hops)
-	return trace.withOwnFamily(r)
+	return trace.withFamilyResult(r)
 }
 
 func (c *connectionPath) buildHops(agents agentResponses) []Hop {

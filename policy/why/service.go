@@ -38,7 +38,7 @@ type serviceAccess struct {
 // inferKind returns t with its Kind filled in, if the user gave a bare name. A pod of that name takes precedence over a
 // Service. Kind becomes Service for a Service, and stays empty for a pod or a domain name.
 func (snap Snapshot) inferKind(t Target) Target {
-	if t.Kind != "" || t.Address.IsValid() || len(t.Resolved) > 0 || slices.ContainsFunc(snap.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
+	if t.Kind != "" || t.Address.IsValid() || len(t.ResolvedIPs) > 0 || slices.ContainsFunc(snap.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
 	}
 	if _, err := snap.findService(t); err == nil {
@@ -56,7 +56,7 @@ func (snap Snapshot) inferKind(t Target) Target {
 	return t
 }
 
-// domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
+// domain returns the DNS name that the caller must resolve for t before calling FindPath, and whether there is one.
 func (snap Snapshot) domain(t Target) (name string, needsLookup bool) {
 	t = snap.inferKind(t)
 	if s, err := snap.findService(t); t.Kind == kindService && err == nil {
@@ -93,34 +93,34 @@ func (snap Snapshot) selectedPods(s *Service) []Pod {
 
 // findServiceAccess returns the Service, frontend and port that t refers to, or nil if t is not a Service. reason is
 // set if the Service does not accept the requested port.
-func (snap Snapshot) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
+func (snap Snapshot) findServiceAccess(t Target, requested Port) (access *serviceAccess, reason string, err error) {
 	if t.Kind == kindService {
 		s, err := snap.findService(t)
 		if err != nil {
 			return nil, "", err
 		}
-		a = &serviceAccess{Service: s}
+		access = &serviceAccess{Service: s}
 		if s.Headless {
-			a.frontendType = viaHeadless
+			access.frontendType = viaHeadless
 		}
 	}
-	if a == nil {
-		if a = snap.serviceAt(t.Address, requested); a != nil {
-			return a, "", nil
+	if access == nil {
+		if access = snap.serviceAt(t.Address, requested); access != nil {
+			return access, "", nil
 		}
 		// Without a Service for the port, a node's IP leads to the node, even if it is also a load balancer's.
 		if owners := snap.servicesAt(t.Address); len(owners) > 0 && (snap.endpointAt(t.Address).node == "" || !requested.isSet()) {
-			a = &owners[0]
+			access = &owners[0]
 		}
 	}
-	if a == nil {
+	if access == nil {
 		return snap.findNodePort(t, requested), "", nil
 	}
-	if requested.Protocol == icmp && a.frontendType != viaHeadless {
-		return a, "forwards only its own ports and does not respond to ping", nil
+	if requested.Protocol == icmp && access.frontendType != viaHeadless {
+		return access, "forwards only its own ports and does not respond to ping", nil
 	}
-	reason, err = a.selectPort(requested)
-	return a, reason, err
+	reason, err = access.selectPort(requested)
+	return access, reason, err
 }
 
 // servicesAt returns the Services that have an IP. Several may share an external IP, on different ports.
@@ -140,9 +140,9 @@ func (snap Snapshot) serviceAt(address netip.Addr, requested Port) *serviceAcces
 	if requested.Number > 0 && snap.endpointAt(address).node != "" {
 		requested.Protocol = max(requested.Protocol, identity.TCP) // as for the node's own ports
 	}
-	for _, a := range snap.servicesAt(address) {
-		if reason, _ := a.selectPort(requested); reason == "" && requested.isSet() {
-			return &a
+	for _, access := range snap.servicesAt(address) {
+		if reason, _ := access.selectPort(requested); reason == "" && requested.isSet() {
+			return &access
 		}
 	}
 	return nil
@@ -156,24 +156,24 @@ func (snap Snapshot) isOtherPortOfLoadBalancer(q Query) bool {
 
 // selectPort sets a.port to the requested Service port, or to the Service's only port if none was requested. It returns
 // a reason if the Service has no such port.
-func (a *serviceAccess) selectPort(requested Port) (reason string, err error) {
-	if a.usesPodPort = a.frontendType == viaHeadless && (requested.Number > 0 || requested.Protocol == icmp); a.usesPodPort {
-		a.port = ServicePort{Number: requested.Number, Protocol: requested.Protocol}
+func (access *serviceAccess) selectPort(requested Port) (reason string, err error) {
+	if access.usesPodPort = access.frontendType == viaHeadless && (requested.Number > 0 || requested.Protocol == icmp); access.usesPodPort {
+		access.port = ServicePort{Number: requested.Number, Protocol: requested.Protocol}
 		if requested.Number > 0 {
-			a.port.Protocol = max(requested.Protocol, identity.TCP)
+			access.port.Protocol = max(requested.Protocol, identity.TCP)
 		}
 		return "", nil
 	}
 	var all []string
-	for _, p := range a.Ports {
+	for _, p := range access.Ports {
 		all = append(all, p.String())
-		if (requested.Protocol == 0 || requested.Protocol == p.Protocol) && (requested.Number == p.Number || requested.Number == 0 && requested.Name == p.Name || !requested.isSet() && len(a.Ports) == 1) {
-			a.port = p
+		if (requested.Protocol == 0 || requested.Protocol == p.Protocol) && (requested.Number == p.Number || requested.Number == 0 && requested.Name == p.Name || !requested.isSet() && len(access.Ports) == 1) {
+			access.port = p
 			return "", nil
 		}
 	}
 	if !requested.isSet() {
-		return "", fmt.Errorf("specify a port of Service %s: %s", a.Service, strings.Join(all, ", "))
+		return "", fmt.Errorf("specify a port of Service %s: %s", access.Service, strings.Join(all, ", "))
 	}
 	return fmt.Sprintf("has no port %s: it has %s", requested, strings.Join(all, ", ")), nil
 }
@@ -197,20 +197,20 @@ func (snap Snapshot) findNodePort(t Target, requested Port) *serviceAccess {
 
 // backendPath returns the path to one backend. A node that forwards NodePort traffic to a pod on another node
 // masquerades it with its own IP.
-func (snap Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
-	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: a.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
-	if a.frontendType == viaHeadless {
+func (snap Snapshot) backendPath(access serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
+	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: access.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
+	if access.frontendType == viaHeadless {
 		f.Hairpin = false
-		if a.usesPodPort {
-			f.Port = a.port.Number
+		if access.usesPodPort {
+			f.Port = access.port.Number
 		}
 	}
-	c := connectionPath{from: from, to: snap.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &a, dialedAddr: netip.AddrPortFrom(b.Address, f.Port)}
-	if a.frontendType == viaHeadless {
+	c := connectionPath{from: from, to: snap.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &access, dialedAddr: netip.AddrPortFrom(b.Address, f.Port)}
+	if access.frontendType == viaHeadless {
 		return c
 	}
 	c.isToTerminatingBackend = !b.Ready
-	c.dialedAddr, c.dnatNode = snap.frontendAddr(a, from.address), cmp.Or(entryNode, c.to.node)
+	c.dialedAddr, c.dnatNode = snap.frontendAddr(access, from.address), cmp.Or(entryNode, c.to.node)
 	if from.node == c.dnatNode {
 		// The source's own node performs the DNAT. Policies then see the real source IP: kube-proxy marks the packet
 		// for masquerading, but Kith preserves a pod's IP in the tunnel.
@@ -230,16 +230,16 @@ func (snap Snapshot) backendPath(a serviceAccess, from endpoint, b Backend, entr
 }
 
 // frontendAddr returns the IP and port that a client connects to.
-func (snap Snapshot) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
-	if a.frontendType == viaNodePort || a.frontendType == viaHostPort {
-		return netip.AddrPortFrom(cmp.Or(a.address, snap.nodeAddress(a.node, client)), a.port.NodePort)
+func (snap Snapshot) frontendAddr(access serviceAccess, client netip.Addr) netip.AddrPort {
+	if access.frontendType == viaNodePort || access.frontendType == viaHostPort {
+		return netip.AddrPortFrom(cmp.Or(access.address, snap.nodeAddress(access.node, client)), access.port.NodePort)
 	}
-	for _, address := range a.ClusterIPs {
+	for _, address := range access.ClusterIPs {
 		if address.Is4() == client.Is4() {
-			a.address = cmp.Or(a.address, address)
+			access.address = cmp.Or(access.address, address)
 		}
 	}
-	return netip.AddrPortFrom(a.address, a.port.Number)
+	return netip.AddrPortFrom(access.address, access.port.Number)
 }
 
 // hostPortPaths returns the paths to the pod, if any, that exposes the destination's node IP and port as a hostPort.
@@ -257,11 +257,11 @@ func (snap Snapshot) hostPortPaths(q Query, from []endpoint) (all []connectionPa
 			if to.node != node.node || to.pod.HostNetwork || p.Number != q.Port.Number || p.Protocol != max(q.Port.Protocol, identity.TCP) {
 				continue
 			}
-			a := serviceAccess{frontendType: viaHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, NodePort: p.Number}}
+			access := serviceAccess{frontendType: viaHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, NodePort: p.Number}}
 			for _, f := range from {
-				dialed := snap.frontendAddr(a, f.address).Addr()
+				dialed := snap.frontendAddr(access, f.address).Addr()
 				if f.address.Is4() == to.address.Is4() && dialed.Is4() == to.address.Is4() && cmp.Or(p.Address, dialed) == dialed {
-					all = append(all, snap.backendPath(a, f, Backend{Address: to.address, Number: p.ContainerPort, Ready: true}, to.node))
+					all = append(all, snap.backendPath(access, f, Backend{Address: to.address, Number: p.ContainerPort, Ready: true}, to.node))
 				}
 			}
 		}

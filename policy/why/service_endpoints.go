@@ -15,88 +15,88 @@ import (
 // With internalTrafficPolicy: Local, a ClusterIP leads only to endpoints on the client's node. With
 // externalTrafficPolicy: Local, other addresses lead only to endpoints on the receiving node, unless the client is on
 // that node.
-func (snap Snapshot) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
-	if from.node == "" && a.frontendType == viaClusterIP {
-		return snap.pathsFromOutside(a, from)
+func (snap Snapshot) servicePaths(access serviceAccess, from endpoint) (all []connectionPath, end Hop) {
+	if from.node == "" && access.frontendType == viaClusterIP {
+		return snap.pathsFromOutside(access, from)
 	}
 	family := familyOf(from.address)
-	if a.address.IsValid() && familyOf(a.address) != family {
-		return nil, a.blockedHop("has no endpoint of the source's IP family at %s: the source has no %s address", a.address, familyOf(a.address))
+	if access.address.IsValid() && familyOf(access.address) != family {
+		return nil, access.blockedHop("has no endpoint of the source's IP family at %s: the source has no %s address", access.address, familyOf(access.address))
 	}
 	entryNode := from.node // the node that DNATs to a backend
-	if a.frontendType == viaNodePort || from.node == "" {
-		entryNode = a.node
+	if access.frontendType == viaNodePort || from.node == "" {
+		entryNode = access.node
 	}
 	// kube-proxy exempts a node and its own pods from externalTrafficPolicy.
-	localOnly := a.frontendType == viaClusterIP && a.InternalTrafficLocal || a.ExternalTrafficLocal && from.node != entryNode
+	localOnly := access.frontendType == viaClusterIP && access.InternalTrafficLocal || access.ExternalTrafficLocal && from.node != entryNode
 	inFamily := func(b Backend) bool { return familyOf(b.Address) == family }
 	isReachable := func(b Backend) bool { return inFamily(b) && (!localOnly || b.Node == entryNode) }
-	if own := a.families(); len(a.ClusterIPs) > 0 && !slices.Contains(own, family) {
-		if a.frontendType == viaExternalIP && a.node == "" && a.IsLoadBalancer {
-			return nil, a.unclearHop("has only %s, and Kith cannot tell whether its load balancer translates %s", own[0], family)
+	if own := access.families(); len(access.ClusterIPs) > 0 && !slices.Contains(own, family) {
+		if access.frontendType == viaExternalIP && access.node == "" && access.IsLoadBalancer {
+			return nil, access.unclearHop("has only %s, and Kith cannot tell whether its load balancer translates %s", own[0], family)
 		}
-		return nil, a.blockedHop("has no endpoint of the source's IP family: its ipFamilies are only %s", own[0])
+		return nil, access.blockedHop("has no endpoint of the source's IP family: its ipFamilies are only %s", own[0])
 	}
-	for _, b := range a.usableBackends(isReachable) {
-		if c := snap.backendPath(a, from, b, entryNode); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
+	for _, b := range access.usableBackends(isReachable) {
+		if c := snap.backendPath(access, from, b, entryNode); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
 			all = append(all, c) // a pod with several ports appears as several backends
 		}
 	}
 	switch {
 	case len(all) > 0:
 		return all, Hop{}
-	case a.ProxyName != "" && !a.Headless:
-		return nil, a.unclearHop("%s", a.otherProxyReason())
-	case len(a.usableBackends(inFamily)) > 0:
-		return nil, a.noLocalEndpoint(entryNode)
-	case a.hasUsableBackend():
-		return nil, a.blockedHop("has no %s endpoint: its ready endpoints are all of the other IP family", family)
+	case access.ProxyName != "" && !access.Headless:
+		return nil, access.unclearHop("%s", access.otherProxyReason())
+	case len(access.usableBackends(inFamily)) > 0:
+		return nil, access.noLocalEndpoint(entryNode)
+	case access.hasUsableBackend():
+		return nil, access.blockedHop("has no %s endpoint: its ready endpoints are all of the other IP family", family)
 	}
-	return nil, a.blockedHop("%s", snap.noEndpointsReason(a))
+	return nil, access.blockedHop("%s", snap.noEndpointsReason(access))
 }
 
 // usableBackends returns the backends that get new connections, out of those that match. kube-proxy falls back to
 // terminating backends if none is ready (CategorizeEndpoints in Kubernetes' pkg/proxy/topology.go). DNS does not.
-func (a serviceAccess) usableBackends(match func(Backend) bool) []Backend {
-	isOther := func(b Backend) bool { return !match(b) || !a.usesPodPort && b.PortName != a.port.Name }
-	ready := slices.DeleteFunc(slices.Clone(a.Backends), func(b Backend) bool { return !b.Ready || isOther(b) })
-	if len(ready) > 0 || a.frontendType == viaHeadless {
+func (access serviceAccess) usableBackends(match func(Backend) bool) []Backend {
+	isOther := func(b Backend) bool { return !match(b) || !access.usesPodPort && b.PortName != access.port.Name }
+	ready := slices.DeleteFunc(slices.Clone(access.Backends), func(b Backend) bool { return !b.Ready || isOther(b) })
+	if len(ready) > 0 || access.frontendType == viaHeadless {
 		return ready
 	}
-	return slices.DeleteFunc(slices.Clone(a.Terminating), isOther)
+	return slices.DeleteFunc(slices.Clone(access.TerminatingBackends), isOther)
 }
 
-func (a serviceAccess) hasUsableBackend() bool {
-	return len(a.usableBackends(func(Backend) bool { return true })) > 0
+func (access serviceAccess) hasUsableBackend() bool {
+	return len(access.usableBackends(func(Backend) bool { return true })) > 0
 }
 
 // pathsFromOutside returns the paths from an external host to a Service's ClusterIP or name. For such a host, the name
 // means the Service's external IPs and load balancer IPs.
-func (snap Snapshot) pathsFromOutside(a serviceAccess, from endpoint) (all []connectionPath, end Hop) {
+func (snap Snapshot) pathsFromOutside(access serviceAccess, from endpoint) (all []connectionPath, end Hop) {
 	family := familyOf(from.address)
-	externalIPs := slices.DeleteFunc(slices.Clone(a.ExternalIPs), func(ip netip.Addr) bool { return familyOf(ip) != family })
+	externalIPs := slices.DeleteFunc(slices.Clone(access.ExternalIPs), func(ip netip.Addr) bool { return familyOf(ip) != family })
 	switch {
-	case from.isAPIServer && !a.hasUsableBackend():
-		return nil, a.blockedHop("%s", snap.noEndpointsReason(a))
+	case from.isAPIServer && !access.hasUsableBackend():
+		return nil, access.blockedHop("%s", snap.noEndpointsReason(access))
 	case from.isAPIServer:
-		return nil, a.unclearHop("has a ClusterIP, and the API server is on no known node: trace from its proxy, or to a pod if it dials endpoints")
-	case a.address.IsValid(), len(a.ExternalIPs) == 0 && a.port.NodePort == 0 && !a.IsLoadBalancer:
-		return nil, a.blockedHop("has a ClusterIP, which is reachable only from inside the cluster, unless a host routes it to a node")
-	case a.ProxyName == "" && !a.hasUsableBackend():
-		return nil, a.blockedHop("%s", snap.noEndpointsReason(a))
-	case len(a.ExternalIPs) > 0 && len(externalIPs) == 0:
-		return nil, a.blockedHop("has no external %s address, only %s", family, a.ExternalIPs[0])
-	case len(externalIPs) == 0 && a.IsLoadBalancer:
-		end = a.unclearHop("has no load balancer IP in its status: the load balancer is pending, or has only a DNS name")
-		a.noteNodePort(&end)
+		return nil, access.unclearHop("has a ClusterIP, and the API server is on no known node: trace from its proxy, or to a pod if it dials endpoints")
+	case access.address.IsValid(), len(access.ExternalIPs) == 0 && access.port.NodePort == 0 && !access.IsLoadBalancer:
+		return nil, access.blockedHop("has a ClusterIP, which is reachable only from inside the cluster, unless a host routes it to a node")
+	case access.ProxyName == "" && !access.hasUsableBackend():
+		return nil, access.blockedHop("%s", snap.noEndpointsReason(access))
+	case len(access.ExternalIPs) > 0 && len(externalIPs) == 0:
+		return nil, access.blockedHop("has no external %s address, only %s", family, access.ExternalIPs[0])
+	case len(externalIPs) == 0 && access.IsLoadBalancer:
+		end = access.unclearHop("has no load balancer IP in its status: the load balancer is pending, or has only a DNS name")
+		access.noteNodePort(&end)
 		return nil, end
 	case len(externalIPs) == 0:
-		return nil, a.unclearHop("is reachable from outside only through its NodePort: trace node/NAME:%d", a.port.NodePort)
+		return nil, access.unclearHop("is reachable from outside only through its NodePort: trace node/NAME:%d", access.port.NodePort)
 	}
-	a.frontendType = viaExternalIP
+	access.frontendType = viaExternalIP
 	for _, ip := range externalIPs {
-		a.address, a.node = ip, snap.nodeWithInterface(ip)
-		paths, hop := snap.servicePaths(a, from)
+		access.address, access.node = ip, snap.nodeWithInterface(ip)
+		paths, hop := snap.servicePaths(access, from)
 		if all = append(all, paths...); len(paths) == 0 {
 			end = hop
 		}
@@ -109,9 +109,9 @@ func (snap Snapshot) pathsFromOutside(a serviceAccess, from endpoint) (all []con
 	return all, end
 }
 
-func (a serviceAccess) noteNodePort(hop *Hop) {
-	if a.port.NodePort != 0 {
-		hop.addNote("to check the pods' policies, trace a NodePort, such as node/NAME:%d; if the load balancer is a proxy, trace from its IP", a.port.NodePort)
+func (access serviceAccess) noteNodePort(hop *Hop) {
+	if access.port.NodePort != 0 {
+		hop.addNote("to check the pods' policies, trace a NodePort, such as node/NAME:%d; if the load balancer is a proxy, trace from its IP", access.port.NodePort)
 	}
 }
 
@@ -131,44 +131,44 @@ func (s *Service) otherProxyReason() string {
 	return fmt.Sprintf("has the label service.kubernetes.io/service-proxy-name, so kube-proxy ignores it, and Kith cannot check the proxy %q", s.ProxyName)
 }
 
-func (a serviceAccess) noLocalEndpoint(node string) Hop {
+func (access serviceAccess) noLocalEndpoint(node string) Hop {
 	field := "externalTrafficPolicy"
-	if a.frontendType == viaClusterIP {
+	if access.frontendType == viaClusterIP {
 		field = "internalTrafficPolicy"
 	}
-	hop := a.blockedHop("has the traffic policy Local, and none of its pods is on %s", node)
-	if slices.ContainsFunc(a.Backends, func(b Backend) bool { return b.Node == node }) {
-		hop = a.blockedHop("has the traffic policy Local, and no ready endpoint on %s", node)
+	hop := access.blockedHop("has the traffic policy Local, and none of its pods is on %s", node)
+	if slices.ContainsFunc(access.Backends, func(b Backend) bool { return b.Node == node }) {
+		hop = access.blockedHop("has the traffic policy Local, and no ready endpoint on %s", node)
 	}
 	hop.addNote("with %s: Cluster, the node would use the endpoints on other nodes", field)
 	return hop
 }
 
 // noEndpointsReason explains why a Service port has no ready endpoints.
-func (snap Snapshot) noEndpointsReason(a serviceAccess) string {
-	if a.Headless && len(a.Terminating) > 0 {
+func (snap Snapshot) noEndpointsReason(access serviceAccess) string {
+	if access.Headless && len(access.TerminatingBackends) > 0 {
 		return "has no ready endpoint: DNS omits the terminating pods of a headless Service"
 	}
-	if len(a.Selector) == 0 {
-		hasPort := slices.ContainsFunc(a.Backends, func(b Backend) bool { return b.PortName == a.port.Name })
-		if len(a.Backends) > 0 && !hasPort && !a.usesPodPort {
-			return fmt.Sprintf("has no endpoint for port %d: its name is %q in the Service, but %q in the EndpointSlice", a.port.Number, a.port.Name, a.Backends[0].PortName)
+	if len(access.Selector) == 0 {
+		hasPort := slices.ContainsFunc(access.Backends, func(b Backend) bool { return b.PortName == access.port.Name })
+		if len(access.Backends) > 0 && !hasPort && !access.usesPodPort {
+			return fmt.Sprintf("has no endpoint for port %d: its name is %q in the Service, but %q in the EndpointSlice", access.port.Number, access.port.Name, access.Backends[0].PortName)
 		}
 		return "has no ready endpoint and no selector: its EndpointSlices must be managed separately"
 	}
-	selected := snap.selectedPods(a.Service)
+	selected := snap.selectedPods(access.Service)
 	if len(selected) == 0 {
-		return fmt.Sprintf("has no endpoint: no pod in namespace %s has the labels %s", a.Namespace, labels.Set(a.Selector))
+		return fmt.Sprintf("has no endpoint: no pod in namespace %s has the labels %s", access.Namespace, labels.Set(access.Selector))
 	}
 	for _, p := range selected {
-		_, _, found := findContainerPort(p, a.port.TargetPort, a.port.Protocol)
+		_, _, found := findContainerPort(p, access.port.TargetPort, access.port.Protocol)
 		switch {
 		case p.UnreachableReason != "":
 			return fmt.Sprintf("has no ready endpoint: %s %s", p, p.UnreachableReason)
 		case !p.Ready:
 			return fmt.Sprintf("has no ready endpoint: %s %s", p, cmp.Or(p.NotReadyReason, "is running but not ready"))
 		case !found:
-			return fmt.Sprintf("has no endpoint: its targetPort is %s, and %s declares %s", a.port.TargetPort, p, formatPodPorts(p))
+			return fmt.Sprintf("has no endpoint: its targetPort is %s, and %s declares %s", access.port.TargetPort, p, formatPodPorts(p))
 		}
 	}
 	return "has no endpoint yet"

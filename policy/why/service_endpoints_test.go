@@ -17,7 +17,7 @@ func TestServiceSettingsDecideTheVerdict(t *testing.T) {
 	edit := func(change func(*Service)) func(*Snapshot) { return func(snap *Snapshot) { change(&snap.Services[0]) } }
 	terminating := edit(func(s *Service) {
 		s.Backends[0].Ready, s.Backends[1].Ready = false, false
-		s.Terminating = slices.Clone(s.Backends)
+		s.TerminatingBackends = slices.Clone(s.Backends)
 	})
 	readyOnFirstNode := edit(func(s *Service) {
 		s.Backends = append(s.Backends, Backend{Address: netip.MustParseAddr("10.244.1.5"), Number: 8080, Node: "n-1", Ready: true})

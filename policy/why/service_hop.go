@@ -91,10 +91,11 @@ func (hop Hop) hasVerifiedDNAT() bool {
 	return slices.ContainsFunc(hop.Checks, func(c agentapi.Check) bool { return c.Kind == agentapi.CheckNAT && c.Result == agentapi.CheckPassed })
 }
 
-// excludingSourceRanges returns the loadBalancerSourceRanges that keep the source out, or nil. kube-proxy ignores the
-// ranges of the other IP family, and admits every client of a family without ranges. The ranges apply to the load
-// balancer IP, also for pods. A client outside them is traced only through the pod's node, because every node drops it.
-func (c *connectionPath) excludingSourceRanges() []netip.Prefix {
+// sourceRangesThatExcludeClient returns the loadBalancerSourceRanges that keep the source out, or nil. kube-proxy
+// ignores the ranges of the other IP family, and admits every client of a family without ranges. The ranges apply to
+// the load balancer IP, also for pods. A client outside them is traced only through the pod's node, because every node
+// drops it.
+func (c *connectionPath) sourceRangesThatExcludeClient() []netip.Prefix {
 	if c.service.frontendType != viaExternalIP || !slices.Contains(c.service.LoadBalancerVIPs, c.dialedAddr.Addr()) {
 		return nil
 	}
@@ -114,7 +115,7 @@ func (c *connectionPath) excludingSourceRanges() []netip.Prefix {
 // connection as planned. It reports whether it has found such a setting.
 func (c *connectionPath) explainUnverifiedDNAT(hop *Hop) bool {
 	const maxListed = 4
-	switch ranges := c.excludingSourceRanges(); {
+	switch ranges := c.sourceRangesThatExcludeClient(); {
 	case c.service.frontendType == viaHostPort || hop.hasVerifiedDNAT():
 		return false
 	case c.service.ProxyName != "":

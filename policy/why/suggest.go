@@ -77,7 +77,7 @@ func (trace Trace) Suggest() ([]Suggestion, error) {
 			s.Block = netip.Prefix{}
 		}
 		s.APIServer = trace.peerIsAPIServer(end.Direction, end.Flow)
-		if end.Direction == policy.Egress && len(trace.query.To.Resolved) > 0 && len(c.destinationDomains(trace.query.To)) > 0 && c.to.node == "" && c.to.pod == nil {
+		if end.Direction == policy.Egress && len(trace.query.To.ResolvedIPs) > 0 && len(c.destinationDomains(trace.query.To)) > 0 && c.to.node == "" && c.to.pod == nil {
 			s.Domain = policy.NormalizeDomain(trace.query.To.Name)
 		}
 		all = append(all, s)

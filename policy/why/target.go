@@ -19,11 +19,11 @@ type Target struct {
 	Address         netip.Addr
 	Kind            string
 	Namespace, Name string
-	// Resolved holds the IPs that a domain name resolves to.
-	Resolved []netip.Addr
-	// Aliases holds the names of the CNAME chain that led to Resolved. A domain rule may match any name of the chain.
+	// ResolvedIPs holds the IPs that a domain name resolves to.
+	ResolvedIPs []netip.Addr
+	// Aliases holds the names of the CNAME chain that led to ResolvedIPs. A domain rule may match any name of the chain.
 	Aliases []string
-	// Uninspected is true if no domain rule can match, because Resolved comes from a hosts file or an untrusted server.
+	// Uninspected is true if no domain rule can match, because ResolvedIPs comes from a hosts file or an untrusted server.
 	Uninspected bool
 }
 
@@ -36,7 +36,7 @@ const (
 
 // ParseTarget parses NS/POD, KIND/NAME, NS/KIND/NAME, an IP or a bare name. namespace is the default namespace.
 func ParseTarget(text, namespace string) (Target, error) {
-	n, err := names.Parse(text, names.Syntax{Unqualified: names.Host})
+	n, err := names.Parse(text, names.Syntax{UnqualifiedKind: names.Host})
 	t := Target{Text: text, Address: n.Addr, Namespace: cmp.Or(n.Namespace, namespace), Name: n.Name}
 	switch {
 	case err != nil:

@@ -88,9 +88,9 @@ func planTrace(t *testing.T, snap Snapshot, from, to string) (Trace, error) {
 		return Trace{}, err
 	}
 	if name, domain := snap.domain(d); domain {
-		d.Name, d.Resolved = name, kithtest.Addrs("203.0.113.80")
+		d.Name, d.ResolvedIPs = name, kithtest.Addrs("203.0.113.80")
 	}
-	return snap.Plan(Query{f, d, port})
+	return snap.FindPath(Query{f, d, port})
 }
 
 // healthyResponses returns the responses of agents whose kernels follow the policies and whose checks all pass.

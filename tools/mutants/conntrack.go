@@ -37,7 +37,7 @@ func conntrackLimitMutants() []mutant {
 		},
 		{
 			name: "conntrack rate limits are never installed", file: limiterFile, tags: kernelTag,
-			right: "l.rules.SetLimits(rateLimits(result.Limited, l.capacity))", wrong: "",
+			right: "l.rules.SetLimits(rateLimits(result.LimitedOwners, l.capacity))", wrong: "",
 			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", wantOutput: "connections in a table for",
 		},
 		{

@@ -15,7 +15,7 @@ func lapseReportingMutants() []mutant {
 		},
 		{
 			name: "status skips checks silently", file: "cli/status.go",
-			right: `k.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))`, wrong: "",
+			right: `client.Warn(fmt.Sprintf("not checked: whether %s (%v)", check, err))`, wrong: "",
 			pkg: "./cli", test: "TestStatusNamesInstallationChecksThatItCouldNotMake",
 		},
 		{
@@ -24,7 +24,7 @@ func lapseReportingMutants() []mutant {
 			pkg: "./overlay/engine", test: "TestReusedNodeIPIsAnErrorUntilDeadNodeIsDeleted",
 		},
 		{
-			name: "ClaimRejected outlasts the acceptance of a key", file: "overlay/engine/diagnostics.go",
+			name: "ClaimRejected outlasts the acceptance of a key", file: "overlay/engine/problems.go",
 			right: "c.store.Unresolved()", wrong: "c.store.Rejected()",
 			pkg: "./overlay/engine", test: "TestClaimRejectedEndsWithItsCause",
 		},

@@ -90,7 +90,7 @@ func reservedRangeMutants() []mutant {
 		},
 		{
 			name: "the guard and IPAM use requested instead of granted pod CIDRs", file: "overlay/engine/nodes.go",
-			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].RequestedGeneration }; return nodes }",
+			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].RequestedPodCIDRs }; return nodes }",
 			pkg: "./agent", test: "TestConflictingPodCIDRIsRejected",
 		},
 		{
@@ -254,7 +254,7 @@ func meshEngineMutants() []mutant {
 		},
 		{
 			name: "the device is configured before the guard is installed", file: "overlay/engine/engine.go",
-			right: "\te.Guard(ctx)\n", wrong: "\tdefer e.Guard(ctx)\n",
+			right: "\te.AwaitGuardRules(ctx)\n", wrong: "\tdefer e.AwaitGuardRules(ctx)\n",
 			pkg: "./overlay/engine", test: "TestCleartextBlockingRulesPrecedeDeviceChanges",
 		},
 		{

@@ -40,12 +40,12 @@ func nodeFirewallMutants() []mutant {
 			pkg: "./" + model, test: "TestRecreatedObjectRestrictsOnlyWithItsConfirmedList",
 		},
 		{
-			name: "the management lease is renewed without the API server", file: controller + "/lease.go",
+			name: "the management lease is renewed without the API server", file: controller + "/reopen_timer.go",
 			right: "\t\treturn before\n", wrong: "",
 			pkg: "./" + controller, test: "TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay",
 		},
 		{
-			name: "two short outages of a node open the API server's ports", file: controller + "/lease.go",
+			name: "two short outages of a node open the API server's ports", file: controller + "/reopen_timer.go",
 			right: "\t\t\tc.forgetReturnedNodes()\n", wrong: "",
 			pkg: "./" + controller, test: "TestAPIServerPortsOpenOnlyForOneLongOutageOfANodeBehindNAT",
 		},

@@ -53,6 +53,6 @@ func nodeTrafficMutants() []mutant {
 			"TestLargeRepliesToPodsLeaveUnderlayMTUAlone"),
 		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if b.routing.TunnelClosed &&", "if false &&",
 			"TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
-		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.Current.routesNodeTraffic()", "", "TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
+		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.CurrentMesh.routesNodeTraffic()", "", "TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
 	}
 }

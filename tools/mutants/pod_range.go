@@ -10,7 +10,7 @@ func podRangeMutants() []mutant {
 	return []mutant{
 		{
 			name: "the agent does not guard the pod range", file: "agent/nodes.go",
-			right: "= guard.Ranges, guard.NextBlocks", wrong: "= nil, guard.NextBlocks", pkg: agent, test: dropTest, wantOutput: "pod with IPv6",
+			right: "= guard.Ranges, guard.NextPodCIDRs", wrong: "= nil, guard.NextPodCIDRs", pkg: agent, test: dropTest, wantOutput: "pod with IPv6",
 		},
 		{
 			name: "the guard of the pod range drops replies", file: "policy/compile/pod_range.go",
@@ -29,11 +29,11 @@ func podRangeMutants() []mutant {
 			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, wantOutput: "whole range",
 		},
 		{
-			name: "the agent does not renew the node lease", file: "agent/pod_range_lease.go", tags: kernelTag,
-			right: "due = task.AfterAligned(nodeLeaseRenewInterval)", wrong: "due = task.AfterAligned(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
+			name: "the agent does not renew the node lease", file: "agent/pod_range_timer.go", tags: kernelTag,
+			right: "due = task.AfterAligned(nodeWatchTimerRenewInterval)", wrong: "due = task.AfterAligned(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
 		},
 		{
-			name: "an agent that has missed a Node renews the node lease", file: "agent/pod_range_lease.go", tags: kernelTag,
+			name: "an agent that has missed a Node renews the node lease", file: "agent/pod_range_timer.go", tags: kernelTag,
 			right: " || a.mesh.claims.SeesUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
 		},
 		{

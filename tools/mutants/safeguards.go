@@ -30,7 +30,7 @@ func safeguardMutants() []mutant {
 		},
 		{
 			name: "a widened object gets no Event", file: "agent/widening.go",
-			right: "l.firewalls, l.gateways = firewalls, gateways", wrong: "",
+			right: "l.nodeFirewalls, l.gateways = firewalls, gateways", wrong: "",
 			pkg: "./agent", test: "TestWidenedObjectGetsOneEvent",
 		},
 		{

@@ -66,7 +66,7 @@ func protectionWiringMutants() []mutant {
 	return []mutant{
 		{
 			name: "the agent saves no pod guard", file: boot, tags: kernelTag,
-			right: "return bootrules.Guard{Nodes:", wrong: "pods = bootrules.PodGuard{}\n\treturn bootrules.Guard{Nodes:",
+			right: "return bootrules.TunnelTraffic{Nodes:", wrong: "pods = bootrules.PodTraffic{}\n\treturn bootrules.TunnelTraffic{Nodes:",
 			pkg: pkg, test: bootTest, wantOutput: "pod of a peer",
 		},
 		{
@@ -100,7 +100,7 @@ func protectionWiringMutants() []mutant {
 // repairScanMutants returns faults that spare the connections that were opened while the table was damaged.
 func repairScanMutants() []mutant {
 	const pkg, file, test = "./policy/enforce", "policy/enforce/enforcer.go", "TestTableRepairRevokesAllConnections"
-	const revokeAll = "revocations.RulesChanged, revocations.OnlyAffected, revocations.Affected = true, false, nil"
+	const revokeAll = "revocations.RulesChanged, revocations.OnlyAffected, revocations.AffectedIPs = true, false, nil"
 	return []mutant{
 		{
 			name: "a table repair causes no scan", file: file,

@@ -29,17 +29,17 @@ const (
 
 // checkFirewalls verifies that each selected node has the current rules and restrictions, and that no listening port
 // accepts a connection from this machine that the rules deny.
-func checkFirewalls(ctx context.Context, k *cluster.Client, nodes []string, r *connectivity.Result) error {
-	objects, err := k.ListNodeFirewalls(ctx)
+func checkFirewalls(ctx context.Context, client *cluster.Client, nodes []string, r *connectivity.Result) error {
+	objects, err := client.ListNodeFirewalls(ctx)
 	if err != nil || len(objects) == 0 {
 		return cmp.Or(err, errNoObjects)
 	}
-	reports, err := k.ExecReports(ctx, cluster.Automatic, nodes...)
+	reports, err := client.ExecReports(ctx, cluster.Automatic, nodes...)
 	if err != nil {
 		return err
 	}
 	var agents []cluster.Agent
-	all, err := k.Agents(ctx)
+	all, err := client.Agents(ctx)
 	for _, n := range reports {
 		i := slices.IndexFunc(all, func(a cluster.Agent) bool { return a.Node == n.Node })
 		if n.Object == nil || i < 0 {
@@ -48,7 +48,7 @@ func checkFirewalls(ctx context.Context, k *cluster.Client, nodes []string, r *c
 		selected := nodefirewall.Select(objects, n.Object.Labels)
 		if problem := firewallProblem(n, selected); problem != "" {
 			r.Failures = append(r.Failures, connectivity.Failure{To: n.Node, Observed: problem})
-		} else if len(nodefirewall.Enforced(selected, nodefirewall.Network{}, time.Now()).Objects) > 0 {
+		} else if len(nodefirewall.Enforced(selected, nodefirewall.Network{}, time.Now()).Firewalls) > 0 {
 			agents = append(agents, all[i])
 		}
 	}
@@ -56,19 +56,19 @@ func checkFirewalls(ctx context.Context, k *cluster.Client, nodes []string, r *c
 		r.Outcome, r.Summary = connectivity.NotRun, "none is enforced on the tested nodes"
 		return err
 	}
-	tried, accepted := connectToListeners(ctx, k, agents, r)
+	tried, accepted := connectToListeners(ctx, client, agents, r)
 	r.Summary = fmt.Sprintf("current on %s; of %s, this machine reaches %s", phrase.Count(len(agents), "node"), phrase.Count(tried, "listening port"), cmp.Or(output.Abbreviate(accepted), "none"))
 	return err
 }
 
 // firewallProblem returns how a node's firewall differs from the objects that select it, or "".
-func firewallProblem(n cluster.NodeStatus, selected []nodefirewall.Object) string {
+func firewallProblem(n cluster.NodeStatus, selected []nodefirewall.NodeFirewall) string {
 	f := nodefirewall.Enforced(selected, nodefirewall.Network{}, time.Now())
-	switch i := slices.IndexFunc(f.Objects, nodefirewall.Object.AwaitsConfirmation); {
+	switch i := slices.IndexFunc(f.Firewalls, nodefirewall.NodeFirewall.AwaitsConfirmation); {
 	case n.FirewallVersion() != nodefirewall.Version(selected):
 		return "the node does not report the rules of the current NodeFirewalls"
 	case i >= 0:
-		return fmt.Sprintf("the management list of %s is not confirmed, so %s", f.Objects[i].Name, f.Objects[i].UnconfirmedEffect())
+		return fmt.Sprintf("the management list of %s is not confirmed, so %s", f.Firewalls[i].Name, f.Firewalls[i].UnconfirmedEffect())
 	case f.Restricted && n.Report.NodeFirewall.Management != agentapi.ManagementRestricted:
 		return "the management ports are open to all"
 	}
@@ -77,8 +77,8 @@ func firewallProblem(n cluster.NodeStatus, selected []nodefirewall.Object) strin
 
 // connectToListeners connects to the nodes' TCP listeners, and adds a failure for each connection that a node accepted
 // against its rules. The node evaluates the open connections, because only it knows this machine's address after NAT.
-func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster.Agent, r *connectivity.Result) (tried int, accepted []string) {
-	before, failed := k.Exposures(ctx, agents)
+func connectToListeners(ctx context.Context, client *cluster.Client, agents []cluster.Agent, r *connectivity.Result) (tried int, accepted []string) {
+	before, failed := client.Exposures(ctx, agents)
 	var mu sync.Mutex
 	var dials errgroup.Group
 	dials.SetLimit(4 * cluster.Concurrency)
@@ -97,7 +97,7 @@ func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster
 		}
 	}
 	_ = dials.Wait() // the results are in open
-	after, failedAfter := k.Exposures(ctx, agents)
+	after, failedAfter := client.Exposures(ctx, agents)
 	for endpoint, conn := range open {
 		_ = conn.Close()
 		accepted = append(accepted, endpoint.String())
@@ -117,7 +117,7 @@ func connectToListeners(ctx context.Context, k *cluster.Client, agents []cluster
 }
 
 // listeningEndpoints returns a node's first addresses with the TCP ports on which it listens there.
-func listeningEndpoints(a cluster.Agent, e agentapi.Exposure) (all []netip.AddrPort) {
+func listeningEndpoints(a cluster.Agent, e agentapi.HostExposure) (all []netip.AddrPort) {
 	for _, l := range e.Listeners {
 		for _, address := range a.Object.Status.Addresses {
 			addr, _ := netip.ParseAddr(address.Address)

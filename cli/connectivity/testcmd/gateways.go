@@ -30,23 +30,23 @@ const maxTraces, maxTracesPerObject = 20, 3
 
 // checkGateways verifies that each node has a working gateway for each object. For some selected pods, it also traces
 // a connection through the kernels of the pod's node and of the gateway. It sends nothing to the destinations.
-func checkGateways(ctx context.Context, k *cluster.Client, nodes []string, r *connectivity.Result) error {
-	objects, err := listGateways(ctx, k)
+func checkGateways(ctx context.Context, client *cluster.Client, nodes []string, r *connectivity.Result) error {
+	objects, err := listGateways(ctx, client)
 	if err != nil || len(objects) == 0 {
 		return cmp.Or(err, errNoObjects)
 	}
-	reports, err := k.ExecReports(ctx, cluster.Automatic, nodes...)
+	reports, err := client.ExecReports(ctx, cluster.Automatic, nodes...)
 	if err != nil {
 		return err
 	}
-	samples, err := samplePods(ctx, k, objects, nodes)
+	samples, err := samplePods(ctx, client, objects, nodes)
 	traced := 0
 	for _, o := range objects {
 		failures := gatewayFailures(o, reports)
 		for _, pod := range samples[o.Name] {
 			if to, ok := sampleDestination(o, pod); ok && traced < maxTraces && len(failures) == 0 {
 				traced++
-				failures = traceGateway(ctx, k, pod.Namespace+"/"+pod.Name, to)
+				failures = traceGateway(ctx, client, pod.Namespace+"/"+pod.Name, to)
 			}
 		}
 		r.Failures = append(r.Failures, failures...)
@@ -55,8 +55,8 @@ func checkGateways(ctx context.Context, k *cluster.Client, nodes []string, r *co
 	return err
 }
 
-func listGateways(ctx context.Context, k *cluster.Client) (all []egress.Object, err error) {
-	err = k.Each(ctx, cluster.KithResource(kinds.EgressGateway), func(u *unstructured.Unstructured) error {
+func listGateways(ctx context.Context, client *cluster.Client) (all []egress.EgressGateway, err error) {
+	err = client.Each(ctx, cluster.KithResource(kinds.EgressGateway), func(u *unstructured.Unstructured) error {
 		var stored struct {
 			Spec egress.Spec `json:"spec"`
 		}
@@ -69,7 +69,7 @@ func listGateways(ctx context.Context, k *cluster.Client) (all []egress.Object, 
 	return egress.Resolve(all), err
 }
 
-func gatewayFailures(o egress.Object, reports []cluster.NodeStatus) (all []connectivity.Failure) {
+func gatewayFailures(o egress.EgressGateway, reports []cluster.NodeStatus) (all []connectivity.Failure) {
 	if !o.Accepted() {
 		return []connectivity.Failure{{To: o.Name, Observed: "rejected: " + o.Message}}
 	}
@@ -82,16 +82,16 @@ func gatewayFailures(o egress.Object, reports []cluster.NodeStatus) (all []conne
 }
 
 // samplePods returns running pods that each object selects, by object name. They are on different nodes.
-func samplePods(ctx context.Context, k *cluster.Client, objects []egress.Object, nodes []string) (map[string][]*corev1.Pod, error) {
+func samplePods(ctx context.Context, client *cluster.Client, objects []egress.EgressGateway, nodes []string) (map[string][]*corev1.Pod, error) {
 	namespaces, samples := map[string]labels.Set{}, map[string][]*corev1.Pod{}
-	err := cluster.EachItem(ctx, k.API.CoreV1().Namespaces().List, metav1.ListOptions{}, func(n *corev1.Namespace) error {
+	err := cluster.EachItem(ctx, client.API.CoreV1().Namespaces().List, metav1.ListOptions{}, func(n *corev1.Namespace) error {
 		namespaces[n.Name] = n.Labels
 		return nil
 	})
 	if err != nil {
 		return nil, cluster.RequestError("list", cluster.Namespaces, err)
 	}
-	err = cluster.EachItem(ctx, k.API.CoreV1().Pods("").List, metav1.ListOptions{FieldSelector: "status.phase=Running"}, func(p *corev1.Pod) error {
+	err = cluster.EachItem(ctx, client.API.CoreV1().Pods("").List, metav1.ListOptions{FieldSelector: "status.phase=Running"}, func(p *corev1.Pod) error {
 		for _, o := range objects {
 			isNew := len(samples[o.Name]) < maxTracesPerObject && !slices.ContainsFunc(samples[o.Name], func(other *corev1.Pod) bool { return other.Spec.NodeName == p.Spec.NodeName })
 			if isNew && !p.Spec.HostNetwork && p.DeletionTimestamp == nil && slices.Contains(nodes, p.Spec.NodeName) && o.Selects(namespaces[p.Namespace], labels.Set(p.Labels)) {
@@ -105,7 +105,7 @@ func samplePods(ctx context.Context, k *cluster.Client, objects []egress.Object,
 
 // sampleDestination returns an endpoint in the object's destinations, in one of the pod's IP families. It prefers a
 // conflict, because the pod's traffic to that may be dropped.
-func sampleDestination(o egress.Object, pod *corev1.Pod) (netip.AddrPort, bool) {
+func sampleDestination(o egress.EgressGateway, pod *corev1.Pod) (netip.AddrPort, bool) {
 	const httpsPort = 443
 	candidates := []netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
 	for _, cidr := range slices.Concat(o.Destinations, o.Conflicts) {
@@ -126,11 +126,11 @@ func sampleDestination(o egress.Object, pod *corev1.Pod) (netip.AddrPort, bool) 
 }
 
 // traceGateway returns a failure if the gateway stops the connection. The pod's policies do not matter.
-func traceGateway(ctx context.Context, k *cluster.Client, pod string, to netip.AddrPort) []connectivity.Failure {
+func traceGateway(ctx context.Context, client *cluster.Client, pod string, to netip.AddrPort) []connectivity.Failure {
 	q, err := whycmd.Parse(pod, to.String(), "")
 	var report whycmd.Report
 	if err == nil {
-		report, err = whycmd.Run(ctx, k, q)
+		report, err = whycmd.Run(ctx, client, q)
 	}
 	failure := connectivity.Failure{From: pod, To: to.Addr().String()}
 	switch i := slices.IndexFunc(report.Hops, func(s why.Hop) bool { return s.Kind == why.HopGateway }); {

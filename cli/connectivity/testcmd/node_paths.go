@@ -12,9 +12,9 @@ import (
 )
 
 // checkNodePaths connects the nodes to each other. It repeats a failed check until the timeout.
-func checkNodePaths(ctx context.Context, k *cluster.Client, nodes []string, timeout time.Duration) (connectivity.Result, error) {
+func checkNodePaths(ctx context.Context, client *cluster.Client, nodes []string, timeout time.Duration) (connectivity.Result, error) {
 	for deadline := time.Now().Add(timeout); ; time.Sleep(time.Second) {
-		paths, err := nodepaths.Connect(ctx, k, nodepaths.Selection{Nodes: nodes})
+		paths, err := nodepaths.Connect(ctx, client, nodepaths.Selection{Nodes: nodes})
 		if r := nodePathsResult(paths); err != nil || r.Outcome != connectivity.Failed || time.Now().After(deadline) {
 			return r, err
 		}

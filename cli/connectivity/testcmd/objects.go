@@ -15,12 +15,12 @@ import (
 var errNoObjects = errors.New("the cluster has none")
 
 // checkObjects runs the check of the NodeFirewalls or of the EgressGateways. only is the value of --only.
-func checkObjects(ctx context.Context, k *cluster.Client, check string, nodes, only []string) ([]connectivity.Result, error) {
+func checkObjects(ctx context.Context, client *cluster.Client, check string, nodes, only []string) ([]connectivity.Result, error) {
 	r, run := connectivity.Result{Check: check, Title: "NodeFirewalls", Outcome: connectivity.Passed, NextCommand: "kith status"}, checkFirewalls
 	if check == connectivity.Gateways {
 		r.Title, run = "EgressGateways", checkGateways
 	}
-	switch err := run(ctx, k, nodes, &r); {
+	switch err := run(ctx, client, nodes, &r); {
 	case errors.Is(err, errNoObjects), apierrors.IsNotFound(err):
 		if len(only) == 0 {
 			return nil, nil

@@ -61,10 +61,10 @@ func failureLine(f connectivity.Failure) string {
 }
 
 // WriteReport writes the report as JSON or JUnit XML. For the table format, it writes only the summary line.
-func WriteReport(w io.Writer, output output.Format, r connectivity.Report) error {
-	switch output {
+func WriteReport(w io.Writer, format output.Format, r connectivity.Report) error {
+	switch format {
 	case "json":
-		return output.Write(w, r)
+		return format.Write(w, r)
 	case "junit":
 		return writeJUnit(w, r)
 	}

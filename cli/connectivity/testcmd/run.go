@@ -15,27 +15,27 @@ import (
 )
 
 // Run runs the checks with the agents' image and then removes the test namespace.
-func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Report, error) {
-	o, err := completeOptions(ctx, k, o)
+func Run(ctx context.Context, client *cluster.Client, o connectivity.Options) (connectivity.Report, error) {
+	o, err := completeOptions(ctx, client, o)
 	if err != nil {
 		return connectivity.Report{}, err
 	}
 	return runAndCleanUp(ctx, connectivity.Cluster{
-		Core: k.API.CoreV1(), Networking: k.API.NetworkingV1(),
-		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return agentNames(ctx, k) },
+		Core: client.API.CoreV1(), Networking: client.API.NetworkingV1(),
+		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return agentNames(ctx, client) },
 		Reports: func(ctx context.Context, nodes []string) ([]connectivity.Agent, error) {
-			return agentReports(ctx, k, nodes)
+			return agentReports(ctx, client, nodes)
 		},
-		ExplainFailure: func(ctx context.Context, from, to string) string { return whycmd.ExplainFailure(ctx, k, from, to) },
+		ExplainFailure: func(ctx context.Context, from, to string) string { return whycmd.ExplainFailure(ctx, client, from, to) },
 		CheckNodePaths: func(ctx context.Context, nodes []string) (connectivity.Result, error) {
-			return checkNodePaths(ctx, k, nodes, o.Timeout)
+			return checkNodePaths(ctx, client, nodes, o.Timeout)
 		},
 		CheckObjects: func(ctx context.Context, check string, nodes []string) ([]connectivity.Result, error) {
-			return checkObjects(ctx, k, check, nodes, o.Only)
+			return checkObjects(ctx, client, check, nodes, o.Only)
 		},
 		RunClient: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
 			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
-			return k.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
+			return client.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
 		},
 	}, o)
 }
@@ -63,21 +63,21 @@ func runAndCleanUp(ctx context.Context, cluster connectivity.Cluster, o connecti
 
 // completeOptions sets the test pods' image and pull secrets to those of the agents' DaemonSet, because that image is
 // present on every node. If no external host was specified, it uses the API server as the external host.
-func completeOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
-	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
+func completeOptions(ctx context.Context, client *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
+	limited, cancel := cluster.WithTimeout(ctx, client.Timeout)
 	defer cancel()
-	set, err := k.Locate(limited)
+	set, err := client.Locate(limited)
 	if err != nil {
 		return o, err
 	}
-	o.Image, o.PullNamespace = agentImage(set), k.Namespace
+	o.Image, o.PullNamespace = agentImage(set), client.Namespace
 	for _, secret := range set.Spec.Template.Spec.ImagePullSecrets {
 		o.PullSecrets = append(o.PullSecrets, secret.Name)
 	}
 	if len(o.ExternalHosts) > 0 {
 		return o, nil
 	}
-	apiServers, err := k.APIServerAddresses(limited)
+	apiServers, err := client.APIServerAddresses(limited)
 	if len(apiServers) > 0 {
 		o.ExternalHosts = []string{apiServers[0].String()}
 	}
@@ -93,8 +93,8 @@ func agentImage(set *appsv1.DaemonSet) string {
 	return ""
 }
 
-func agentNames(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
-	agents, err := k.Agents(ctx)
+func agentNames(ctx context.Context, client *cluster.Client) ([]connectivity.Agent, error) {
+	agents, err := client.Agents(ctx)
 	var all []connectivity.Agent
 	for _, a := range agents {
 		all = append(all, connectivity.Agent{Node: a.Node})
@@ -102,8 +102,8 @@ func agentNames(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, e
 	return all, err
 }
 
-func agentReports(ctx context.Context, k *cluster.Client, names []string) ([]connectivity.Agent, error) {
-	nodes, err := k.ExecReports(ctx, cluster.Full, names...)
+func agentReports(ctx context.Context, client *cluster.Client, names []string) ([]connectivity.Agent, error) {
+	nodes, err := client.ExecReports(ctx, cluster.Full, names...)
 	var all []connectivity.Agent
 	for _, n := range nodes {
 		all = append(all, connectivity.Agent{Node: n.Node, Error: n.Error, Report: n.Report})

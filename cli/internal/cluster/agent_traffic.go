@@ -45,8 +45,8 @@ func (c *Client) QueryableAgents(ctx context.Context) ([]Agent, error) {
 }
 
 // readAgents returns the records that the agents retain, and their open connections.
-func (f FlowSource) readAgents(ctx context.Context, k *Client, since time.Time) (Traffic, error) {
-	agents, err := k.QueryableAgents(ctx)
+func (f FlowSource) readAgents(ctx context.Context, client *Client, since time.Time) (Traffic, error) {
+	agents, err := client.QueryableAgents(ctx)
 	if err != nil {
 		return Traffic{}, err
 	}
@@ -55,7 +55,7 @@ func (f FlowSource) readAgents(ctx context.Context, k *Client, since time.Time) 
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
-			nodes[i] = k.queryWithCoverage(ctx, a, flow.Query{Since: since, Coverage: true})
+			nodes[i] = client.queryWithCoverage(ctx, a, flow.Query{Since: since, Coverage: true})
 			return nil
 		})
 	}

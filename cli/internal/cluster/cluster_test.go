@@ -59,8 +59,8 @@ func TestNotRunningReasonDescribesContainerState(t *testing.T) {
 func TestAgentStatusWithoutPodReportsError(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	k := &Client{Timeout: time.Second}
-	if n := k.AgentStatus(ctx, Agent{Node: "n"}); n.Ready() || n.Error == "" {
+	client := &Client{Timeout: time.Second}
+	if n := client.AgentStatus(ctx, Agent{Node: "n"}); n.Ready() || n.Error == "" {
 		t.Errorf("got %+v, want an error", n)
 	}
 }

@@ -47,12 +47,12 @@ func (f FlowSource) Start() time.Time {
 }
 
 // Read returns the connections, including those that they imply, and their coverage. k may be nil if f.File is set.
-func (f FlowSource) Read(ctx context.Context, k *Client) (t Traffic, err error) {
+func (f FlowSource) Read(ctx context.Context, client *Client) (t Traffic, err error) {
 	since := f.Start()
 	if f.File != "" {
 		t, err = f.readFile(since)
 	} else {
-		t, err = f.readCluster(ctx, k, since)
+		t, err = f.readCluster(ctx, client, since)
 	}
 	t.Records = slices.DeleteFunc(t.Records, involvesTestPod)
 	inferDomains(t.Records)
@@ -69,18 +69,18 @@ func involvesTestPod(r flow.Record) bool {
 	})
 }
 
-func (f FlowSource) readCluster(ctx context.Context, k *Client, since time.Time) (Traffic, error) {
+func (f FlowSource) readCluster(ctx context.Context, client *Client, since time.Time) (Traffic, error) {
 	if f.Only == FromAgents {
-		return f.readAgents(ctx, k, since)
+		return f.readAgents(ctx, client, since)
 	}
-	stored, historyErr := k.ReadHistory(ctx, HistoryQuery{Namespaces: f.Namespaces, Since: since, Pods: f.Pods})
+	stored, historyErr := client.ReadHistory(ctx, HistoryQuery{Namespaces: f.Namespaces, Since: since, Pods: f.Pods})
 	switch {
 	case historyErr != nil && !errors.Is(historyErr, ErrNoHistory):
 		return Traffic{}, historyErr
 	case f.Only == FromHistory:
 		return stored, ExplainNoHistory(historyErr, nil)
 	}
-	recent, err := f.readAgents(ctx, k, since)
+	recent, err := f.readAgents(ctx, client, since)
 	switch {
 	case apierrors.IsForbidden(err):
 		return stored, ExplainNoHistory(historyErr, err)

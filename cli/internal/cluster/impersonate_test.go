@@ -35,9 +35,9 @@ func TestImpersonationIsVerified(t *testing.T) {
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(review)
 		}))
-		k, err := New(&rest.Config{Host: server.URL}, 0)
+		client, err := New(&rest.Config{Host: server.URL}, 0)
 		if err == nil {
-			_, err = k.ImpersonateWithGroup(t.Context(), "rescue")
+			_, err = client.ImpersonateWithGroup(t.Context(), "rescue")
 		}
 		if server.Close(); !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)

@@ -29,8 +29,8 @@ const (
 type Comparison struct {
 	// Behind lists, by node, the resources of which the node lacks the current objects.
 	Behind map[string][]string
-	// Failed has the error of each resource that could not be compared.
-	Failed map[string]error
+	// Errors has the error of each resource that could not be compared.
+	Errors map[string]error
 }
 
 // digestHistory holds the digests that one resource has had. apiwatch.History implements it.
@@ -137,7 +137,7 @@ func awaitInputs(ctx context.Context, histories map[string]digestHistory, nodes 
 }
 
 func compareInputs(histories map[string]digestHistory, nodes []NodeStatus) Comparison {
-	result := Comparison{Behind: map[string][]string{}, Failed: map[string]error{}}
+	result := Comparison{Behind: map[string][]string{}, Errors: map[string]error{}}
 	empty := new(apiwatch.Digest).String()
 	for _, n := range nodes {
 		if !n.Ready() {
@@ -151,7 +151,7 @@ func compareInputs(histories map[string]digestHistory, nodes []NodeStatus) Compa
 			// A missing digest counts as an empty list, because a ready node enforces no objects of a resource that it
 			// has never listed.
 			if current, err := history.Contains(cmp.Or(input.Digest, empty)); err != nil {
-				result.Failed[input.Resource] = err
+				result.Errors[input.Resource] = err
 			} else if !current {
 				result.Behind[n.Node] = append(result.Behind[n.Node], input.Resource)
 			}

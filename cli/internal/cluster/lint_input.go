@@ -46,7 +46,7 @@ func lintResources() map[string][]string {
 // LintInput is what lint reads from a cluster.
 type LintInput struct {
 	Lists                io.Reader // for manifest.LiveSource
-	Unread               []string  // describes what the user may not list, and what is unavailable
+	UnreadInputs         []string  // describes what the user may not list, and what is unavailable
 	LacksForeignPolicies bool      // Unread includes another plugin's policies
 }
 
@@ -129,17 +129,17 @@ func (c *Client) listWithoutSchemas(ctx context.Context, crds Resource) ([]byte,
 func (d *LintInput) describeUnread(forbidden []string, unavailable []Resource) {
 	d.LacksForeignPolicies = d.LacksForeignPolicies || slices.ContainsFunc(unavailable, isForeignPolicy)
 	if d.LacksForeignPolicies {
-		d.Unread = []string{"all declared connections, because another plugin's policies may allow them"}
+		d.UnreadInputs = []string{"all declared connections, because another plugin's policies may allow them"}
 	}
 	if len(forbidden) > 0 {
-		d.Unread = append(d.Unread, "what you may not list: "+strings.Join(forbidden, ", "))
+		d.UnreadInputs = append(d.UnreadInputs, "what you may not list: "+strings.Join(forbidden, ", "))
 	}
 	var names []string
 	for _, r := range unavailable {
 		names = append(names, r.String())
 	}
 	if len(names) > 0 {
-		d.Unread = append(d.Unread, "resources whose API is unavailable: "+strings.Join(names, ", "))
+		d.UnreadInputs = append(d.UnreadInputs, "resources whose API is unavailable: "+strings.Join(names, ", "))
 	}
 }
 

@@ -44,11 +44,11 @@ func clientWithFailingPaths(t *testing.T, status int, groups, paths []string) *C
 		}
 	}))
 	t.Cleanup(server.Close)
-	k, err := New(&rest.Config{Host: server.URL}, 0)
+	client, err := New(&rest.Config{Host: server.URL}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return k
+	return client
 }
 
 func TestDeclarationsNameAnUnavailableAPI(t *testing.T) {
@@ -67,7 +67,7 @@ func TestDeclarationsNameAnUnavailableAPI(t *testing.T) {
 		{"apps", "apps/v1/deployments", "[] list deployments.apps", false},
 	} {
 		d, err := clientWithFailingPaths(t, http.StatusServiceUnavailable, strings.Fields(tt.groups), strings.Fields(tt.failing)).ReadLintInput(t.Context())
-		if got := fmt.Sprint(d.Unread, err); !strings.Contains(got, tt.want) || d.LacksForeignPolicies != tt.lacksPolicies {
+		if got := fmt.Sprint(d.UnreadInputs, err); !strings.Contains(got, tt.want) || d.LacksForeignPolicies != tt.lacksPolicies {
 			t.Errorf("%s: got %s and LacksForeignPolicies %t, want %s and %t", tt.failing, got, d.LacksForeignPolicies, tt.want, tt.lacksPolicies)
 		}
 	}
@@ -80,7 +80,7 @@ func TestDeclarationsNameAnAPIThatFailsInOtherWays(t *testing.T) {
 	} {
 		for _, status := range statuses {
 			d, err := clientWithFailingPaths(t, status, []string{"traefik.io"}, []string{failing}).ReadLintInput(t.Context())
-			if got, want := fmt.Sprint(d.Unread, err), "unavailable: ingressroutes.traefik.io"; !strings.Contains(got, want) {
+			if got, want := fmt.Sprint(d.UnreadInputs, err), "unavailable: ingressroutes.traefik.io"; !strings.Contains(got, want) {
 				t.Errorf("%s: status %d: got %s, want %s", failing, status, got, want)
 			}
 		}

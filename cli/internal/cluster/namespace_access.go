@@ -54,7 +54,7 @@ func (s Snapshot) HasAllPods() bool { return !s.lacks(Pods) }
 
 // LacksMoreThanPolicies reports whether the user may not read a resource other than the two kinds of network policy.
 func (s Snapshot) LacksMoreThanPolicies() bool {
-	for _, r := range s.unread {
+	for _, r := range s.unreadResources {
 		if r != NetworkPolicies.GroupResource() && r != ClusterNetworkPolicies("").GroupResource() {
 			return true
 		}
@@ -63,7 +63,9 @@ func (s Snapshot) LacksMoreThanPolicies() bool {
 }
 
 // lacks reports whether the user may not list r cluster-wide. It ignores the API version of r.
-func (s Snapshot) lacks(r Resource) bool { return slices.Contains(s.unread, r.GroupResource()) }
+func (s Snapshot) lacks(r Resource) bool {
+	return slices.Contains(s.unreadResources, r.GroupResource())
+}
 
 // HostIPs returns the IPs of the nodes on which the snapshot's pods run, by namespace. It reads the pods' status,
 // because a user of one namespace may not read the Nodes.

@@ -21,14 +21,14 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// ExposureCommand is the hidden command that prints an agentapi.Exposure in an agent's container.
+// ExposureCommand is the hidden command that prints an agentapi.HostExposure in an agent's container.
 const ExposureCommand = "node-exposure"
 
 // NodeFirewalls returns the NodeFirewall resource.
 func NodeFirewalls() Resource { return KithResource(kinds.NodeFirewall) }
 
 // ListNodeFirewalls returns the cluster's NodeFirewalls, as the agents interpret them.
-func (c *Client) ListNodeFirewalls(ctx context.Context) (all []nodefirewall.Object, err error) {
+func (c *Client) ListNodeFirewalls(ctx context.Context) (all []nodefirewall.NodeFirewall, err error) {
 	err = c.Each(ctx, NodeFirewalls(), func(u *unstructured.Unstructured) error {
 		all = append(all, nodefirewall.Parse(u))
 		return nil
@@ -38,8 +38,8 @@ func (c *Client) ListNodeFirewalls(ctx context.Context) (all []nodefirewall.Obje
 }
 
 // Exposures queries the agents in parallel. failed[i] is the error of agents[i], and names its node.
-func (c *Client) Exposures(ctx context.Context, agents []Agent) (all []agentapi.Exposure, failed []error) {
-	all, failed = make([]agentapi.Exposure, len(agents)), make([]error, len(agents))
+func (c *Client) Exposures(ctx context.Context, agents []Agent) (all []agentapi.HostExposure, failed []error) {
+	all, failed = make([]agentapi.HostExposure, len(agents)), make([]error, len(agents))
 	var group errgroup.Group
 	group.SetLimit(Concurrency)
 	for i, a := range agents {

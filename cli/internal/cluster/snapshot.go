@@ -23,18 +23,19 @@ type Snapshot struct {
 	Services, EndpointSlices, ServiceCIDRs  []byte
 	// APIServerSlice is the result of Client.APIServerSlice.
 	APIServerSlice []byte
-	// Unchecked describes each resource that the user may not read, with the missing permission.
-	Unchecked []string
-	// unread has the resources that Unchecked describes. Decisions use unread, so that wording cannot affect them.
-	unread []schema.GroupResource
+	// MissingPermissions describes each resource that the user may not read, with the missing permission.
+	MissingPermissions []string
+	// unreadResources has the resources that MissingPermissions describes. Decisions use this field, so that wording
+	// cannot affect them.
+	unreadResources []schema.GroupResource
 	// agentConfig is a ConfigMap with the settings that affect verdicts. It is nil if they have their defaults.
 	agentConfig []byte
 }
 
 // markUnread records that the snapshot lacks some or all objects of r.
 func (s *Snapshot) markUnread(r Resource, description string) {
-	s.unread = append(s.unread, r.GroupResource())
-	s.Unchecked = append(s.Unchecked, description)
+	s.unreadResources = append(s.unreadResources, r.GroupResource())
+	s.MissingPermissions = append(s.MissingPermissions, description)
 }
 
 // Manifests returns the objects on which policies depend, as input for manifest.LiveSource.

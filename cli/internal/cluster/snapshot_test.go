@@ -38,11 +38,11 @@ func newRestrictedClient(t *testing.T) *Client {
 		}
 	}))
 	t.Cleanup(server.Close)
-	k, err := New(&rest.Config{Host: server.URL}, 0)
+	client, err := New(&rest.Config{Host: server.URL}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return k
+	return client
 }
 
 func TestSnapshotReadsFallbackNamespacesIfClusterListIsForbidden(t *testing.T) {
@@ -54,8 +54,8 @@ func TestSnapshotReadsFallbackNamespacesIfClusterListIsForbidden(t *testing.T) {
 		t.Errorf("got pods %s and namespaces %s, want each pod once and the namespace shop", pods, s.Namespaces)
 	}
 	for _, resource := range []string{"clusternetworkpolicies", "networkpolicies", "nodes", "namespaces", "pods"} {
-		if !strings.Contains(strings.Join(s.Unchecked, "\n"), "missing RBAC permission: list "+resource) {
-			t.Errorf("%s is not among %q", resource, s.Unchecked)
+		if !strings.Contains(strings.Join(s.MissingPermissions, "\n"), "missing RBAC permission: list "+resource) {
+			t.Errorf("%s is not among %q", resource, s.MissingPermissions)
 		}
 	}
 }

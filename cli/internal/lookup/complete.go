@@ -24,7 +24,7 @@ func (r Resolver) Complete(ctx context.Context, prefix string, s names.Syntax) [
 			next = r.objectNames(ctx, kind, r.Namespace)
 		}
 		if names.ParseKind(words[0]) == "" || r.getNamespace(ctx, words[0]) == nil {
-			kind := cmp.Or(s.Qualified, names.Pod)
+			kind := cmp.Or(s.QualifiedKind, names.Pod)
 			next = slices.Concat(next, r.objectNames(ctx, kind, words[0]), kindPrefixes())
 		}
 	case 3:
@@ -46,17 +46,17 @@ func kindPrefixes() []string { return []string{"cronjob/", "deploy/", "ds/", "jo
 
 func (r Resolver) firstWords(ctx context.Context, s names.Syntax) []string {
 	all := kindPrefixes()
-	if s.Qualified != names.Workload {
+	if s.QualifiedKind != names.Workload {
 		all = append(all, "node/")
 	}
 	for _, namespace := range r.Namespaces(ctx) {
 		all = append(all, namespace+"/")
-		if s.Unqualified == names.Namespace {
+		if s.UnqualifiedKind == names.Namespace {
 			all = append(all, namespace)
 		}
 	}
-	if s.Unqualified != names.Namespace {
-		all = append(all, r.objectNames(ctx, s.Unqualified, r.Namespace)...)
+	if s.UnqualifiedKind != names.Namespace {
+		all = append(all, r.objectNames(ctx, s.UnqualifiedKind, r.Namespace)...)
 	}
 	return all
 }

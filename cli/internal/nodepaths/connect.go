@@ -28,17 +28,17 @@ const (
 type Selection struct {
 	// Nodes lists the nodes that form the ring, unless it is nil.
 	Nodes []string
-	// Path reports whether to test a path, unless it is nil.
-	Path func(Result) bool
+	// IncludesPath reports whether to test a path, unless it is nil.
+	IncludesPath func(Result) bool
 }
 
 // Connect tries each selected path once. It leaves out nodes that are unreachable or have no ready agent.
-func Connect(ctx context.Context, k *cluster.Client, s Selection) ([]Result, error) {
-	agents, err := k.Agents(ctx)
+func Connect(ctx context.Context, client *cluster.Client, s Selection) ([]Result, error) {
+	agents, err := client.Agents(ctx)
 	if err != nil {
 		return nil, err
 	}
-	apiServers, err := k.APIServerAddresses(ctx)
+	apiServers, err := client.APIServerAddresses(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func Connect(ctx context.Context, k *cluster.Client, s Selection) ([]Result, err
 			nodes = append(nodes, a.Object)
 		}
 	}
-	results := slices.DeleteFunc(plan(nodes, apiServers), func(r Result) bool { return s.Path != nil && !s.Path(r) })
+	results := slices.DeleteFunc(plan(nodes, apiServers), func(r Result) bool { return s.IncludesPath != nil && !s.IncludesPath(r) })
 	byClient := map[string][]*Result{}
 	for i, r := range results {
 		byClient[r.From] = append(byClient[r.From], &results[i])
@@ -57,14 +57,14 @@ func Connect(ctx context.Context, k *cluster.Client, s Selection) ([]Result, err
 	group.SetLimit(cluster.Concurrency)
 	for _, a := range agents {
 		if own := byClient[a.Node]; len(own) > 0 {
-			group.Go(func() error { return connectFrom(ctx, k, a.Pod, own) })
+			group.Go(func() error { return connectFrom(ctx, client, a.Pod, own) })
 		}
 	}
 	return results, group.Wait()
 }
 
 // connectFrom runs the client in an agent's pod, and fills in the results. They stay Untested if pods/exec fails.
-func connectFrom(ctx context.Context, k *cluster.Client, agent *corev1.Pod, results []*Result) error {
+func connectFrom(ctx context.Context, client *cluster.Client, agent *corev1.Pod, results []*Result) error {
 	var requests []echo.Request
 	for _, r := range results {
 		requests = append(requests, echo.Request{Kind: echo.Connect, Network: "tcp", Address: r.Address.String(), Timeout: connectTimeout, Once: true})
@@ -79,7 +79,7 @@ func connectFrom(ctx context.Context, k *cluster.Client, agent *corev1.Pod, resu
 	defer func() { _ = keepOpen.Close() }()
 	var replies bytes.Buffer
 	at := cluster.ContainerKey{Namespace: agent.Namespace, Pod: agent.Name, Container: cluster.AgentContainer}
-	if err = k.ExecStream(limited, at, []string{"/kith-echo", "ask"}, io.MultiReader(bytes.NewReader(text), stdin), &replies); err == nil {
+	if err = client.ExecStream(limited, at, []string{"/kith-echo", "ask"}, io.MultiReader(bytes.NewReader(text), stdin), &replies); err == nil {
 		err = readReplies(&replies, results)
 	}
 	for _, r := range results {

@@ -21,17 +21,17 @@ const nextStep = "Next step: write a first policy (docs/policy/first-policy.md) 
 func coverage(r lint.Report) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Checked %s and %s.\n", phrase.Count(r.Workloads, "workload"), phrase.Count(r.Connections, "connection"))
-	if len(r.Unisolated) > 0 {
+	if len(r.UnisolatedWorkloads) > 0 {
 		b.WriteString("Open, because no policy restricts them:\n")
 	}
-	for i, u := range r.Unisolated {
+	for i, u := range r.UnisolatedWorkloads {
 		if i == maxNamespaces {
-			fmt.Fprintf(&b, "  and workloads in %s; -o json lists all\n", phrase.Count(len(r.Unisolated)-i, "other namespace"))
+			fmt.Fprintf(&b, "  and workloads in %s; -o json lists all\n", phrase.Count(len(r.UnisolatedWorkloads)-i, "other namespace"))
 			break
 		}
 		b.WriteString(wrap("  "+u.Namespace+": "+describeOpen(u), "    ", lineWidth))
 	}
-	if r.Policies+r.UncheckedPolicies == 0 && len(r.Unisolated) > 0 && !lacksAllPolicies(r) {
+	if r.Policies+r.UncheckedPolicies == 0 && len(r.UnisolatedWorkloads) > 0 && !lacksAllPolicies(r) {
 		b.WriteString(nextStep)
 	}
 	return b.String()

@@ -27,9 +27,9 @@ const maxPossibleDenials = 50
 func Print(w io.Writer, r lint.Report, format output.Format) error {
 	details := describePossibleDenials(r.PossibleDenials) + coverage(r)
 	if r.Repository != nil {
-		details += describeRepository(*r.Repository, r.Unknown)
-	} else if len(r.Unknown) > 0 {
-		details += wrap("Unknown, and not checked: "+strings.Join(r.Unknown, "; "), "  ", lineWidth)
+		details += describeRepository(*r.Repository, r.SkippedChecks)
+	} else if len(r.SkippedChecks) > 0 {
+		details += wrap("Unknown, and not checked: "+strings.Join(r.SkippedChecks, "; "), "  ", lineWidth)
 	}
 	all := slices.Concat(r.Findings, r.Warnings)
 	var err error

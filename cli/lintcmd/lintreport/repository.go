@@ -35,8 +35,8 @@ func failureReason(r lint.Report) string {
 func describeRepository(r lint.Repository, unknown []string) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { b.WriteString(wrap(fmt.Sprintf(format, args...), "    ", lineWidth)) }
-	if len(r.Rendered) > 0 {
-		line("Rendered: %s", phrase.ListWithOthers(r.Rendered, maxAlternatives))
+	if len(r.RenderedPaths) > 0 {
+		line("Rendered: %s", phrase.ListWithOthers(r.RenderedPaths, maxAlternatives))
 	}
 	if len(r.Alternatives) > 0 {
 		line("Checked separately, as alternatives: %s", phrase.ListWithOthers(r.Alternatives, maxAlternatives))
@@ -48,8 +48,8 @@ func describeRepository(r lint.Repository, unknown []string) string {
 		}
 		line("Checked together: %s", phrase.ListWithOthers(parts, maxParts))
 	}
-	if len(r.Assumed) > 0 {
-		line("Assumed: %s", phrase.Join(r.Assumed, "; ", maxAlternatives))
+	if len(r.Assumptions) > 0 {
+		line("Assumed: %s", phrase.Join(r.Assumptions, "; ", maxAlternatives))
 	}
 	if len(unknown) > 0 {
 		line("Unknown, and not checked:")

@@ -41,7 +41,7 @@ func sarif(r lint.Report) object {
 	for _, f := range r.PossibleDenials {
 		notifications = append(notifications, object{"level": "warning", "message": sarifMessage("Possible denial: " + possibleDenial(f))})
 	}
-	for _, text := range r.Unknown {
+	for _, text := range r.SkippedChecks {
 		notifications = append(notifications, object{"level": "note", "message": sarifMessage("Unknown, and not checked: " + text + "\n")})
 	}
 	// GitHub discards the results of an unsuccessful run. That is right only if no policy was checked, because an empty

@@ -15,7 +15,7 @@ func TestSARIFLocatesEveryResultAndDoublesBraces(t *testing.T) {
 		`{"uri":"standard%20input"},"region":{"startLine":7}`:            {Object: web, File: "standard input", Line: 7},
 		`{"uri":"deploy/web.yaml"},"region":{"startLine":7}`:             {Object: web, File: "./deploy/web.yaml", Line: 7},
 	} {
-		got, err := json.Marshal(sarif(lint.Report{Findings: []lint.Finding{{Location: at, Message: "pods {app=web}"}}, Unknown: []string{"{0}"}}))
+		got, err := json.Marshal(sarif(lint.Report{Findings: []lint.Finding{{Location: at, Message: "pods {app=web}"}}, SkippedChecks: []string{"{0}"}}))
 		if err != nil {
 			t.Fatal(err)
 		}

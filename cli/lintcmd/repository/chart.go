@@ -35,7 +35,7 @@ type chart struct {
 	// subcharts has the absolute directories of the dependencies with a file:// repository.
 	subcharts         []string
 	lacksDependencies bool
-	emptied           []string // the files whose content the copy lacks
+	emptiedFiles      []string // the files whose content the copy lacks
 	unknownAPIs       gap      // has no path if the chart tests only for built-in APIs
 	err               error    // why there is no copy
 }
@@ -210,7 +210,7 @@ func (c *chart) linkEntries(dir, to string, except []string) error {
 		case isTemplate && entry.IsDir():
 			err = cmp.Or(err, c.linkEntries(source, link, nil))
 		case isTemplate && isEncrypted(source), entry.Name() != "values.yaml" && isUnreadable(source):
-			c.emptied = append(c.emptied, source)
+			c.emptiedFiles = append(c.emptiedFiles, source)
 			err = cmp.Or(err, os.WriteFile(link, nil, 0o600))
 		default:
 			err = cmp.Or(err, os.Symlink(filepath.Join(absolute(dir), entry.Name()), link))
@@ -323,7 +323,7 @@ func (r *repository) addChart(c *chart, data []byte) {
 	if c.unknownAPIs.path != "" {
 		p.gaps = append(p.gaps, c.unknownAPIs)
 	}
-	for _, name := range c.emptied {
+	for _, name := range c.emptiedFiles {
 		g := gap{reason: "encrypted or unreadable files of charts", path: name}
 		if isTemplate := slices.Contains(pathElements(strings.TrimPrefix(name, c.dir)), "templates"); isTemplate && !namesSecret(name) {
 			g.isUnreadable = true
@@ -334,7 +334,7 @@ func (r *repository) addChart(c *chart, data []byte) {
 	if c.lacksDependencies {
 		p.gaps = append(p.gaps, gap{reason: "dependencies of charts (run helm dependency build DIR)", path: c.dir, podsIn: []string{c.release.Namespace}})
 	}
-	r.summary.Assumed = append(r.summary.Assumed, fmt.Sprintf("%s is release %s in namespace %s, with default values", c.dir, c.release.Name, c.release.Namespace))
+	r.summary.Assumptions = append(r.summary.Assumptions, fmt.Sprintf("%s is release %s in namespace %s, with default values", c.dir, c.release.Name, c.release.Namespace))
 	r.addPart(p)
 }
 

@@ -41,7 +41,7 @@ func (g gap) addTo(in *lint.Input) {
 	for _, namespace := range g.podsIn {
 		installer := lint.PodGenerator{Object: lint.Object{Kind: "Directory", Name: g.path}, IsInstaller: true, IsUnread: true}
 		in.PodGenerators[namespace] = append(in.PodGenerators[namespace], installer)
-		in.HasChart[namespace] = true
+		in.ChartNamespaces[namespace] = true
 	}
 	for _, namespace := range g.policiesIn {
 		name := lint.Object{Kind: "unread policies in namespace", Name: cmp.Or(namespace, "*")}

@@ -28,8 +28,8 @@ type group struct {
 	members []*part
 	// uncertain has the other parts that may be in that cluster too.
 	uncertain []*part
-	// omitted has those of them that nothing rules out, and that only a tie or maxFullGroups keeps out.
-	omitted []*part
+	// omittedParts has those of them that nothing rules out, and that only a tie or maxFullGroups keeps out.
+	omittedParts []*part
 }
 
 // conflictKind says why two parts cannot be in one group.
@@ -107,7 +107,7 @@ func groupParts(parts []*part) (groups []group) {
 			return !isMember[p] && !r.hasConflict(p, func(q *part) bool { return isMember[q] })
 		}
 		groups = append(groups, group{
-			name: seed.path, members: members, omitted: filter(candidates, isOmitted),
+			name: seed.path, members: members, omittedParts: filter(candidates, isOmitted),
 			uncertain: filter(parts, func(p *part) bool { return !isMember[p] && !isRuledOut(p) }),
 		})
 	}

@@ -179,7 +179,7 @@ func TestManyAlternativesDoNotRepeatUnrelatedParts(t *testing.T) {
 	for _, g := range groups {
 		if slices.Contains(g.members, parts[0]) {
 			repeats++
-		} else if !slices.Contains(g.uncertain, parts[0]) || !slices.Contains(g.omitted, parts[0]) {
+		} else if !slices.Contains(g.uncertain, parts[0]) || !slices.Contains(g.omittedParts, parts[0]) {
 			t.Errorf("%s: the platform is neither a member, nor uncertain and listed as omitted", g.name)
 		}
 	}

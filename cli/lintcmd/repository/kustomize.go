@@ -85,7 +85,7 @@ func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used
 		}
 		// A base outside the scanned directories may have any other overlays.
 		isOutside := !isScanned[absolute(k.dir)]
-		isUncheckedEnvironment := !slices.Contains(r.summary.Rendered, k.dir) && r.isDeployed(k.dir)
+		isUncheckedEnvironment := !slices.Contains(r.summary.RenderedPaths, k.dir) && r.isDeployed(k.dir)
 		if k.err != nil {
 			r.markUsedElsewhere(k.mayInclude(all)...)
 		} else if failures[k] != nil || isOutside || isUncheckedEnvironment {
@@ -207,7 +207,7 @@ func (r *repository) addRendered(root *kustomization, data []byte) {
 
 // addPart adds a part that was rendered.
 func (r *repository) addPart(p *part) {
-	r.summary.Rendered = append(r.summary.Rendered, p.path)
+	r.summary.RenderedPaths = append(r.summary.RenderedPaths, p.path)
 	if len(p.objects) == 0 {
 		r.gaps = append(r.gaps, p.gaps...)
 		return

@@ -112,7 +112,7 @@ func Lint(ctx context.Context, s manifest.Source) (Result, error) {
 	for _, name := range plain {
 		used[absolute(name)] = true
 	}
-	r.addSkippedFiles(found.skipped, used)
+	r.addSkippedFiles(found.skippedPaths, used)
 	return r.check(ctx)
 }
 
@@ -143,8 +143,8 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 		if err != nil {
 			return Result{}, err
 		}
-		if len(g.omitted) > 0 {
-			a.Input.Unread = append(a.Input.Unread, "parts that may belong to "+g.name+", but were not checked with it: "+phrase.ListWithOthers(pathsOf(g.omitted), maxPaths))
+		if len(g.omittedParts) > 0 {
+			a.Input.UnreadInputs = append(a.Input.UnreadInputs, "parts that may belong to "+g.name+", but were not checked with it: "+phrase.ListWithOthers(pathsOf(g.omittedParts), maxPaths))
 		}
 		merger.Add(a)
 		others := filter(g.members, func(p *part) bool { return p.path != g.name })
@@ -160,12 +160,12 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 	for _, p := range r.parts {
 		gaps = append(gaps, p.gaps...)
 		if d := r.destinationOf(p.path); d.overrides {
-			r.summary.Assumed = append(r.summary.Assumed, "Flux moves "+p.path+" to namespace "+d.Namespace)
+			r.summary.Assumptions = append(r.summary.Assumptions, "Flux moves "+p.path+" to namespace "+d.Namespace)
 		}
 	}
 	report, notRead := merger.Report(), describeGaps(gaps)
-	report.Unknown, report.Repository = slices.Concat(notRead, describeIsolation(gaps), report.Unknown), &r.summary
-	slices.Sort(r.summary.Rendered)
+	report.SkippedChecks, report.Repository = slices.Concat(notRead, describeIsolation(gaps), report.SkippedChecks), &r.summary
+	slices.Sort(r.summary.RenderedPaths)
 	slices.Sort(r.summary.Alternatives)
 	slices.SortFunc(r.summary.Groups, slices.Compare)
 	var failures []error

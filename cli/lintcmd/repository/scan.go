@@ -19,7 +19,7 @@ import (
 type contents struct {
 	kustomizations, charts []string // directories
 	files                  []string // that may be manifests
-	skipped                []string // hidden files, templates and linked directories
+	skippedPaths           []string // hidden files, templates and linked directories
 }
 
 // scan walks the paths. It also collects r.destinations.
@@ -65,14 +65,14 @@ func (c *contents) add(root, name string, entry fs.DirEntry) error {
 			c.kustomizations = append(c.kustomizations, name)
 		}
 	case entry.Type() == fs.ModeSymlink && !isHidden && isDirectory(name):
-		c.skipped = append(c.skipped, name)
+		c.skippedPaths = append(c.skippedPaths, name)
 	case isManifest && !isHidden && isDanglingLink(name):
 		c.files = append(c.files, name) // addPlainFiles lists it as unreadable
 	case !isFile(name) || name != root && isPartOfChart(name):
 	case name == root || isManifest && !isHidden:
 		c.files = append(c.files, name)
 	case input.HasManifestExtension(entry.Name()):
-		c.skipped = append(c.skipped, name)
+		c.skippedPaths = append(c.skippedPaths, name)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (r *repository) noteUnlistedPolicies(files []*part) {
 		}
 	}
 	if len(unlisted) > 0 {
-		r.summary.Assumed = append(r.summary.Assumed, "policies are applied although no kustomization lists them: "+phrase.ListWithOthers(unlisted, maxPaths))
+		r.summary.Assumptions = append(r.summary.Assumptions, "policies are applied although no kustomization lists them: "+phrase.ListWithOthers(unlisted, maxPaths))
 	}
 }
 

@@ -43,13 +43,13 @@ func (b *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	model, err := whycmd.BuildModel(snapshot)
+	model, err := whycmd.ToWhySnapshot(snapshot)
 	if err != nil {
 		return ui.Inventory{}, err
 	}
 	out := buildInventory(b.Name, model)
 	out.DefaultNamespace = b.DefaultNamespace
-	out.Unchecked, out.NoLiveFlows = snapshot.Unchecked, b.noLiveFlows
+	out.MissingPermissions, out.NoLiveFlows = snapshot.MissingPermissions, b.noLiveFlows
 	if b.SelectNamespace || b.noLiveFlows != "" {
 		out.Namespace = b.DefaultNamespace
 	}
@@ -85,7 +85,7 @@ func buildInventory(name string, model why.Snapshot) ui.Inventory {
 func (b *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 	nodes, err := b.reports.get(ctx, func() ([]cluster.NodeStatus, error) { return b.Reports(ctx, cluster.Automatic) })
 	if apierrors.IsForbidden(err) {
-		return ui.Mesh{Unavailable: fmt.Sprintf("you may not read the agents' status (%v).", err)}, nil
+		return ui.Mesh{UnavailableReason: fmt.Sprintf("you may not read the agents' status (%v).", err)}, nil
 	}
 	if err != nil {
 		return ui.Mesh{}, err
@@ -116,7 +116,7 @@ const maxDeniedRecords = 1000
 // Denied returns the flows that a policy has denied since midnight, like `kith flows --denied --policy NAME`.
 func (b *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
 	if b.noLiveFlows != "" {
-		return ui.Denials{Unavailable: "Unknown: the history does not record which policy denied a connection. " + b.noLiveFlows}, nil
+		return ui.Denials{UnavailableReason: "Unknown: the history does not record which policy denied a connection. " + b.noLiveFlows}, nil
 	}
 	now := time.Now()
 	q := flow.Query{

@@ -59,9 +59,9 @@ func describeDryRun(r diffcmd.DryRunReport) ui.DryRunResult {
 			out.Sections = append(out.Sections, ui.Section{Title: title, Lines: lines})
 		}
 	}
-	add("Would be denied", describeConnections(why.Blocked, r.Denied))
-	add("Would be allowed", describeConnections(why.Passes, r.Allowed))
-	add("Effect unknown", describeConnections(why.Unclear, r.Unknown))
+	add("Would be denied", describeConnections(why.Blocked, r.DeniedConnections))
+	add("Would be allowed", describeConnections(why.Passes, r.AllowedConnections))
+	add("Effect unknown", describeConnections(why.Unclear, r.UnknownConnections))
 	var warnings, unused, changes []ui.Line
 	for _, w := range r.Warnings {
 		warnings = append(warnings, ui.Line{Verdict: why.Unclear, Text: w.Object.String() + " " + w.Message, Details: []string{w.Advice}})
@@ -87,12 +87,12 @@ func describeDryRun(r diffcmd.DryRunReport) ui.DryRunResult {
 	if len(changes) > 0 {
 		// A change with recorded traffic stays in the list, because it may cover more pods and ports than the records.
 		hasUnrecordedChange := slices.ContainsFunc(r.Changes, func(c diffcmd.Change) bool { return c.Count == nil || *c.Count == 0 })
-		repeatsResults := len(r.Denied)+len(r.Allowed) > 0 && !hasUnrecordedChange
+		repeatsResults := len(r.DeniedConnections)+len(r.AllowedConnections) > 0 && !hasUnrecordedChange
 		out.Sections = append(out.Sections, ui.Section{
 			Title: "All changes, including those without recorded traffic", Lines: changes, Collapsed: repeatsResults,
 		})
 	}
-	out.Notes = slices.Concat(out.Notes, r.Coverage.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(r.Unchecked))
+	out.Notes = slices.Concat(out.Notes, r.Coverage.Lines(cluster.MaxListedGaps), cluster.UncheckedLines(r.MissingPermissions))
 	return out
 }
 

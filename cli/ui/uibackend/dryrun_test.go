@@ -16,11 +16,11 @@ func TestDryRunCollapsesChangesOnlyIfAllHaveRecordedResults(t *testing.T) {
 		report diffcmd.DryRunReport
 		want   []bool
 	}{
-		{"denied", diffcmd.DryRunReport{Changes: changes, Denied: recorded}, []bool{false, true}},
-		{"allowed", diffcmd.DryRunReport{Changes: changes, Allowed: recorded}, []bool{false, true}},
+		{"denied", diffcmd.DryRunReport{Changes: changes, DeniedConnections: recorded}, []bool{false, true}},
+		{"allowed", diffcmd.DryRunReport{Changes: changes, AllowedConnections: recorded}, []bool{false, true}},
 		{"no recorded results", diffcmd.DryRunReport{Changes: changes}, []bool{false}},
-		{"one change without traffic", diffcmd.DryRunReport{Changes: []diffcmd.Change{used, unused}, Allowed: recorded}, []bool{false, false}},
-		{"one change without a count", diffcmd.DryRunReport{Changes: []diffcmd.Change{used, {}}, Allowed: recorded}, []bool{false, false}},
+		{"one change without traffic", diffcmd.DryRunReport{Changes: []diffcmd.Change{used, unused}, AllowedConnections: recorded}, []bool{false, false}},
+		{"one change without a count", diffcmd.DryRunReport{Changes: []diffcmd.Change{used, {}}, AllowedConnections: recorded}, []bool{false, false}},
 	} {
 		var got []bool
 		for _, part := range describeDryRun(tt.report).Sections {

@@ -24,9 +24,9 @@ func (b *Backend) History(ctx context.Context, namespace string) (ui.History, er
 	traffic, err := b.ReadHistory(ctx, cluster.HistoryQuery{Namespaces: []string{namespace}})
 	switch {
 	case apierrors.IsForbidden(err):
-		return ui.History{Unavailable: err.Error() + "."}, nil
+		return ui.History{UnavailableReason: err.Error() + "."}, nil
 	case errors.Is(err, cluster.ErrNoHistory):
-		return ui.History{Unavailable: fmt.Sprintf("%v. The agents record one with the setting %s.", err, cluster.HistorySetting)}, nil
+		return ui.History{UnavailableReason: fmt.Sprintf("%v. The agents record one with the setting %s.", err, cluster.HistorySetting)}, nil
 	case err != nil:
 		return ui.History{}, err
 	}

@@ -27,7 +27,7 @@ func (b *Backend) Trace(ctx context.Context, from, to string) (ui.Trace, error) 
 	if err := r.Suggest(); err != nil {
 		out.Notes = append(out.Notes, fmt.Sprintf("nothing to suggest: %v", err))
 	}
-	out.Suggested, err = suggestcmd.RenderNetworkPolicies(r.Suggested)
+	out.SuggestedPolicies, err = suggestcmd.RenderNetworkPolicies(r.SuggestedPolicies)
 	return out, err
 }
 
@@ -36,7 +36,7 @@ func describeTrace(r why.Result) ui.Trace {
 	if r.OtherPaths != "" {
 		out.Notes = append(out.Notes, "This is "+r.OtherPaths+".")
 	}
-	for _, text := range r.Unchecked {
+	for _, text := range r.MissingPermissions {
 		out.Notes = append(out.Notes, "Not checked: "+text+".")
 	}
 	for _, record := range r.RecentFlows {

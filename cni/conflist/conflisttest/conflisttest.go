@@ -22,7 +22,7 @@ func Write(t *testing.T, dir, socket string) {
 	if err := r.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range r.Diagnostics() {
+	for _, p := range r.Problems() {
 		if p.Code == agentapi.CodeCNIConfigNotWritten {
 			t.Fatal(p)
 		}

@@ -60,7 +60,7 @@ func (p *peer) open() error {
 	visible := append(slices.Clone(c.realNodes), name)
 	p.self = &engine.LocalNode{
 		Log: p.log, Name: name, Port: c.config.WireGuard.Port, Interfaces: p, Claim: engine.NewOwnClaim(p.log, name, state, signer, keys.SignerFor),
-		Nodes: engine.NewNodes(c.nodes.newView(visible), nil, func() overlay.Bounds { return overlay.Bounds{} }, p.claims),
+		Nodes: engine.NewNodes(c.nodes.newView(visible), nil, func() overlay.PodCIDRBounds { return overlay.PodCIDRBounds{} }, p.claims),
 	}
 	if err := p.self.UpdateClaim(keys, p.ip); err != nil {
 		return err
@@ -100,12 +100,12 @@ func (p *peer) startEngine(ctx context.Context) {
 	var reconciled task.Signal
 	e := &engine.Engine{
 		Log: p.log, GossipPort: c.config.Gossip.Port, Nodes: p.self.Nodes, Members: p.members, Claims: p.claims, Device: p.tunnel,
-		Paths: p.prober, Lanes: p.lanes, Guard: func(context.Context) {},
+		Paths: p.prober, Lanes: p.lanes, AwaitGuardRules: func(context.Context) {},
 		Local: overlay.Local{
 			Name: p.node.Name, Devices: p.tunnel.names, ListenPort: c.config.WireGuard.Port,
 			Underlay: overlay.FamilyOf(p.ip), UnderlayMTU: underlayMTU, Keepalive: 10 * time.Second,
 		},
-		Changed: func() {
+		OnReconciled: func() {
 			reconciled.Notify()
 			// The engine sees a small mesh, so add the pause that overlay/internal/pace gives to the whole one.
 			time.Sleep(min(time.Duration(len(c.peers))*4*time.Millisecond, 500*time.Millisecond))
@@ -120,8 +120,8 @@ func (p *peer) startEngine(ctx context.Context) {
 		func(ctx context.Context) error { return p.self.SyncGossip(ctx, p.ip, p.members, c.gossipKeys) })
 }
 
-// checkSettled returns nil if this peer sends with its current keys, has both preshared keys with the real node, and has
-// received that node's response to a probe through the tunnel.
+// checkSettled returns nil if this peer sends with its current keys, has both preshared keys with the real node, and
+// has received that node's response to a probe through the tunnel.
 func (p *peer) checkSettled(node string) error {
 	s := p.lanes.Status()
 	switch {

@@ -102,7 +102,7 @@ func (c *testCluster) trialsDistinguishClientsFromScans() {
 
 func (c *testCluster) wrongListRollsBackWithoutAgent() {
 	// The trial also opens port 10250. When that port closes, the old version is back. The management ports cannot show
-	// that, because they also reopen when the lease expires.
+	// that, because they also reopen when the reopen timer expires.
 	wait := c.startKith("policy apply --confirm 40s -f "+c.firewallFile("web", "ingress: [{ports: [{port: 10250}]}], management: {from: [198.51.100.0/24]}"), 1)
 	c.awaitPort(c.nodePort(0, 6443), false)
 	c.awaitPort(c.nodePort(0, 10250), true)

@@ -62,8 +62,8 @@ func Inventory(ctx context.Context, socket string) (agentapi.Inventory, error) {
 }
 
 // Exposure returns what hosts outside the cluster can connect to on the node.
-func Exposure(ctx context.Context, socket string) (agentapi.Exposure, error) {
-	var exposure agentapi.Exposure
+func Exposure(ctx context.Context, socket string) (agentapi.HostExposure, error) {
+	var exposure agentapi.HostExposure
 	err := callJSON(ctx, socket, http.MethodGet, agentapi.ExposurePath, &exposure)
 	return exposure, err
 }

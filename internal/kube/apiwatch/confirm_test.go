@@ -131,7 +131,7 @@ func TestRequestedCheckCausesNoListBeforeKubernetes131(t *testing.T) {
 	for _, isRequested := range []bool{false, true} {
 		for phase := range 10 {
 			synctest.Test(t, func(t *testing.T) {
-				server, m := &oldServer{modelServer: &modelServer{}}, &Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 10 }}
+				server, m := &oldServer{modelServer: &modelServer{}}, &Monitor{Log: slog.New(slog.DiscardHandler), NodeCount: func() int { return 10 }}
 				server.write(watch.Added, "a")
 				go server.notifyProgress(t.Context())
 				informer := NewInformer(server, Options{Name: Pods}, func(_, _ any) {})

@@ -17,7 +17,7 @@ type Informer struct {
 // NewInformer returns an Informer that calls changed after each change of an object, and for each object of a list.
 // before is nil for a new object, and after is nil for a deleted one.
 func NewInformer[L paging.List](client paging.Resource[L], o Options, changed func(before, after any)) *Informer {
-	store := &notifyingStore{objects: cache.NewStore(cache.MetaNamespaceKeyFunc), changed: changed}
+	store := &notifyingStore{objects: cache.NewStore(cache.MetaNamespaceKeyFunc), onChange: changed}
 	return &Informer{New(client, store, o), store}
 }
 
@@ -31,9 +31,9 @@ func (i *Informer) List() []any { return i.store.objects.List() }
 func (i *Informer) GetStore() cache.Store { return i.store.objects }
 
 type notifyingStore struct {
-	objects cache.Store
-	changed func(before, after any)
-	synced  atomic.Bool
+	objects  cache.Store
+	onChange func(before, after any)
+	synced   atomic.Bool
 }
 
 // Update implements Store.
@@ -42,7 +42,7 @@ func (s *notifyingStore) Update(object any) error {
 	if err := s.objects.Update(object); err != nil {
 		return err
 	}
-	s.changed(before, object)
+	s.onChange(before, object)
 	return nil
 }
 
@@ -51,7 +51,7 @@ func (s *notifyingStore) Delete(object any) error {
 	if err := s.objects.Delete(object); err != nil {
 		return err
 	}
-	s.changed(object, nil)
+	s.onChange(object, nil)
 	return nil
 }
 
@@ -66,11 +66,11 @@ func (s *notifyingStore) Replace(objects []any, version string) error {
 	}
 	s.synced.Store(true)
 	for i, object := range objects {
-		s.changed(before[i], object)
+		s.onChange(before[i], object)
 	}
 	for _, object := range known {
 		if _, exists, _ := s.objects.Get(object); !exists {
-			s.changed(object, nil)
+			s.onChange(object, nil)
 		}
 	}
 	return nil

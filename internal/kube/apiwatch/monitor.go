@@ -55,8 +55,8 @@ func later(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Tim
 // Monitor collects the Sources of a process.
 type Monitor struct {
 	Log *slog.Logger
-	// Nodes returns the size of the cluster. The Sources send fewer requests in a large one.
-	Nodes func() int
+	// NodeCount returns the size of the cluster. The Sources send fewer requests in a large one.
+	NodeCount func() int
 
 	mu      sync.Mutex
 	sources []*Source
@@ -76,7 +76,7 @@ func monitorOf(ctx context.Context) *Monitor {
 	if m, ok := ctx.Value(monitorKey{}).(*Monitor); ok {
 		return m
 	}
-	return &Monitor{Log: slog.Default(), Nodes: func() int { return 1 }}
+	return &Monitor{Log: slog.Default(), NodeCount: func() int { return 1 }}
 }
 
 func (m *Monitor) add(s *Source) {
@@ -85,7 +85,7 @@ func (m *Monitor) add(s *Source) {
 	m.sources = append(m.sources, s)
 }
 
-func (m *Monitor) pace() pace { return pace{nodes: m.Nodes()} }
+func (m *Monitor) pace() pace { return pace{nodes: m.NodeCount()} }
 
 // watchEnd returns when a watch that starts now should end. Watches end together where possible, because one burst of
 // requests costs the process much less CPU time than waking up for each.

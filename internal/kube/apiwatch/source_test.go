@@ -22,7 +22,7 @@ import (
 
 // startInformer runs an Informer on a server with 100 objects, in a cluster of the given size.
 func startInformer(t *testing.T, nodes int) (*modelServer, *Informer, *Monitor) {
-	server, m := &modelServer{}, &Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return nodes }}
+	server, m := &modelServer{}, &Monitor{Log: slog.New(slog.DiscardHandler), NodeCount: func() int { return nodes }}
 	for i := range 100 {
 		server.write(watch.Added, strconv.Itoa(i))
 	}
@@ -99,7 +99,7 @@ func TestExpiredWatchIsAWarningOnlyIfAListDoesNotHelp(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			m := &Monitor{Log: slog.New(slog.NewTextHandler(&log, nil)), Nodes: func() int { return 3 }}
+			m := &Monitor{Log: slog.New(slog.NewTextHandler(&log, nil)), NodeCount: func() int { return 3 }}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			NewInformer(c.server, Options{Name: Pods}, func(_, _ any) {}).Run(m.WithContext(ctx))
@@ -168,7 +168,7 @@ func TestNodesDoNotListAtOnce(t *testing.T) {
 
 // startLargeInformer runs an Informer in a cluster of 5,000 nodes, on a server that has faults from the start.
 func startLargeInformer(t *testing.T, objects int, faults serverFaults) (*modelServer, *Informer) {
-	server, m := &modelServer{faults: faults}, &Monitor{Log: slog.New(slog.DiscardHandler), Nodes: func() int { return 5000 }}
+	server, m := &modelServer{faults: faults}, &Monitor{Log: slog.New(slog.DiscardHandler), NodeCount: func() int { return 5000 }}
 	for i := range objects {
 		server.write(watch.Added, strconv.Itoa(i))
 	}

@@ -33,9 +33,9 @@ type Kind[T any] struct {
 	// Versions lists the supported API versions, newest first. They must have the same schema.
 	Versions []string
 	Parse    func(*unstructured.Unstructured) T
-	// Changed receives the new and updated objects, and the names of the deleted ones. Both are empty if only the result
-	// of HasSynced or Forbidden may have changed. It is called from one goroutine at a time.
-	Changed func(put []T, deleted []string)
+	// OnChange receives the new and updated objects, and the names of the deleted ones. Both are empty if only the result
+	// of HasSynced or ForbiddenError may have changed. It is called from one goroutine at a time.
+	OnChange func(put []T, deleted []string)
 	// Metadata, if set, lets CatchUp list the objects without their specs. It requires a single version.
 	Metadata metadata.Interface
 }
@@ -46,11 +46,11 @@ type Watch[T any] struct {
 	client *versionedClient
 	source *apiwatch.Source
 
-	mu        sync.Mutex
-	byName    map[string]entry[T]
-	known     bool
-	synced    bool
-	forbidden error
+	mu           sync.Mutex
+	byName       map[string]entry[T]
+	known        bool
+	synced       bool
+	forbiddenErr error
 }
 
 type entry[T any] struct {
@@ -83,21 +83,21 @@ func (w *Watch[T]) List() (all []T, known bool) {
 	return all, w.known
 }
 
-// HasSynced reports whether the objects are known, and Kind.Changed has returned for them.
+// HasSynced reports whether the objects are known, and Kind.OnChange has returned for them.
 func (w *Watch[T]) HasSynced() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.synced
 }
 
-// Forbidden returns the error of the last list if RBAC denied it, and otherwise nil.
-func (w *Watch[T]) Forbidden() error {
+// ForbiddenError returns the error of the last list if RBAC denied it, and otherwise nil.
+func (w *Watch[T]) ForbiddenError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.forbidden
+	return w.forbiddenErr
 }
 
-// CatchUp blocks until Kind.Changed has returned for the current version of every object.
+// CatchUp blocks until Kind.OnChange has returned for the current version of every object.
 func (w *Watch[T]) CatchUp(ctx context.Context) error {
 	var err error
 	if w.kind.Metadata == nil {
@@ -126,9 +126,9 @@ func (w *Watch[T]) listFailed(err error) {
 		w.apply(nil, nil)
 	case apierrors.IsForbidden(err):
 		w.mu.Lock()
-		w.forbidden = err
+		w.forbiddenErr = err
 		w.mu.Unlock()
-		w.kind.Changed(nil, nil)
+		w.kind.OnChange(nil, nil)
 	}
 }
 
@@ -145,10 +145,10 @@ func (w *Watch[T]) apply(put []entry[T], deleted []string) {
 	for _, name := range deleted {
 		delete(w.byName, name)
 	}
-	w.known, w.forbidden = true, nil
+	w.known, w.forbiddenErr = true, nil
 	w.mu.Unlock()
 
-	w.kind.Changed(parsed, deleted)
+	w.kind.OnChange(parsed, deleted)
 	w.mu.Lock()
 	w.synced = true
 	w.mu.Unlock()

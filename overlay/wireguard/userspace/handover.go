@@ -31,19 +31,19 @@ const (
 	endOfConfig = "\n\n"
 )
 
-// deviceLease is the exclusive right to serve one device. Standby processes connect to its socket and block. When the
-// lease ends, they receive the device's configuration in WireGuard's UAPI text format, or only EOF if the holder
+// deviceLock is the exclusive right to serve one device. Standby processes connect to its socket and block. When the
+// lock is released, they receive the device's configuration in WireGuard's UAPI text format, or only EOF if the holder
 // crashed. The protocol must stay compatible, because different Kith versions use it with each other during an upgrade.
-type deviceLease struct {
+type deviceLock struct {
 	lock      *os.File
 	listener  *net.UnixListener
 	accepting sync.WaitGroup
 	standbys  []net.Conn
 }
 
-// acquireLease waits until no other process serves the device. It also returns the configuration that the previous
+// acquireLock waits until no other process serves the device. It also returns the configuration that the previous
 // process handed over, if any.
-func acquireLease(ctx context.Context, name string, log *slog.Logger) (*deviceLease, string, error) {
+func acquireLock(ctx context.Context, name string, log *slog.Logger) (*deviceLock, string, error) {
 	if err := os.MkdirAll(handoverDir, 0o700); err != nil {
 		return nil, "", err
 	}
@@ -53,7 +53,7 @@ func acquireLease(ctx context.Context, name string, log *slog.Logger) (*deviceLe
 		return nil, "", err
 	}
 	config, err := waitForLock(ctx, lock, socket, log.With("device", name))
-	l := &deviceLease{lock: lock}
+	l := &deviceLock{lock: lock}
 	if err == nil {
 		l.listener, err = listenUnix(socket)
 	}
@@ -96,8 +96,8 @@ func receiveConfig(ctx context.Context, active net.Conn) string {
 	return string(text)
 }
 
-// release ends the lease and sends config to the standbys. The device must be closed already.
-func (l *deviceLease) release(config string) {
+// relock is released the lease and sends config to the standbys. The device must be closed already.
+func (l *deviceLock) release(config string) {
 	l.listener.Close()
 	l.accepting.Wait()
 	l.lock.Close()

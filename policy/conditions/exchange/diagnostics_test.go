@@ -9,8 +9,8 @@ func TestWriterRecommendsDirectDigestsAbove50Nodes(t *testing.T) {
 		mode  Mode
 		want  int
 	}{{"n0", 50, Annotated, 0}, {"n0", 51, Annotated, 1}, {"n0", 51, Direct, 0}, {"n0", 51, Automatic, 0}, {"n1", 51, Annotated, 0}} {
-		e := &Exchange{Node: tt.node, Mode: tt.mode, Writer: func() string { return "n0" }}
-		if got := e.Diagnostics(tt.nodes); len(got) != tt.want {
+		e := &Exchange{Node: tt.node, Mode: tt.mode, WriterName: func() string { return "n0" }}
+		if got := e.Problems(tt.nodes); len(got) != tt.want {
 			t.Errorf("%s of %d nodes, mode %d: got %v, want %d problems", tt.node, tt.nodes, tt.mode, got, tt.want)
 		}
 	}

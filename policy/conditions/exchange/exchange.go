@@ -59,8 +59,8 @@ type Exchange struct {
 	Mode  Mode
 	// ClusterSize returns the number of nodes, with or without an agent. Only Automatic needs it.
 	ClusterSize func() int
-	// Writer returns the name of the agent that writes the conditions: the first live agent by name.
-	Writer func() string
+	// WriterName returns the name of the agent that writes the conditions: the first live agent by name.
+	WriterName func() string
 	// Send sends a message to a node. Delivery is not guaranteed.
 	Send func(node string, message []byte)
 	// Changed is notified when a received report differs from the node's previous one.
@@ -74,7 +74,7 @@ type Exchange struct {
 
 // Publish makes this node's report known to the writer. Call it after each change and every five seconds.
 func (e *Exchange) Publish(ctx context.Context, report conditions.Report) error {
-	annotations, writer := e.Nodes.PolicyDigests(), e.Writer()
+	annotations, writer := e.Nodes.PolicyDigests(), e.WriterName()
 	e.trackWriter(writer)
 	e.recordLocal(report, annotations)
 	writerAnnotation := annotations[writer]
@@ -129,22 +129,22 @@ func (e *Exchange) Receive(node string, report []byte) {
 // Membership names the cluster's nodes. Each list is in any order, and may repeat a name.
 type Membership struct {
 	All []string
-	// Live has the nodes whose agents respond. It may include a node whose Node was deleted.
-	Live []string
-	// Unmigrated has the nodes whose pods still use another CNI plugin.
-	Unmigrated []string
+	// LiveNodes has the nodes whose agents respond. It may include a node whose Node was deleted.
+	LiveNodes []string
+	// UnmigratedNodes has the nodes whose pods still use another CNI plugin.
+	UnmigratedNodes []string
 }
 
 // Collect returns the nodes that can run pods, sorted by name, or false if this agent must not write conditions now. A
 // new writer first waits for the other agents, for up to reportTimeout. Only the writer calls membership.
 func (e *Exchange) Collect(membership func() Membership) ([]conditions.Node, bool) {
-	elapsed, isWriter := e.trackWriter(e.Writer())
+	elapsed, isWriter := e.trackWriter(e.WriterName())
 	if !isWriter {
 		return nil, false
 	}
 	m, live := membership(), map[string]bool{}
 	reports, complete := e.latestReports()
-	for _, name := range m.Live {
+	for _, name := range m.LiveNodes {
 		live[name] = true
 	}
 	for _, name := range m.All {
@@ -152,7 +152,7 @@ func (e *Exchange) Collect(membership func() Membership) ([]conditions.Node, boo
 			reports[name] = conditions.Report{}
 		}
 	}
-	for _, name := range m.Unmigrated {
+	for _, name := range m.UnmigratedNodes {
 		reports[name] = conditions.Report{}
 	}
 	var nodes []conditions.Node

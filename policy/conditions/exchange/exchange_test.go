@@ -100,7 +100,7 @@ func (a *fakeAgent) applyGeneration(generation int64) {
 }
 
 // writer returns the agent that a considers the condition writer: the first by name among the agents that a can reach.
-func (a *fakeAgent) writer() string { return slices.Min(a.membership().Live) }
+func (a *fakeAgent) writer() string { return slices.Min(a.membership().LiveNodes) }
 
 func (a *fakeAgent) membership() Membership {
 	a.cluster.mu.Lock()
@@ -111,7 +111,7 @@ func (a *fakeAgent) membership() Membership {
 			live = append(live, other)
 		}
 	}
-	return Membership{Live: live}
+	return Membership{LiveNodes: live}
 }
 
 func (f *fakeCluster) setStatus(_ context.Context, s kube.StatusUpdate) error {
@@ -127,7 +127,7 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 	f.stopAgent(i)
 	a := &fakeAgent{cluster: f, name: nodeName(i)}
 	log := slog.New(slog.DiscardHandler)
-	a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), ClusterSize: f.size, Writer: a.writer, Send: a.send}
+	a.exchange = &Exchange{Node: a.name, Nodes: a, Mode: Mode(r), ClusterSize: f.size, WriterName: a.writer, Send: a.send}
 	publish := func(ctx context.Context, digest string) error {
 		return a.exchange.Publish(ctx, conditions.Report{Policies: digest})
 	}

@@ -66,10 +66,10 @@ type Limiter struct {
 	limitSupportErr error  // non-nil if the kernel does not support rate limits
 	lastErrorText   string // text of the last error, to avoid logging it repeatedly
 
-	mu         sync.Mutex
-	network    compile.Network
-	problems   []agentapi.Problem
-	deletedIPs []netip.Addr // IPs of the pods deleted since the last step
+	mu           sync.Mutex
+	network      compile.Network
+	lastProblems []agentapi.Problem
+	deletedIPs   []netip.Addr // IPs of the pods deleted since the last step
 }
 
 // New returns a Limiter. attachments is used to look up the names of local pods for problems and logs.
@@ -150,7 +150,7 @@ func (l *Limiter) Step(now time.Time) error {
 		l.rules.SetLimits(nil)
 	case conntrack.ActionNone:
 	}
-	if len(l.state.Limited) == 0 && count*100 <= conntrack.ScanThreshold*capacity {
+	if len(l.state.LimitedOwners) == 0 && count*100 <= conntrack.ScanThreshold*capacity {
 		l.setProblems(nil)
 	}
 	return nil
@@ -162,12 +162,12 @@ func (l *Limiter) dropDeletedPodLimits() {
 	gone := l.deletedIPs
 	l.deletedIPs = nil
 	l.mu.Unlock()
-	before := len(l.state.Limited)
+	before := len(l.state.LimitedOwners)
 	if before == 0 || len(gone) == 0 {
 		return
 	}
-	if l.state = l.state.WithoutIPs(gone); len(l.state.Limited) < before {
-		l.rules.SetLimits(rateLimits(l.state.Limited, l.capacity))
+	if l.state = l.state.WithoutIPs(gone); len(l.state.LimitedOwners) < before {
+		l.rules.SetLimits(rateLimits(l.state.LimitedOwners, l.capacity))
 	}
 }
 
@@ -183,13 +183,13 @@ func (l *Limiter) scanAndEvict(now time.Time) error {
 		return err
 	}
 	result := counter.Evaluate(l.capacity, l.state, now)
-	if len(result.Limited) > 0 {
+	if len(result.LimitedOwners) > 0 {
 		l.limitSupportErr = l.rules.CheckRateLimits()
 	}
 	l.reportScan(result)
 	l.state = l.state.AfterScan(result, now)
 	if l.limitSupportErr == nil {
-		l.rules.SetLimits(rateLimits(result.Limited, l.capacity))
+		l.rules.SetLimits(rateLimits(result.LimitedOwners, l.capacity))
 	}
 	if len(result.Evictions) == 0 {
 		return nil

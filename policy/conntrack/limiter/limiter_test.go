@@ -95,8 +95,8 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	k, rules, log := newTestLimiter(m)
 	m.addConnections(800, "10.244.1.5", "203.0.113.1")
 	mustSucceed(t, k.Step(now))
-	if m.scans+m.deletedCount > 0 || len(agentapi.ProblemTexts(k.Diagnostics())) > 0 {
-		t.Fatalf("at HighWater: got %d scans, %d evictions and problems %q, want none", m.scans, m.deletedCount, agentapi.ProblemTexts(k.Diagnostics()))
+	if m.scans+m.deletedCount > 0 || len(agentapi.ProblemTexts(k.Problems())) > 0 {
+		t.Fatalf("at HighWater: got %d scans, %d evictions and problems %q, want none", m.scans, m.deletedCount, agentapi.ProblemTexts(k.Problems()))
 	}
 	m.addConnections(50, "10.244.2.9", "10.244.1.6")
 	mustSucceed(t, k.Step(now))
@@ -104,7 +104,7 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	if fmt.Sprint(rules.limits) != fmt.Sprint(want) || m.deletedCount != 150 {
 		t.Errorf("limited %v, want %v; %d deleted", rules.limits, want, m.deletedCount)
 	}
-	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) != 1 || !strings.HasPrefix(all[0], "pod shop/greedy (10.244.1.5) opened 800 of the 1000 connections") {
+	if all := agentapi.ProblemTexts(k.Problems()); len(all) != 1 || !strings.HasPrefix(all[0], "pod shop/greedy (10.244.1.5) opened 800 of the 1000 connections") {
 		t.Errorf("unexpected problems: %q", all)
 	}
 	walks := m.scans
@@ -116,8 +116,8 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	}
 	m.entries = m.entries[:500]
 	mustSucceed(t, k.Step(now.Add(time.Hour)))
-	if len(rules.limits)+len(agentapi.ProblemTexts(k.Diagnostics())) > 0 {
-		t.Errorf("after usage dropped: got limits %v and problems %q, want none", rules.limits, agentapi.ProblemTexts(k.Diagnostics()))
+	if len(rules.limits)+len(agentapi.ProblemTexts(k.Problems())) > 0 {
+		t.Errorf("after usage dropped: got limits %v and problems %q, want none", rules.limits, agentapi.ProblemTexts(k.Problems()))
 	}
 }
 
@@ -151,12 +151,12 @@ func TestNoPodIsLimitedWhenNodeFillsTable(t *testing.T) {
 	if m.scans != 1 || len(rules.limits)+m.deletedCount > 0 {
 		t.Errorf("got %d scans, limits %v and %d evictions, want one scan and nothing else", m.scans, rules.limits, m.deletedCount)
 	}
-	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) != 1 || !strings.Contains(all[0], "raise net.netfilter.nf_conntrack_max") {
+	if all := agentapi.ProblemTexts(k.Problems()); len(all) != 1 || !strings.Contains(all[0], "raise net.netfilter.nf_conntrack_max") {
 		t.Errorf("unexpected problems: %q", all)
 	}
 	m.entries = m.entries[:10]
 	mustSucceed(t, k.Step(now))
-	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) > 0 {
+	if all := agentapi.ProblemTexts(k.Problems()); len(all) > 0 {
 		t.Errorf("after usage dropped: got problems %q, want none", all)
 	}
 }
@@ -171,7 +171,7 @@ func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
 	if len(rules.limits) != 1 || rules.limits[0].Side != compile.ServerSide || m.deletedCount != 200 {
 		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limits, m.deletedCount)
 	}
-	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) != 1 || !strings.HasPrefix(all[0], "pod 10.244.2.6 on another node serves 900") {
+	if all := agentapi.ProblemTexts(k.Problems()); len(all) != 1 || !strings.HasPrefix(all[0], "pod 10.244.2.6 on another node serves 900") {
 		t.Errorf("unexpected problems: %q", all)
 	}
 }
@@ -188,7 +188,7 @@ func TestEntriesAreEvictedWithoutKernelRateLimitSupport(t *testing.T) {
 	if len(rules.limits) > 0 || m.deletedCount != 200 {
 		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limits, m.deletedCount)
 	}
-	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) != 2 || !strings.Contains(all[1], "no module nft_limit") {
+	if all := agentapi.ProblemTexts(k.Problems()); len(all) != 2 || !strings.Contains(all[1], "no module nft_limit") {
 		t.Errorf("unexpected problems: %q", all)
 	}
 }
@@ -222,7 +222,7 @@ func TestMissingResetSupportIsProbedOnceAndReported(t *testing.T) {
 	if rules.resetProbes != 1 {
 		t.Errorf("probed the kernel %d times, want once", rules.resetProbes)
 	}
-	if all := agentapi.ProblemTexts(k.Diagnostics()); len(all) != 1 || !strings.Contains(all[0], "no module nft_reject_inet") {
+	if all := agentapi.ProblemTexts(k.Problems()); len(all) != 1 || !strings.Contains(all[0], "no module nft_reject_inet") {
 		t.Errorf("unexpected problems: %q", all)
 	}
 }

@@ -13,11 +13,11 @@ import (
 // maxPodsListed limits the number of pods named in the problems or in one log message.
 const maxPodsListed = 8
 
-// Diagnostics returns the current problems: rate-limited pods, a nearly full table, and missing kernel features.
-func (l *Limiter) Diagnostics() []agentapi.Problem {
+// Problems returns the current problems: rate-limited pods, a nearly full table, and missing kernel features.
+func (l *Limiter) Problems() []agentapi.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := slices.Clone(l.problems)
+	all := slices.Clone(l.lastProblems)
 	if err := l.probeResetSupport(); err != nil {
 		all = append(all, missingFeatureProblem(err, "TCP connections that lose their conntrack entry hang instead of being reset."))
 	}
@@ -38,29 +38,29 @@ func (l *Limiter) FullTableMessages() []string {
 func (l *Limiter) setProblems(problems []agentapi.Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.problems = problems
+	l.lastProblems = problems
 }
 
 // reportScan replaces the current problems with the problems found by a table scan, and logs each newly limited
 // pod.
 func (l *Limiter) reportScan(result conntrack.ScanResult) {
 	var found []agentapi.Problem
-	rate := conntrack.RatePerOwner(l.capacity, len(result.Limited))
-	for i, x := range result.Limited {
+	rate := conntrack.RatePerOwner(l.capacity, len(result.LimitedOwners))
+	for i, x := range result.LimitedOwners {
 		subject, description := l.describePod(x.Address)
 		p := problems.WithDefaults(agentapi.Problem{
 			Code: agentapi.CodeConntrackPodLimited, Subject: subject,
 			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", description, verbForSide(x.Side), x.Entries, l.capacity),
 			Effect: fmt.Sprintf("Until it has fewer, its new connections are limited to %d per second, and its longest-idle ones are evicted.", rate),
 		})
-		if !slices.ContainsFunc(l.state.Limited, func(before conntrack.LimitedOwner) bool { return before.Owner == x.Owner }) {
+		if !slices.ContainsFunc(l.state.LimitedOwners, func(before conntrack.LimitedOwner) bool { return before.Owner == x.Owner }) {
 			l.log.Warn("pod exceeds its share of the conntrack table", "problem", p.String())
 		}
 		if i < maxPodsListed {
 			found = append(found, p)
 		}
 	}
-	if more := len(result.Limited) - maxPodsListed; more > 0 {
+	if more := len(result.LimitedOwners) - maxPodsListed; more > 0 {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeConntrackPodLimited,
 			Detail: fmt.Sprintf("%d more pods exceed their share of the conntrack table", more),
@@ -69,7 +69,7 @@ func (l *Limiter) reportScan(result conntrack.ScanResult) {
 	if l.limitSupportErr != nil {
 		found = append(found, missingFeatureProblem(l.limitSupportErr, "New connections are not rate-limited."))
 	}
-	if len(result.Limited) == 0 {
+	if len(result.LimitedOwners) == 0 {
 		found = append(found, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeConntrackNearlyFull,
 			Detail: fmt.Sprintf("more than %d%% of the conntrack table's %d entries are in use, and no pod exceeds its share for long", conntrack.ScanThreshold, l.capacity),

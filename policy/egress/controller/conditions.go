@@ -9,7 +9,7 @@ import (
 )
 
 // Conditions returns what the writer of conditions needs for EgressGateways. set stores an object's status.
-func (c *Controller) Conditions(set func(context.Context, egress.Object, egress.Status) error) writer.Kind {
+func (c *Controller) Conditions(set func(context.Context, egress.EgressGateway, egress.Status) error) writer.Kind {
 	return writer.Kind{
 		Name: "EgressGateway", Changed: c.StatusChanged.Subscribe(),
 		HasObjects: func() bool { return len(c.state().Objects) > 0 },

@@ -26,17 +26,17 @@ const maxFormerStates = 64
 
 // pendingCleanup describes the rules and routes that connections may have used since the last successful check.
 type pendingCleanup struct {
-	inherited    map[netip.Addr]bool // see Options.InheritedPods
-	former       []egress.State
-	paths        map[string]egress.Path
-	beforeSwitch map[egress.Connection]bool
+	inheritedPods map[netip.Addr]bool // see Options.InheritedPods
+	former        []egress.State
+	paths         map[string]egress.Path
+	beforeSwitch  map[egress.Connection]bool
 }
 
 // deleteStaleConnections deletes the conntrack entries that a change of the rules or routes has made stale, until ctx
 // is canceled. The next packet of such a connection then takes the current path.
 func (c *Controller) deleteStaleConnections(ctx context.Context) error {
 	changed, logged := c.connectionsChanged.Subscribe(), ""
-	pending := pendingCleanup{inherited: c.InheritedPods}
+	pending := pendingCleanup{inheritedPods: c.InheritedPods}
 	backoff := task.Backoff{Initial: minCheckPause, Max: time.Minute}
 	var retry <-chan time.Time
 	for {
@@ -68,7 +68,7 @@ func (c *Controller) takeChanges(pending *pendingCleanup, candidates map[string]
 	if pending.paths == nil {
 		pending.paths = map[string]egress.Path{}
 	}
-	for name, last := range c.checked {
+	for name, last := range c.checkedPaths {
 		if last.Gateway != c.Node && last.Gateway != c.installed[name] {
 			// This switch supersedes any whose check failed, because it ends all connections that were open before it.
 			pending.paths[name], pending.beforeSwitch = last, c.beforeSwitch
@@ -77,7 +77,7 @@ func (c *Controller) takeChanges(pending *pendingCleanup, candidates map[string]
 		}
 	}
 	pending.former, c.former = append(pending.former, c.former...), nil
-	c.checked = gatewaysWithAddresses(c.installed, candidates)
+	c.checkedPaths = gatewaysWithAddresses(c.installed, candidates)
 	if !c.isSwitching() {
 		c.beforeSwitch = nil
 	}
@@ -96,18 +96,18 @@ func (c *Controller) checkConnections(pending *pendingCleanup) (checked bool, er
 	c.takeChanges(pending, candidates)
 	c.mu.Unlock()
 	former, formerPaths := pending.former, pending.paths
-	hasPods := func(s egress.State) bool { return len(s.Selected) > 0 }
-	if !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(pending.inherited) == 0 {
+	hasPods := func(s egress.State) bool { return len(s.SelectedPods) > 0 }
+	if !hasPods(*state) && !slices.ContainsFunc(former, hasPods) && len(pending.inheritedPods) == 0 {
 		return true, nil
 	}
 	check := egress.ConnectionCheck{
 		State: *state, Gateways: installed, PodCIDRs: c.podCIDRs(nodes), NoMasquerade: c.NoMasquerade,
-		Candidates: candidates, BeforeSwitch: pending.beforeSwitch, Rebooted: map[string]bool{},
+		Candidates: candidates, BeforeSwitch: pending.beforeSwitch, RebootedGateways: map[string]bool{},
 	}
 	for _, p := range formerPaths {
 		current := candidates[p.Gateway].BootID
 		if p.BootID != "" && current != "" && current != p.BootID {
-			check.Rebooted[p.Gateway] = true
+			check.RebootedGateways[p.Gateway] = true
 		}
 	}
 	atLastCheck := append(former, *state)[0]
@@ -116,12 +116,12 @@ func (c *Controller) checkConnections(pending *pendingCleanup) (checked bool, er
 		return formerPaths[o.Name].Gateway, o.SourceInFamilyOf(destination, formerPaths[o.Name].Sources)
 	}
 	check.WasSelected = func(pod, destination netip.Addr) bool {
-		return pending.inherited[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
+		return pending.inheritedPods[pod] || slices.ContainsFunc(former, func(s egress.State) bool { _, selected := s.ObjectFor(pod, destination); return selected })
 	}
 	for _, s := range append(former, *state) {
 		check.FormerAddresses = append(check.FormerAddresses, s.LocalIPs...)
 	}
-	if check.NodeIPs, err = c.Interfaces(); err != nil {
+	if check.NodeIPs, err = c.InterfaceIPs(); err != nil {
 		return false, err
 	}
 	return true, c.DeleteConnections(check.IsStale)
@@ -147,11 +147,11 @@ func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
 		return
 	}
 	state, own, open := c.state(), c.podCIDRs(nodes), map[egress.Connection]bool{}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.Selected)), func(pod netip.Addr) bool { return supernet.AnyContains(own, pod) }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(state.SelectedPods)), func(pod netip.Addr) bool { return supernet.AnyContains(own, pod) }) {
 		return
 	}
 	err := c.DeleteConnections(func(connection egress.Connection) bool {
-		if state.Selected[connection.Client] != nil {
+		if state.SelectedPods[connection.Client] != nil {
 			open[connection] = true
 		}
 		return false
@@ -164,7 +164,7 @@ func (c *Controller) recordConnectionsBeforeSwitch(nodes []overlay.Node) {
 	}
 }
 
-// gatewaysWithAddresses returns the value of Controller.checked for a result of egress.Select.
+// gatewaysWithAddresses returns the value of Controller.checkedPaths for a result of egress.Select.
 func gatewaysWithAddresses(selected map[string]string, candidates map[string]egress.Candidate) map[string]egress.Path {
 	all := map[string]egress.Path{}
 	for name, gateway := range selected {

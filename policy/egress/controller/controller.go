@@ -34,26 +34,27 @@ import (
 type Options struct {
 	Log  *slog.Logger
 	Node string
-	// Objects returns the resolved objects, and whether they and the Nodes have been listed.
-	Objects func() ([]egress.Object, bool)
-	Nodes   func() []overlay.Node
+	// ListEgressGateways returns the resolved objects, and whether they and the Nodes have been listed.
+	ListEgressGateways func() ([]egress.EgressGateway, bool)
+	Nodes              func() []overlay.Node
 	// ClusterRanges returns the cluster's addresses that do not belong to a Node: those of Services and the API server.
 	ClusterRanges func() []netip.Prefix
-	// Interfaces returns the IPs of the node's interfaces.
-	Interfaces func() ([]netip.Addr, error)
-	// Reconcile makes the agent call Rules and Routes again. It must not block.
-	Reconcile func()
+	// InterfaceIPs returns the IPs of the node's interfaces.
+	InterfaceIPs func() ([]netip.Addr, error)
+	// RequestReconcile makes the agent call Rules and Routes again. It must not block.
+	RequestReconcile func()
 	// Ping returns nil if a mesh IP responds before ctx is done. Probes returns the state of the tunnel probes.
 	Ping   func(context.Context, netip.Addr) error
 	Probes func() []path.Path
-	// Committed is Compiler.EgressState for the rules in the kernel. ok is false until the enforcer has written them.
-	Committed func(ctx context.Context, known uint64) (state egress.State, version uint64, ok bool)
+	// CommittedState is Compiler.EgressState for the rules in the kernel. ok is false until the enforcer has written them.
+	CommittedState func(ctx context.Context, known uint64) (state egress.State, version uint64, ok bool)
 	// Connect opens and closes a TCP connection from a local IP.
 	Connect func(ctx context.Context, from netip.Addr, to netip.AddrPort) error
 	// QueryFailures asks a gateway's agent for its Failures through the tunnel. Any response goes to ReceiveFailures.
 	QueryFailures func(gateway string)
-	// Misrouted returns the value of Rules.Misrouted for one address, given the node's pod CIDRs.
-	Misrouted func(source netip.Addr, podCIDRs []netip.Prefix) ([]netip.Prefix, error)
+	// FindMisroutedDestinations returns the value of Rules.MisroutedDestinations for one address, given the node's pod
+	// CIDRs.
+	FindMisroutedDestinations func(source netip.Addr, podCIDRs []netip.Prefix) ([]netip.Prefix, error)
 	// DeleteConnections deletes the conntrack entries that match, and resets the local pods' TCP connections among
 	// them.
 	DeleteConnections func(match func(egress.Connection) bool) error
@@ -90,13 +91,13 @@ type Controller struct {
 	paths               map[string]egress.Path
 	report              *string
 	outages             []egress.Outage
-	// checked has each object's gateway with its boot ID and addresses, as of the last conntrack check.
-	checked map[string]egress.Path
+	// checkedPaths has each object's gateway with its boot ID and addresses, as of the last conntrack check.
+	checkedPaths map[string]egress.Path
 	// beforeSwitch is the value of ConnectionCheck.BeforeSwitch for the next check.
 	beforeSwitch map[egress.Connection]bool
 
 	probes    map[string]*egress.ProbeState // by the name of a served object
-	misrouted map[netip.Addr][]netip.Prefix // the results of Options.Misrouted since the routes last changed
+	misrouted map[netip.Addr][]netip.Prefix // the results of Options.FindMisroutedDestinations since the routes last changed
 
 	round     int                         // counts the rounds of pings
 	heldSince map[string]int              // the round in which a group's switch was first postponed
@@ -119,31 +120,31 @@ func (c *Controller) Tasks() map[string]task.Func {
 	}
 }
 
-// ObjectsChanged must be called after the result of Options.Objects has changed.
-func (c *Controller) ObjectsChanged() { c.objectsChanged.Notify(); c.Reconcile() }
+// ObjectsChanged must be called after the result of Options.ListEgressGateways has changed.
+func (c *Controller) ObjectsChanged() { c.objectsChanged.Notify(); c.RequestReconcile() }
 
 // RulesWritten must be called after each write of the nftables table. It does not block.
 func (c *Controller) RulesWritten() { c.kernelChanged.Notify() }
 
-// InterfacesChanged must be called when the result of Options.Interfaces may have changed.
+// InterfacesChanged must be called when the result of Options.InterfaceIPs may have changed.
 func (c *Controller) InterfacesChanged() {
-	objects, _ := c.Objects()
+	objects, _ := c.ListEgressGateways()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := egress.LocalAddresses(objects, c.Node, c.interfaces)
 	c.interfaces = nil
 	if !slices.Equal(before, c.localAddresses(objects)) {
-		c.Reconcile()
+		c.RequestReconcile()
 	}
 }
 
 // localAddresses returns the objects' addresses that this node has. The caller holds c.mu.
-func (c *Controller) localAddresses(objects []egress.Object) []netip.Addr {
+func (c *Controller) localAddresses(objects []egress.EgressGateway) []netip.Addr {
 	if c.interfaces == nil && slices.ContainsFunc(objects, egress.Rules{Node: c.Node}.Serves) {
 		var err error
-		if c.interfaces, err = c.Interfaces(); err != nil {
+		if c.interfaces, err = c.InterfaceIPs(); err != nil {
 			c.Log.Warn("cannot list the node's IPs, so it does not serve as an egress gateway", "error", err)
-			time.AfterFunc(time.Second, c.Reconcile)
+			time.AfterFunc(time.Second, c.RequestReconcile)
 		}
 	}
 	return egress.LocalAddresses(objects, c.Node, c.interfaces)
@@ -151,18 +152,18 @@ func (c *Controller) localAddresses(objects []egress.Object) []netip.Addr {
 
 // Active reports whether the node has or may soon get routes to a gateway.
 func (c *Controller) Active() bool {
-	objects, synced := c.Objects()
+	objects, synced := c.ListEgressGateways()
 	return !synced || len(objects) > 0
 }
 
 // Rules returns the input of the nftables rules for the given Nodes.
 func (c *Controller) Rules(nodes []overlay.Node) egress.Rules {
-	objects, _ := c.Objects()
+	objects, _ := c.ListEgressGateways()
 	c.mu.Lock()
-	r := egress.Rules{Node: c.Node, Objects: objects, LocalIPs: c.localAddresses(objects), Routed: egress.RoutedRanges(objects, c.kernelRoutes), Mark: overlay.EgressMark}
-	r.Misrouted, r.Outages = c.misroutedFrom(r.LocalIPs, nodes), c.outages
+	r := egress.Rules{Node: c.Node, Objects: objects, LocalIPs: c.localAddresses(objects), RoutedPrefixes: egress.RoutedRanges(objects, c.kernelRoutes), Mark: overlay.EgressMark}
+	r.MisroutedDestinations, r.Outages = c.misroutedFrom(r.LocalIPs, nodes), c.outages
 	c.mu.Unlock()
-	if len(r.Objects)+len(r.Routed) == 0 {
+	if len(r.Objects)+len(r.RoutedPrefixes) == 0 {
 		return egress.Rules{}
 	}
 	r.InternalCIDRs = c.internalRanges(nodes)
@@ -194,7 +195,7 @@ func (c *Controller) Routes(nodes []overlay.Node, current map[string][]netip.Pre
 }
 
 func (c *Controller) selectRoutes(nodes []overlay.Node, current map[string][]netip.Prefix) map[string][]netip.Prefix {
-	objects, synced := c.Objects()
+	objects, synced := c.ListEgressGateways()
 	var internal []netip.Prefix
 	if len(objects) > 0 {
 		internal = c.internalRanges(nodes)
@@ -203,7 +204,7 @@ func (c *Controller) selectRoutes(nodes []overlay.Node, current map[string][]net
 	defer c.mu.Unlock()
 	if !reflect.DeepEqual(current, c.kernelRoutes) {
 		c.kernelRoutes, c.routesChanged = current, true
-		c.Reconcile() // Rules depends on the kernel's routes
+		c.RequestReconcile() // Rules depends on the kernel's routes
 	}
 	if !synced {
 		return current
@@ -219,14 +220,14 @@ func (c *Controller) selectRoutes(nodes []overlay.Node, current map[string][]net
 
 // inheritSelection recovers the previous agent's gateways from the routes that it left. A node has no route to itself,
 // so an object without a route is assumed to use this node, if it lists this node.
-func (c *Controller) inheritSelection(objects []egress.Object, routes map[string][]netip.Prefix) {
+func (c *Controller) inheritSelection(objects []egress.EgressGateway, routes map[string][]netip.Prefix) {
 	c.selected = egress.SelectionOf(objects, routes)
 	for _, o := range objects {
 		if c.selected[o.Name] == "" && c.InheritedPods != nil && slices.Contains(o.Nodes, c.Node) {
 			c.selected[o.Name] = c.Node
 		}
 	}
-	c.checked = gatewaysWithAddresses(c.selected, nil)
+	c.checkedPaths = gatewaysWithAddresses(c.selected, nil)
 }
 
 func (c *Controller) recordSelection(selected map[string]string) {
@@ -246,7 +247,7 @@ func (c *Controller) recordSelection(selected map[string]string) {
 }
 
 // candidates describes the Nodes that the objects list. The caller holds c.mu.
-func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) map[string]egress.Candidate {
+func (c *Controller) candidates(objects []egress.EgressGateway, nodes []overlay.Node) map[string]egress.Candidate {
 	all := map[string]egress.Candidate{}
 	for _, n := range listedNodes(objects, nodes) {
 		candidate := egress.Candidate{Addresses: overlay.ParseEgressAddresses(n.EgressAddresses), NodeIPs: slices.Concat(n.Addresses, n.SecondaryIPs), Failures: egress.Failures(n.EgressFailures)}
@@ -264,7 +265,7 @@ func (c *Controller) candidates(objects []egress.Object, nodes []overlay.Node) m
 	return all
 }
 
-func listedNodes(objects []egress.Object, nodes []overlay.Node) []overlay.Node {
+func listedNodes(objects []egress.EgressGateway, nodes []overlay.Node) []overlay.Node {
 	listed := map[string]bool{}
 	for _, o := range objects {
 		for _, name := range o.Nodes {
@@ -300,10 +301,10 @@ func (c *Controller) followKernel(ctx context.Context) error {
 			return nil
 		case <-changed:
 		}
-		if objects, _ := c.Objects(); loaded && len(objects) == 0 && len(c.state().Objects) == 0 {
+		if objects, _ := c.ListEgressGateways(); loaded && len(objects) == 0 && len(c.state().Objects) == 0 {
 			continue
 		}
-		state, version, ok := c.Committed(ctx, known)
+		state, version, ok := c.CommittedState(ctx, known)
 		if !ok {
 			continue
 		}
@@ -320,10 +321,10 @@ func (c *Controller) setCommitted(state egress.State) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if before := c.committed; before != nil {
-		local := egress.State{Rules: before.Rules, Selected: map[netip.Addr][]int{}}
-		for pod, objects := range before.Selected {
+		local := egress.State{Rules: before.Rules, SelectedPods: map[netip.Addr][]int{}}
+		for pod, objects := range before.SelectedPods {
 			if supernet.AnyContains(own, pod) {
-				local.Selected[pod] = objects
+				local.SelectedPods[pod] = objects
 			}
 		}
 		c.former = append(c.former, local)

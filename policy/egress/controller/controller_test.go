@@ -28,7 +28,7 @@ import (
 type fakeNode struct {
 	mu         sync.Mutex
 	nodes      []overlay.Node
-	objects    []egress.Object
+	objects    []egress.EgressGateway
 	synced     bool
 	dead       map[netip.Addr]bool
 	routes     map[string][]netip.Prefix
@@ -71,7 +71,7 @@ func newFakeNode() *fakeNode {
 		Nodes: []string{"a", "b"}, Addresses: []string{"192.0.2.1", "192.0.2.2"},
 	})
 	o.Name = "partner"
-	n := &fakeNode{objects: egress.Resolve([]egress.Object{o}), synced: true, dead: map[netip.Addr]bool{}}
+	n := &fakeNode{objects: egress.Resolve([]egress.EgressGateway{o}), synced: true, dead: map[netip.Addr]bool{}}
 	for i, name := range []string{"self", "a", "b"} {
 		n.nodes = append(n.nodes, overlay.Node{Name: name, PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i)), EgressAddresses: fmt.Sprint("192.0.2.", i)})
 	}
@@ -89,22 +89,22 @@ func (n *fakeNode) start(t *testing.T) {
 	var reconcile task.Signal
 	nodes := func() []overlay.Node { return locked(n, func() []overlay.Node { return slices.Clone(n.nodes) }) }
 	c := New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "self", Nodes: nodes, Reconcile: reconcile.Notify,
-		Objects:       func() ([]egress.Object, bool) { n.mu.Lock(); defer n.mu.Unlock(); return n.objects, n.synced },
-		ClusterRanges: func() []netip.Prefix { return nil },
-		Probes:        func() []path.Path { return locked(n, func() []path.Path { return n.probes }) },
-		Interfaces:    func() ([]netip.Addr, error) { n.mu.Lock(); defer n.mu.Unlock(); return n.interfaces, nil },
-		Connect:       func(context.Context, netip.Addr, netip.AddrPort) error { return errors.New("timeout") },
+		Log: slog.New(slog.DiscardHandler), Node: "self", Nodes: nodes, RequestReconcile: reconcile.Notify,
+		ListEgressGateways: func() ([]egress.EgressGateway, bool) { n.mu.Lock(); defer n.mu.Unlock(); return n.objects, n.synced },
+		ClusterRanges:      func() []netip.Prefix { return nil },
+		Probes:             func() []path.Path { return locked(n, func() []path.Path { return n.probes }) },
+		InterfaceIPs:       func() ([]netip.Addr, error) { n.mu.Lock(); defer n.mu.Unlock(); return n.interfaces, nil },
+		Connect:            func(context.Context, netip.Addr, netip.AddrPort) error { return errors.New("timeout") },
 		Ping: func(_ context.Context, to netip.Addr) error {
 			if locked(n, func() bool { n.pings++; return n.dead[to] }) {
 				return errors.New("timeout")
 			}
 			return nil
 		},
-		Committed: func(context.Context, uint64) (egress.State, uint64, bool) {
+		CommittedState: func(context.Context, uint64) (egress.State, uint64, bool) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			return egress.State{Rules: n.rules, Selected: n.selected}, n.version, n.synced
+			return egress.State{Rules: n.rules, SelectedPods: n.selected}, n.version, n.synced
 		},
 		DeleteConnections: n.deleteConnections, QueryFailures: n.queryFailures,
 	})
@@ -148,7 +148,7 @@ func TestNodeFailsOverWithinFiveSecondsAndStays(t *testing.T) {
 		if want := []string{"[a]", "[b]", "[b]", "[b]"}; !slices.Equal(got, want) {
 			t.Errorf("got the gateways %q, want %q", got, want)
 		}
-		if s, problems := n.controller.Status()[0], n.controller.Diagnostics(); s.Available || s.Switches != 1 || len(problems) != 1 {
+		if s, problems := n.controller.Status()[0], n.controller.Problems(); s.Available || s.Switches != 1 || len(problems) != 1 {
 			t.Errorf("with both gateways dead: got %+v and %v, want one switch and one problem", s, problems)
 		}
 	})
@@ -190,11 +190,11 @@ func TestStandbyWithoutItsAddressIsReported(t *testing.T) {
 			n.nodes[1].EgressAddresses, n.interfaces = tt.onGateway, kithtest.Addrs(tt.onStandby)
 			n.start(t)
 			n.change(func() {}, settlingTime/2)
-			if got := n.controller.Diagnostics(); len(got) > 0 {
+			if got := n.controller.Problems(); len(got) > 0 {
 				t.Errorf("%s: got %v for a new object, want no problem", name, got)
 			}
 			n.change(func() {}, settlingTime)
-			got := n.controller.Diagnostics()
+			got := n.controller.Problems()
 			if len(got) != tt.want || tt.want > 0 && (got[0].Severity != agentapi.SeverityWarning || !strings.Contains(got[0].Detail, "[192.0.2.9]")) {
 				t.Errorf("%s: got %v, want %d warnings about 192.0.2.9", name, got, tt.want)
 			}
@@ -209,7 +209,7 @@ func TestStandbyWithFailingProbesIsReported(t *testing.T) {
 		n.objects[0].ProbeTargets = []netip.AddrPort{netip.MustParseAddrPort("198.51.100.7:443")}
 		n.start(t)
 		n.change(func() {}, time.Minute)
-		if got := n.controller.Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Detail, "standby gateway self reaches no probe target") {
+		if got := n.controller.Problems(); len(got) != 1 || !strings.Contains(got[0].Detail, "standby gateway self reaches no probe target") {
 			t.Errorf("got %v, want one warning about the probes", got)
 		}
 	})

@@ -29,7 +29,7 @@ type failuresResponse struct {
 
 // selectWithHoldDown is egress.Select, but postpones each switch whose only reason is the current gateway's failed
 // probes. The caller holds c.mu.
-func (c *Controller) selectWithHoldDown(objects []egress.Object, candidates map[string]egress.Candidate, previous map[string]string) map[string]string {
+func (c *Controller) selectWithHoldDown(objects []egress.EgressGateway, candidates map[string]egress.Candidate, previous map[string]string) map[string]string {
 	selected := egress.Select(objects, candidates, previous)
 	heldSince, kept := map[string]int{}, map[string]string{}
 	for name, gateway := range candidates {
@@ -68,20 +68,20 @@ func (c *Controller) advanceRound() {
 	c.round++
 	for _, since := range c.heldSince {
 		if c.round-since >= holdDownRounds {
-			c.Reconcile()
+			c.RequestReconcile()
 		}
 	}
 	for name, response := range c.responses {
 		if c.round-response.round > responseRounds {
 			delete(c.responses, name)
-			c.Reconcile()
+			c.RequestReconcile()
 		}
 	}
 }
 
 // queryGateways asks the gateways of each object for their current failures, if one of them has reported failed probes.
 // A response holds up to 45 failing objects. With more, a slow API server can cause a switch.
-func (c *Controller) queryGateways(objects []egress.Object) {
+func (c *Controller) queryGateways(objects []egress.EgressGateway) {
 	reported := map[string]egress.Failures{}
 	for _, n := range listedNodes(objects, c.Nodes()) {
 		reported[n.Name] = egress.Failures(n.EgressFailures)
@@ -117,6 +117,6 @@ func (c *Controller) ReceiveFailures(gateway string, failures egress.Failures) {
 	before, known := c.responses[gateway]
 	c.responses[gateway] = failuresResponse{failures, c.round}
 	if !known || before.failures != failures {
-		c.Reconcile()
+		c.RequestReconcile()
 	}
 }

@@ -17,7 +17,7 @@ import (
 func (c *Controller) pingGateways(ctx context.Context) error {
 	changed := c.objectsChanged.Subscribe()
 	for {
-		objects, _ := c.Objects()
+		objects, _ := c.ListEgressGateways()
 		next := time.After(egress.PingInterval)
 		var wake <-chan struct{}
 		if len(objects) == 0 {
@@ -37,7 +37,7 @@ func (c *Controller) pingGateways(ctx context.Context) error {
 }
 
 // pingTargets returns a mesh IP of each listed node. The IP is invalid if that node shares no IP family with this one.
-func (c *Controller) pingTargets(objects []egress.Object) map[string]netip.Addr {
+func (c *Controller) pingTargets(objects []egress.EgressGateway) map[string]netip.Addr {
 	nodes, targets := c.Nodes(), map[string]netip.Addr{}
 	own := c.podCIDRs(nodes)
 	c.mu.Lock()
@@ -99,6 +99,6 @@ func (c *Controller) recordPings(all map[string]egress.Observation) {
 		changed = changed || l.Health != before
 	}
 	if changed {
-		c.Reconcile()
+		c.RequestReconcile()
 	}
 }

@@ -30,7 +30,7 @@ func (c *Controller) updatePaths() {
 	candidates, own := c.candidates(objects, nodes), c.podCIDRs(nodes)
 	for _, o := range objects {
 		p := egress.PathOf(o, c.installed[o.Name], candidates, own)
-		if o.Accepted() && p.Gateway == "" && len(listedNodes([]egress.Object{o}, nodes)) > 0 {
+		if o.Accepted() && p.Gateway == "" && len(listedNodes([]egress.EgressGateway{o}, nodes)) > 0 {
 			p = egress.Path{Failure: "its routes are not installed yet", Unconfirmed: true}
 		}
 		paths[o.Name], confirmed = p, confirmed && !p.Unconfirmed
@@ -41,7 +41,7 @@ func (c *Controller) updatePaths() {
 	}
 	if outages := outagesOf(objects, paths, own); !slices.Equal(outages, c.outages) {
 		c.outages = outages
-		c.Reconcile()
+		c.RequestReconcile()
 	}
 	if wait := firstReportTimeout - time.Since(c.started); c.report == nil && !confirmed && wait > 0 {
 		time.AfterFunc(wait, c.kernelChanged.Notify)
@@ -54,7 +54,7 @@ func (c *Controller) updatePaths() {
 }
 
 // outagesOf returns the value of Rules.Outages for a node with the given pod CIDRs.
-func outagesOf(objects []egress.Object, paths map[string]egress.Path, podCIDRs []netip.Prefix) (all []egress.Outage) {
+func outagesOf(objects []egress.EgressGateway, paths map[string]egress.Path, podCIDRs []netip.Prefix) (all []egress.Outage) {
 	for _, o := range objects {
 		for _, cidr := range podCIDRs {
 			if p := paths[o.Name]; o.Accepted() && !p.Unconfirmed && o.HasDestinationsInFamilyOf(cidr.Addr()) && !o.SourceInFamilyOf(cidr.Addr(), p.Sources).IsValid() {
@@ -87,7 +87,7 @@ func (c *Controller) Addresses() ([]netip.Addr, bool) {
 
 // UseOf describes how traffic from a pod to a destination leaves, given the object that applies to it. For another
 // node's pod, this node is the gateway.
-func (c *Controller) UseOf(o egress.Object, pod, destination netip.Addr) agentapi.EgressPath {
+func (c *Controller) UseOf(o egress.EgressGateway, pod, destination netip.Addr) agentapi.EgressPath {
 	local := supernet.AnyContains(c.podCIDRs(c.Nodes()), pod)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,10 +112,10 @@ func (c *Controller) UseOf(o egress.Object, pod, destination netip.Addr) agentap
 }
 
 // ObjectsSelecting returns the objects that select one of a pod's IPs.
-func (c *Controller) ObjectsSelecting(podIPs []netip.Addr) (objects []egress.Object) {
+func (c *Controller) ObjectsSelecting(podIPs []netip.Addr) (objects []egress.EgressGateway) {
 	state := c.state()
 	for i, o := range state.Objects {
-		if slices.ContainsFunc(podIPs, func(ip netip.Addr) bool { return slices.Contains(state.Selected[ip], i) }) {
+		if slices.ContainsFunc(podIPs, func(ip netip.Addr) bool { return slices.Contains(state.SelectedPods[ip], i) }) {
 			objects = append(objects, o)
 		}
 	}
@@ -130,7 +130,7 @@ func (c *Controller) Status() []agentapi.EgressGateway {
 	}
 	own := c.podCIDRs(c.Nodes())
 	ips := make([][2]int, len(state.Objects)) // by IP family
-	for pod, objects := range state.Selected {
+	for pod, objects := range state.SelectedPods {
 		for _, i := range objects {
 			if supernet.AnyContains(own, pod) {
 				ips[i][pod.BitLen()/128]++
@@ -157,8 +157,8 @@ func (c *Controller) Status() []agentapi.EgressGateway {
 	return all
 }
 
-// Diagnostics reports the objects whose traffic is dropped. That is an error if they select a local pod.
-func (c *Controller) Diagnostics() (all []agentapi.Problem) {
+// Problems reports the objects whose traffic is dropped. That is an error if they select a local pod.
+func (c *Controller) Problems() (all []agentapi.Problem) {
 	state, hasPods := c.state(), map[string]bool{}
 	if len(state.Objects) == 0 {
 		return nil
@@ -202,7 +202,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 
 // standbyProblems reports the working objects that list this node, but for which it could not take over. It skips a new
 // object, whose addresses the other gateways may not have advertised yet. The caller holds c.mu.
-func (c *Controller) standbyProblems(objects []egress.Object, nodes []overlay.Node) (all []agentapi.Problem) {
+func (c *Controller) standbyProblems(objects []egress.EgressGateway, nodes []overlay.Node) (all []agentapi.Problem) {
 	candidates := c.candidates(objects, nodes)
 	for _, o := range objects {
 		if !slices.Contains(o.Nodes, c.Node) || c.paths[o.Name].Gateway == "" || c.paths[o.Name].Failure != "" || time.Since(c.selectedAt[o.Name]) < settlingTime {
@@ -228,13 +228,13 @@ func (c *Controller) standbyProblems(objects []egress.Object, nodes []overlay.No
 
 // partialFailures reports the conflicts, ties and misrouted destinations of the accepted objects.
 func partialFailures(state egress.State, podCIDRs []netip.Prefix) (all []agentapi.Problem) {
-	add := func(code agentapi.Code, cause agentapi.Cause, o egress.Object, detail string) {
+	add := func(code agentapi.Code, cause agentapi.Cause, o egress.EgressGateway, detail string) {
 		all = append(all, problems.WithDefaults(agentapi.Problem{Code: code, Cause: cause, Object: "EgressGateway " + o.Name, Detail: detail}))
 	}
 	for i, o := range state.Objects {
 		if len(o.Conflicts) > 0 {
 			var cause agentapi.Cause
-			for pod := range state.Selected {
+			for pod := range state.SelectedPods {
 				if cause == "" && supernet.AnyContains(podCIDRs, pod) && state.ConflictAffects(i, pod) {
 					cause = agentapi.CauseTrafficLost
 				}

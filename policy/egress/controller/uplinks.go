@@ -18,8 +18,10 @@ import (
 // probeUplinks connects to the probe targets of the objects that this node serves, until ctx is canceled.
 func (c *Controller) probeUplinks(ctx context.Context) error {
 	for changed := c.objectsChanged.Subscribe(); ; {
-		objects, _ := c.Objects()
-		objects = slices.DeleteFunc(slices.Clone(objects), func(o egress.Object) bool { return len(o.ProbeTargets) == 0 || !egress.Rules{Node: c.Node}.Serves(o) })
+		objects, _ := c.ListEgressGateways()
+		objects = slices.DeleteFunc(slices.Clone(objects), func(o egress.EgressGateway) bool {
+			return len(o.ProbeTargets) == 0 || !egress.Rules{Node: c.Node}.Serves(o)
+		})
 		next, wake := time.After(egress.ProbeInterval), changed
 		if len(objects) > 0 {
 			wake = nil
@@ -41,7 +43,7 @@ func (c *Controller) probeUplinks(ctx context.Context) error {
 
 // probeAll returns an error for each object that has an IP family in which no target accepts a connection. It skips the
 // targets for which this node has no source IP, because a missing address is already reported.
-func (c *Controller) probeAll(ctx context.Context, objects []egress.Object) map[string]error {
+func (c *Controller) probeAll(ctx context.Context, objects []egress.EgressGateway) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, egress.ProbeInterval)
 	defer cancel()
 	type uplink struct {
@@ -73,7 +75,7 @@ func (c *Controller) probeAll(ctx context.Context, objects []egress.Object) map[
 	return results
 }
 
-func (c *Controller) recordProbes(objects []egress.Object, results map[string]error) {
+func (c *Controller) recordProbes(objects []egress.EgressGateway, results map[string]error) {
 	var published egress.Failures
 	if len(objects) > 0 {
 		published = egress.Failures(c.self(c.Nodes()).EgressFailures)
@@ -100,7 +102,7 @@ func (c *Controller) recordProbes(objects []egress.Object, results map[string]er
 
 // lacksProbeSource reports whether this node is known to have no address from which to probe an object's targets, like
 // the standby of a floating IP. The caller holds c.mu.
-func (c *Controller) lacksProbeSource(o egress.Object) bool {
+func (c *Controller) lacksProbeSource(o egress.EgressGateway) bool {
 	return c.committed != nil && !slices.ContainsFunc(o.ProbeTargets, func(target netip.AddrPort) bool {
 		return o.SourceInFamilyOf(target.Addr(), c.committed.LocalIPs).IsValid()
 	})
@@ -111,7 +113,7 @@ func (c *Controller) lacksProbeSource(o egress.Object) bool {
 func (c *Controller) notifyIfFailuresDiffer(before egress.Failures) {
 	if c.failures() != before {
 		c.StatusChanged.Notify()
-		c.Reconcile()
+		c.RequestReconcile()
 	}
 }
 
@@ -136,7 +138,7 @@ func (c *Controller) failures() (all egress.Failures) {
 	return all
 }
 
-// RoutesChanged must be called when the results of Options.Misrouted may have changed.
+// RoutesChanged must be called when the results of Options.FindMisroutedDestinations may have changed.
 func (c *Controller) RoutesChanged() {
 	c.mu.Lock()
 	sources := slices.Collect(maps.Keys(c.misrouted))
@@ -150,18 +152,18 @@ func (c *Controller) RoutesChanged() {
 	before := c.misrouted
 	c.misrouted = nil
 	if c.misroutedFrom(sources, nodes); !reflect.DeepEqual(before, c.misrouted) {
-		c.Reconcile()
+		c.RequestReconcile()
 	}
 }
 
-// misroutedFrom returns the value of Rules.Misrouted. The caller holds c.mu.
+// misroutedFrom returns the value of Rules.MisroutedDestinations. The caller holds c.mu.
 func (c *Controller) misroutedFrom(sources []netip.Addr, nodes []overlay.Node) (all map[netip.Addr][]netip.Prefix) {
 	known := map[netip.Addr][]netip.Prefix{}
 	for _, source := range sources {
 		destinations, isKnown := c.misrouted[source]
-		if !isKnown && c.Misrouted != nil {
+		if !isKnown && c.FindMisroutedDestinations != nil {
 			var err error
-			if destinations, err = c.Misrouted(source, c.podCIDRs(nodes)); err != nil {
+			if destinations, err = c.FindMisroutedDestinations(source, c.podCIDRs(nodes)); err != nil {
 				c.Log.Warn("failed to read the routes of an egress address; retrying", "address", source, "error", err)
 				time.AfterFunc(time.Second, c.RoutesChanged)
 			}

@@ -33,27 +33,27 @@ type Watch struct {
 	// RBAC role predates the kind may run as if there were none. It must be set before Run.
 	InUse func() bool
 
-	watch    *crdwatch.Watch[egress.Object]
+	watch    *crdwatch.Watch[egress.EgressGateway]
 	onChange func()
-	parsed   []egress.Object // used only by handleChanges
+	parsed   []egress.EgressGateway // used only by handleChanges
 
 	mu       sync.Mutex
-	resolved []egress.Object
+	resolved []egress.EgressGateway
 }
 
 // NewWatch returns a Watch. It calls onChange for each change of a spec.
 func NewWatch(objects dynamic.Interface, meta metadata.Interface, onChange func()) *Watch {
 	w := &Watch{onChange: onChange}
-	w.watch = crdwatch.New(objects, crdwatch.Kind[egress.Object]{
+	w.watch = crdwatch.New(objects, crdwatch.Kind[egress.EgressGateway]{
 		Resource: schema.GroupResource{Group: "kith.network", Resource: apiwatch.EgressGateways}, Versions: []string{"v1alpha1"},
-		Parse: parseGateway, Changed: w.handleChanges, Metadata: meta,
+		Parse: parseGateway, OnChange: w.handleChanges, Metadata: meta,
 	})
 	return w
 }
 
 // parseGateway converts an EgressGateway. A field that does not match the schema counts as absent, and rejects the
 // object.
-func parseGateway(u *unstructured.Unstructured) egress.Object {
+func parseGateway(u *unstructured.Unstructured) egress.EgressGateway {
 	fields, _ := u.Object["spec"].(map[string]any)
 	var undecodable []string
 	list := func(name string) []string {
@@ -79,7 +79,7 @@ func parseGateway(u *unstructured.Unstructured) egress.Object {
 
 // handleChanges ignores changes of the status. It compares the objects instead of their generations, because an etcd
 // restore lets a generation repeat with another spec.
-func (w *Watch) handleChanges([]egress.Object, []string) {
+func (w *Watch) handleChanges([]egress.EgressGateway, []string) {
 	parsed, _ := w.watch.List()
 	if reflect.DeepEqual(parsed, w.parsed) {
 		return
@@ -93,7 +93,7 @@ func (w *Watch) handleChanges([]egress.Object, []string) {
 }
 
 // List returns the result of egress.Resolve for the current objects. The caller must not modify it.
-func (w *Watch) List() []egress.Object {
+func (w *Watch) List() []egress.EgressGateway {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.resolved
@@ -103,7 +103,7 @@ func (w *Watch) List() []egress.Object {
 func (w *Watch) Run(ctx context.Context) error { return w.watch.Run(ctx) }
 
 // Forbidden returns the error of the last list if RBAC denied it, and otherwise nil.
-func (w *Watch) Forbidden() error { return w.watch.Forbidden() }
+func (w *Watch) Forbidden() error { return w.watch.ForbiddenError() }
 
 // HasSynced reports whether List is complete, as far as this agent can find out.
 func (w *Watch) HasSynced() bool {
@@ -124,6 +124,6 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 }
 
 // SetStatus writes an object's status if it differs. It keeps the transition times, and the conditions of other types.
-func (w *Watch) SetStatus(ctx context.Context, o egress.Object, want egress.Status) error {
+func (w *Watch) SetStatus(ctx context.Context, o egress.EgressGateway, want egress.Status) error {
 	return w.watch.PatchStatus(ctx, o.Name, o.UID, want.Conditions, map[string]any{"gateways": want.Gateways})
 }

@@ -70,8 +70,8 @@ func New(o Options) *Exporter { return &Exporter{Options: o, queue: newQueue(o.N
 // Counts returns the number of records that were exported, and of those that loss records report as missing.
 func (e *Exporter) Counts() (exported, lost uint64) { return e.queue.counts() }
 
-// Diagnostics returns a problem if records are not being exported.
-func (e *Exporter) Diagnostics() []agentapi.Problem {
+// Problems returns a problem if records are not being exported.
+func (e *Exporter) Problems() []agentapi.Problem {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	p := agentapi.Problem{Code: agentapi.CodeFlowExportStalled}

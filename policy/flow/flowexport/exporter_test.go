@@ -174,7 +174,7 @@ func TestBlockedOutputIsReportedAndDoesNotPreventExit(t *testing.T) {
 	}()
 	<-blocked
 	e.setWaitingSince(time.Now().Add(-problems.Of(agentapi.CodeFlowExportStalled).Grace))
-	if got := e.Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Detail, "accepted no record") {
+	if got := e.Problems(); len(got) != 1 || !strings.Contains(got[0].Detail, "accepted no record") {
 		t.Errorf("got problems %v, want a stalled export", got)
 	}
 	e.stop()
@@ -184,7 +184,7 @@ func TestMissingContainerIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := startExporter(t, filepath.Join(socketPath(t), "missing"))
 		synctest.Wait()
-		if got := e.Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Remedy, "flow-export.yaml") {
+		if got := e.Problems(); len(got) != 1 || !strings.Contains(got[0].Remedy, "flow-export.yaml") {
 			t.Errorf("got problems %v, want one that names the patch", got)
 		}
 	})

@@ -18,9 +18,9 @@ func newFirewallBacklogs() (all []*backlog) {
 	return all
 }
 
-// AddFirewall stores records and loss records of the node firewall. Only a query with [flow.Query.Firewall] returns
-// them, and they evict only records with the same target.
-func (o *Observer) AddFirewall(records []flow.Record) {
+// AddFirewallRecords stores records and loss records of the node firewall. Only a query with [flow.Query.Firewall]
+// returns them, and they evict only records with the same target.
+func (o *Observer) AddFirewallRecords(records []flow.Record) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, r := range records {

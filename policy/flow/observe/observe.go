@@ -97,7 +97,7 @@ type Options struct {
 	// ServiceName, if set, returns the namespace/name of the Service that has an original destination, or "".
 	ServiceName func(protocol string, destination netip.AddrPort) string
 	// GatewayOf, if set, returns the path of a connection that the given EgressGateway selects.
-	GatewayOf func(o egress.Object, pod, destination netip.Addr) flow.Gateway
+	GatewayOf func(o egress.EgressGateway, pod, destination netip.Addr) flow.Gateway
 	// SendNotice, if set, sends a notice that this node denied a connection, to the node that hosts the source pod. The
 	// receiving node passes the notice to [Observer.ReceiveNotice]. SendNotice must not block.
 	SendNotice func(pod netip.Addr, notice []byte)
@@ -170,8 +170,8 @@ func (o *Observer) SetNetwork(n compile.Network) {
 // denied packets.
 func (o *Observer) IsRecording() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
 
-// Diagnostics returns the problems that prevent flows from being recorded.
-func (o *Observer) Diagnostics() []agentapi.Problem {
+// Problems returns the problems that prevent flows from being recorded.
+func (o *Observer) Problems() []agentapi.Problem {
 	if o.Memory == 0 {
 		return nil
 	}
@@ -361,7 +361,7 @@ func (o *Observer) recordLoop(ctx context.Context) {
 func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
 	backlogs := o.backlogs()
 	batches, clusters := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
-	gateways := map[[2]netip.Addr]egress.Object{}
+	gateways := map[[2]netip.Addr]egress.EgressGateway{}
 	o.mu.Lock()
 	for i, b := range backlogs {
 		batches[i] = b.takeBatch()

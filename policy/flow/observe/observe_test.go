@@ -316,20 +316,20 @@ func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
 		k <- nil
 		synctest.Wait()
-		if got := o.Diagnostics(); len(got) != 1 || got[0].Code != "FlowRecordingFailed" || got[0].Detail != "the socket broke" {
+		if got := o.Problems(); len(got) != 1 || got[0].Code != "FlowRecordingFailed" || got[0].Detail != "the socket broke" {
 			t.Errorf("unexpected problems: %q", got)
 		}
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
-		if got := agentapi.ProblemTexts(o.Diagnostics()); len(got) > 0 || readRecordsAsText(t, o, flow.Query{}) == "" {
+		if got := agentapi.ProblemTexts(o.Problems()); len(got) > 0 || readRecordsAsText(t, o, flow.Query{}) == "" {
 			t.Errorf("unexpected problems: %q", got)
 		}
 	})
 	missing := func() error { return errors.New("no module") }
 	unable := New(Options{Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, CheckLogging: missing})
 	off := New(Options{CheckLogging: missing})
-	if unable.IsRecording() || len(agentapi.ProblemTexts(unable.Diagnostics())) != 1 || off.IsRecording() || len(agentapi.ProblemTexts(off.Diagnostics())) != 0 {
-		t.Errorf("got problems %q without kernel support and %q when disabled, want one and none", agentapi.ProblemTexts(unable.Diagnostics()), agentapi.ProblemTexts(off.Diagnostics()))
+	if unable.IsRecording() || len(agentapi.ProblemTexts(unable.Problems())) != 1 || off.IsRecording() || len(agentapi.ProblemTexts(off.Problems())) != 0 {
+		t.Errorf("got problems %q without kernel support and %q when disabled, want one and none", agentapi.ProblemTexts(unable.Problems()), agentapi.ProblemTexts(off.Problems()))
 	}
 	if err := errors.Join(unable.Run(t.Context()), off.Run(t.Context())); err != nil {
 		t.Error(err)

@@ -211,7 +211,7 @@ func (o *Observer) setServiceName(r *flow.Record) {
 
 // setGateway sets the egress gateway of a connection that the policies allowed. objects is keyed by source and
 // destination.
-func (o *Observer) setGateway(r *flow.Record, objects map[[2]netip.Addr]egress.Object) {
+func (o *Observer) setGateway(r *flow.Record, objects map[[2]netip.Addr]egress.EgressGateway) {
 	switch object, selected := objects[[2]netip.Addr{r.Source.Address, r.Destination.Address}]; {
 	case selected && r.Stray == flow.StrayNoGateway:
 		r.EgressGateway = o.builder.gatewayPool.intern(flow.Gateway{Name: object.Name})

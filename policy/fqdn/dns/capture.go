@@ -9,8 +9,8 @@ import (
 type CaptureFilter struct {
 	// Pods lists the IPs of the pods whose responses are inspected.
 	Pods []netip.Addr
-	// Undelayed lists the IPs in Pods whose responses are inspected without being delayed.
-	Undelayed []netip.Addr
+	// UndelayedIPs lists the IPs in Pods whose responses are inspected without being delayed.
+	UndelayedIPs []netip.Addr
 	// Namespaces holds the namespace of each IP in Pods. The pods of a namespace share a rate limit and processing
 	// time.
 	Namespaces map[netip.Addr]string

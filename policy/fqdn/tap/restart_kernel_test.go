@@ -18,7 +18,7 @@ func TestUndelayedResponseIsInspectedBeforeCatchUpReturns(t *testing.T) {
 	l := newTestNetwork(t)
 	tap, calls := l.startBlockingTap()
 	filter := singlePodFilter()
-	filter.Undelayed = filter.Pods
+	filter.UndelayedIPs = filter.Pods
 	must(t, tap.SetFilter(filter))
 	for _, server := range serverAddresses {
 		l.serveDNS(server, 0)

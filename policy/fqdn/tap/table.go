@@ -148,7 +148,7 @@ func (t *captureTable) setFilter(filter dns.CaptureFilter) error {
 // desiredContents returns the set contents that implement a filter.
 func desiredContents(filter dns.CaptureFilter) setContents {
 	out := setContents{setAnyServer: {}}
-	for kind, all := range map[string][]netip.Addr{setPods: filter.Pods, setServers: filter.Servers, setUndelayed: filter.Undelayed} {
+	for kind, all := range map[string][]netip.Addr{setPods: filter.Pods, setServers: filter.Servers, setUndelayed: filter.UndelayedIPs} {
 		for _, family := range []string{"4", "6"} {
 			out[kind+family] = map[string]struct{}{}
 		}

@@ -25,13 +25,13 @@ import (
 type Store struct{ Client rest.Interface }
 
 // Get returns a namespace's object. A malformed object has an empty history, so that the next write replaces it.
-func (s Store) Get(ctx context.Context, namespace string) (recorder.Object, error) {
+func (s Store) Get(ctx context.Context, namespace string) (recorder.TrafficHistory, error) {
 	body, err := send(ctx, s.Client.Get().AbsPath(history.Path(namespace)))
 	if apierrors.IsNotFound(err) {
-		return recorder.Object{}, nil
+		return recorder.TrafficHistory{}, nil
 	}
 	if err != nil {
-		return recorder.Object{}, err
+		return recorder.TrafficHistory{}, err
 	}
 	o, err := parseMetadata(body)
 	if err != nil {
@@ -44,7 +44,7 @@ func (s Store) Get(ctx context.Context, namespace string) (recorder.Object, erro
 }
 
 // Put creates or updates a namespace's object, and returns its UID.
-func (s Store) Put(ctx context.Context, namespace string, o recorder.Object) (string, error) {
+func (s Store) Put(ctx context.Context, namespace string, o recorder.TrafficHistory) (string, error) {
 	request, metadata := s.Client.Put().AbsPath(history.Path(namespace)), o.Metadata
 	if metadata == nil {
 		request, metadata = s.Client.Post().AbsPath(history.CollectionPath(namespace)), json.RawMessage(`{"name":"`+history.ObjectName+`"}`)
@@ -78,7 +78,7 @@ func send(ctx context.Context, request *rest.Request) ([]byte, error) {
 	return body, result.Error()
 }
 
-func parseMetadata(body []byte) (recorder.Object, error) {
+func parseMetadata(body []byte) (recorder.TrafficHistory, error) {
 	var object struct {
 		Metadata json.RawMessage `json:"metadata"`
 	}
@@ -86,7 +86,7 @@ func parseMetadata(body []byte) (recorder.Object, error) {
 		UID string `json:"uid"`
 	}
 	if err := errors.Join(json.Unmarshal(body, &object), json.Unmarshal(object.Metadata, &metadata)); err != nil {
-		return recorder.Object{}, fmt.Errorf("parse the API server's response: %w", err)
+		return recorder.TrafficHistory{}, fmt.Errorf("parse the API server's response: %w", err)
 	}
-	return recorder.Object{Metadata: object.Metadata, UID: metadata.UID}, nil
+	return recorder.TrafficHistory{Metadata: object.Metadata, UID: metadata.UID}, nil
 }

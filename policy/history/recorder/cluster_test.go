@@ -54,15 +54,15 @@ func newTestCluster(t *testing.T) *testCluster {
 	return c
 }
 
-func (c *testCluster) Get(context.Context, string) (Object, error) {
+func (c *testCluster) Get(context.Context, string) (TrafficHistory, error) {
 	if c.requests++; c.err != nil || c.stored == nil {
-		return Object{}, c.err
+		return TrafficHistory{}, c.err
 	}
 	h, err := history.Decode(c.stored)
-	return Object{History: h, Metadata: []byte("{}"), UID: strconv.Itoa(c.uid)}, err
+	return TrafficHistory{History: h, Metadata: []byte("{}"), UID: strconv.Itoa(c.uid)}, err
 }
 
-func (c *testCluster) Put(_ context.Context, _ string, o Object) (uid string, err error) {
+func (c *testCluster) Put(_ context.Context, _ string, o TrafficHistory) (uid string, err error) {
 	if c.writes++; o.Metadata == nil {
 		c.uid++
 	}

@@ -124,7 +124,7 @@ func (r *Recorder) CheckNext(ctx context.Context) {
 		return
 	}
 	var result verification
-	_, err := r.update(ctx, name, func(stored Object) (history.History, bool) {
+	_, err := r.update(ctx, name, func(stored TrafficHistory) (history.History, bool) {
 		if result = r.verify(name, stored); !result.changed {
 			return stored.History, false
 		}
@@ -176,7 +176,7 @@ type verification struct {
 
 // verify returns the history with CompleteUntil advanced as far as the nodes' reports allow, and with a gap for each
 // node that had pods of the namespace and does not report.
-func (r *Recorder) verify(name string, stored Object) verification {
+func (r *Recorder) verify(name string, stored TrafficHistory) verification {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, h := r.Now(), stored.History

@@ -24,7 +24,7 @@ func TestFullHistoryEvictsTheOldestDeletedNamespaceFirst(t *testing.T) {
 	}
 	full = history.Merge(full, history.History{}, c.now, func(string) bool { return false })
 	full.Gaps = nil
-	if _, err := c.Put(t.Context(), "shop", Object{History: full, Metadata: []byte("{}")}); err != nil {
+	if _, err := c.Put(t.Context(), "shop", TrafficHistory{History: full, Metadata: []byte("{}")}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -45,8 +45,8 @@ var (
 	ErrNamespaceRefuses = errors.New("the namespace does not accept the object")
 )
 
-// Object is a TrafficHistory as read from the API. Its History is zero if the object is missing or malformed.
-type Object struct {
+// TrafficHistory is the object as read from the API. Its History is zero if the object is missing or malformed.
+type TrafficHistory struct {
 	history.History
 	Metadata json.RawMessage // nil if the object is missing
 	UID      string
@@ -54,8 +54,8 @@ type Object struct {
 
 // Store reads and writes the object of a namespace. Put creates the object if it has no Metadata, and returns its UID.
 type Store interface {
-	Get(ctx context.Context, namespace string) (Object, error)
-	Put(ctx context.Context, namespace string, o Object) (uid string, err error)
+	Get(ctx context.Context, namespace string) (TrafficHistory, error)
+	Put(ctx context.Context, namespace string, o TrafficHistory) (uid string, err error)
 }
 
 // Options holds the dependencies of a Recorder.
@@ -113,8 +113,8 @@ func (r *Recorder) Status() agentapi.History {
 	return status
 }
 
-// Diagnostics returns a problem if the history of a namespace has repeatedly failed to be written.
-func (r *Recorder) Diagnostics() []agentapi.Problem {
+// Problems returns a problem if the history of a namespace has repeatedly failed to be written.
+func (r *Recorder) Problems() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	failing := map[string]error{}

@@ -174,7 +174,7 @@ func TestAPIOutageIsReportedAndLosesNothing(t *testing.T) {
 	c.err, c.requests = errors.New("connection refused"), 0
 	c.connect("b", c.egress("192.0.2.1:80"), answered())
 	c.run(20 * time.Minute)
-	if got := c.nodes["b"].Diagnostics(); len(got) != 1 || !strings.Contains(got[0].Detail, "shop: connection refused") || c.requests > 70 {
+	if got := c.nodes["b"].Problems(); len(got) != 1 || !strings.Contains(got[0].Detail, "shop: connection refused") || c.requests > 70 {
 		t.Errorf("got the problems %+v after %d requests", got, c.requests)
 	}
 	c.err = nil
@@ -183,7 +183,7 @@ func TestAPIOutageIsReportedAndLosesNothing(t *testing.T) {
 	c.entry(80)
 	c.checkGaps()
 	c.checkCompleteAfter(recovered)
-	if got := slices.Concat(c.nodes["a"].Diagnostics(), c.nodes["b"].Diagnostics(), c.nodes["c"].Diagnostics()); len(got) > 0 {
+	if got := slices.Concat(c.nodes["a"].Problems(), c.nodes["b"].Problems(), c.nodes["c"].Problems()); len(got) > 0 {
 		t.Errorf("got %+v after the outage", got)
 	}
 }
@@ -193,15 +193,15 @@ func TestNewerFormatAndTerminatingNamespaceAreLeftAlone(t *testing.T) {
 	c.stored, c.requests, c.writes = bytes.Replace(c.stored, []byte(`"formatVersion":1`), []byte(`"formatVersion":3`), 1), 0, 0
 	c.connect("b", c.egress("192.0.2.1:80"), answered())
 	c.run(time.Hour)
-	if c.writes > 0 || c.requests > 30 || len(c.nodes["b"].Diagnostics()) != 1 {
-		t.Errorf("got %d writes in %d requests, and the problems %+v", c.writes, c.requests, c.nodes["b"].Diagnostics())
+	if c.writes > 0 || c.requests > 30 || len(c.nodes["b"].Problems()) != 1 {
+		t.Errorf("got %d writes in %d requests, and the problems %+v", c.writes, c.requests, c.nodes["b"].Problems())
 	}
 	c.requests = 0
 	for _, r := range c.recorders() {
 		r.NamespacesChanged(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Terminating: true}}})
 	}
 	c.connect("b", c.egress("192.0.2.1:81"), answered())
-	if c.run(time.Hour); c.requests > 0 || len(c.nodes["b"].Diagnostics()) > 0 || c.nodes["b"].Status().Entries > 0 {
+	if c.run(time.Hour); c.requests > 0 || len(c.nodes["b"].Problems()) > 0 || c.nodes["b"].Status().Entries > 0 {
 		t.Errorf("got %d requests and the status %+v for a terminating namespace", c.requests, c.nodes["b"].Status())
 	}
 }

@@ -79,7 +79,7 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 	n.syncingSince, n.pendingSince = n.pendingSince, time.Time{}
 	r.mu.Unlock()
 
-	objectID, err := r.update(ctx, name, func(stored Object) (history.History, bool) {
+	objectID, err := r.update(ctx, name, func(stored TrafficHistory) (history.History, bool) {
 		return job.mergeInto(stored.History, r.Now(), r.isDeleted)
 	})
 
@@ -106,7 +106,7 @@ func (r *Recorder) sync(ctx context.Context, name string) {
 
 // update reads a namespace's object, and writes the result of change if that reports a change. It returns a number
 // that identifies the object until it is deleted or replaced.
-func (r *Recorder) update(ctx context.Context, namespace string, change func(Object) (history.History, bool)) (uint32, error) {
+func (r *Recorder) update(ctx context.Context, namespace string, change func(TrafficHistory) (history.History, bool)) (uint32, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*apiwatch.RequestTimeout) // a read and a write
 	defer cancel()
 	o, err := r.Store.Get(ctx, namespace)
@@ -131,7 +131,9 @@ func (r *Recorder) update(ctx context.Context, namespace string, change func(Obj
 	return objectIDOf(o), err
 }
 
-func objectIDOf(o Object) uint32 { return hash32(o.UID+strconv.FormatInt(o.Since.Unix(), 10)) | 1 }
+func objectIDOf(o TrafficHistory) uint32 {
+	return hash32(o.UID+strconv.FormatInt(o.Since.Unix(), 10)) | 1
+}
 
 // retryLater schedules the next attempt after a failed update.
 func (r *Recorder) retryLater(ctx context.Context, namespace string, s *schedule, err error) {

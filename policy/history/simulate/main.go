@@ -67,7 +67,7 @@ func run(ctx context.Context) error {
 		if _, err := admin.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}); err != nil {
 			return err
 		}
-		if _, err := api.Put(ctx, name, recorder.Object{History: h}); err != nil {
+		if _, err := api.Put(ctx, name, recorder.TrafficHistory{History: h}); err != nil {
 			return err
 		}
 	}
@@ -102,9 +102,9 @@ type store struct {
 	err           error // of the last failed request
 }
 
-func (s *store) Get(ctx context.Context, namespace string) (recorder.Object, error) {
+func (s *store) Get(ctx context.Context, namespace string) (recorder.TrafficHistory, error) {
 	if s.api == nil {
-		return recorder.Object{History: s.objects[namespace]}, nil
+		return recorder.TrafficHistory{History: s.objects[namespace]}, nil
 	}
 	s.reads++
 	o, err := s.api.Get(ctx, namespace)
@@ -114,7 +114,7 @@ func (s *store) Get(ctx context.Context, namespace string) (recorder.Object, err
 	return o, err
 }
 
-func (s *store) Put(ctx context.Context, namespace string, o recorder.Object) (string, error) {
+func (s *store) Put(ctx context.Context, namespace string, o recorder.TrafficHistory) (string, error) {
 	s.objects[namespace] = o.History
 	if s.api == nil {
 		return "", nil

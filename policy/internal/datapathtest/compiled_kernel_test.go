@@ -29,8 +29,8 @@ func gatewayRules() egress.Rules {
 		Nodes: []string{"own"}, Addresses: []string{"192.0.2.10", "2001:db8::10"},
 	})
 	o.Name = "billing"
-	objects := egress.Resolve([]egress.Object{o})
-	return egress.Rules{Node: "own", Objects: objects, LocalIPs: o.Addresses, Routed: egress.RoutedRanges(objects, nil), InternalCIDRs: egress.InternalRanges(localPodCIDRs), Mark: 0x4d000000}
+	objects := egress.Resolve([]egress.EgressGateway{o})
+	return egress.Rules{Node: "own", Objects: objects, LocalIPs: o.Addresses, RoutedPrefixes: egress.RoutedRanges(objects, nil), InternalCIDRs: egress.InternalRanges(localPodCIDRs), Mark: 0x4d000000}
 }
 
 func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {

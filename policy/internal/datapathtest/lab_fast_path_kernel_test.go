@@ -52,7 +52,7 @@ func (l *lab) clearMarks(mask uint32) (remaining []uint32, err error) {
 
 // enforcerOptions returns the options that the agent gives its enforcer, with the fast path on.
 func (l *lab) enforcerOptions(mask fastpath.Mask) enforce.Options {
-	return enforce.Options{Unsupported: l.table.UnsupportedExprs(), FastPath: enforce.FastPath{Mask: uint32(mask), Drain: nft.Drain, Clear: l.clearMarks}}
+	return enforce.Options{UnsupportedExprs: l.table.UnsupportedExprs(), FastPath: enforce.FastPath{Mask: uint32(mask), Drain: nft.Drain, ClearStamps: l.clearMarks}}
 }
 
 // conntrackMark returns the conntrack mark of a connection.

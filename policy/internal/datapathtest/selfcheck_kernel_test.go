@@ -121,7 +121,7 @@ func (l observedLab) flowRecords() (all []string) {
 	return all
 }
 
-// textsOf adapts a component's Diagnostics method for awaitMessage.
+// textsOf adapts a component's Problems method for awaitMessage.
 func textsOf(diagnostics func() []agentapi.Problem) func() []string {
 	return func() []string { return agentapi.ProblemTexts(diagnostics()) }
 }
@@ -153,8 +153,8 @@ func TestSelfCheckRestoresMissingSetElement(t *testing.T) {
 		if !a.connects(f, longTimeout) {
 			t.Fatal("the pod is still isolated without its element")
 		}
-		a.awaitMessage(textsOf(a.checker.Diagnostics), "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
-		a.awaitMessage(textsOf(a.enforcer.Diagnostics), "of set "+set+" was deleted", func() {})
+		a.awaitMessage(textsOf(a.checker.Problems), "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
+		a.awaitMessage(textsOf(a.enforcer.Problems), "of set "+set+" was deleted", func() {})
 		a.waitUntil("the pod is closed again", func() bool { return !a.connects(f, shortTimeout) })
 	})
 }
@@ -173,7 +173,7 @@ func TestExternalChangesAreReportedAsProblems(t *testing.T) {
 		{"delete table inet kith", "the whole table was deleted"},
 	} {
 		nfttest.RunNft(t, a.router.ns, harm[0], "-f", "-")
-		a.awaitMessage(textsOf(a.enforcer.Diagnostics), harm[1], func() {})
+		a.awaitMessage(textsOf(a.enforcer.Problems), harm[1], func() {})
 	}
 }
 
@@ -210,12 +210,12 @@ func TestSelfCheckRaisesNoFalseAlarms(t *testing.T) {
 	}
 	time.Sleep(longTimeout)
 	if all := a.checker.State(); all.Disagreements > 0 {
-		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(agentapi.ProblemTexts(a.checker.Diagnostics()), "\n"))
+		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(agentapi.ProblemTexts(a.checker.Problems()), "\n"))
 		for _, k := range all.Recent {
 			t.Log(k.Source, k.Destination, strings.Join(k.Inputs, "\n"))
 		}
 	}
-	if problems := agentapi.ProblemTexts(a.enforcer.Diagnostics()); len(problems) > 0 {
+	if problems := agentapi.ProblemTexts(a.enforcer.Problems()); len(problems) > 0 {
 		t.Errorf("seed %d: %q", seed, problems)
 	}
 }

@@ -37,16 +37,16 @@ const (
 type AddressProofs struct {
 	// Lifetime is how long a proof lasts. It must cover an agent's restart.
 	Lifetime time.Duration
-	// Challenge sends a token to an address. Changed is called after the proved addresses have changed.
-	Challenge func(to netip.Addr, token []byte) error
-	Changed   func()
+	// SendChallenge sends a token to an address. OnChange is called after the proved addresses have changed.
+	SendChallenge func(to netip.Addr, token []byte) error
+	OnChange      func()
 
 	dueChanged, provedChanged task.Signal
 
 	mu     sync.Mutex
 	claims map[netip.Addr]*claimState
-	// inherited reports whether the previous agent had proved an address. It is nil after the first claims.
-	inherited func(netip.Addr) bool
+	// isInherited reports whether the previous agent had proved an address. It is nil after the first claims.
+	isInherited func(netip.Addr) bool
 }
 
 type claimState struct {
@@ -62,7 +62,7 @@ type claimState struct {
 func (p *AddressProofs) inherit(table ruleset.Ruleset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.inherited = func(addr netip.Addr) bool { return nodefirewall.IsProvedIn(table, addr) }
+	p.isInherited = func(addr netip.Addr) bool { return nodefirewall.IsProvedIn(table, addr) }
 }
 
 // setClaims replaces the addresses to prove.
@@ -73,7 +73,7 @@ func (p *AddressProofs) setClaims(claims map[netip.Addr]nodefirewall.AddressClai
 	for addr, claim := range claims {
 		s := p.claims[addr]
 		if s == nil {
-			s = &claimState{proved: p.inherited != nil && p.inherited(addr), since: time.Now(), expiry: time.Now().Add(p.Lifetime)}
+			s = &claimState{proved: p.isInherited != nil && p.isInherited(addr), since: time.Now(), expiry: time.Now().Add(p.Lifetime)}
 			rand.Read(s.token[:])
 		}
 		if !slices.Equal(s.Nodes, claim.Nodes) {
@@ -82,7 +82,7 @@ func (p *AddressProofs) setClaims(claims map[netip.Addr]nodefirewall.AddressClai
 		}
 		s.AddressClaim, next[addr] = claim, s
 	}
-	p.claims, p.inherited = next, nil
+	p.claims, p.isInherited = next, nil
 }
 
 // Run sends the challenges until ctx is canceled.
@@ -90,7 +90,7 @@ func (p *AddressProofs) Run(ctx context.Context) error {
 	for changed := p.dueChanged.Subscribe(); ; {
 		tokens, next := p.takeDue(time.Now())
 		for addr, token := range tokens {
-			_ = p.Challenge(addr, token[:]) // an address without a route stays unproved
+			_ = p.SendChallenge(addr, token[:]) // an address without a route stays unproved
 		}
 		var due <-chan time.Time
 		if !next.IsZero() {
@@ -113,7 +113,7 @@ func (p *AddressProofs) takeDue(now time.Time) (tokens map[netip.Addr][tokenLen]
 	for addr, s := range p.claims {
 		if s.proved && !s.expiry.After(now) {
 			s.proved = false
-			p.Changed()
+			p.OnChange()
 		}
 		if !s.due.After(now) {
 			tokens[addr] = s.token
@@ -136,12 +136,12 @@ func (p *AddressProofs) Receive(node string, token []byte) {
 	for _, s := range p.claims {
 		if subtle.ConstantTimeCompare(s.token[:], token) == 1 && slices.Contains(s.Nodes, node) {
 			rand.Read(s.token[:])
-			s.due, s.expiry, s.delay = time.Now().Add(p.Lifetime/renewalsPerLease), time.Now().Add(p.Lifetime), firstChallengeDelay
+			s.due, s.expiry, s.delay = time.Now().Add(p.Lifetime/renewalsPerTimeout), time.Now().Add(p.Lifetime), firstChallengeDelay
 			p.dueChanged.Notify()
 			if !s.proved {
 				s.proved = true
 				p.provedChanged.Notify()
-				p.Changed()
+				p.OnChange()
 			}
 		}
 	}
@@ -187,8 +187,8 @@ func (p *AddressProofs) noteDenied(addr netip.Addr) {
 	}
 }
 
-// diagnostics reports the unproved addresses of other nodes' interfaces from which packets were denied recently.
-func (p *AddressProofs) diagnostics() (all []agentapi.Problem) {
+// problems reports the unproved addresses of other nodes' interfaces from which packets were denied recently.
+func (p *AddressProofs) problems() (all []agentapi.Problem) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, addr := range slices.SortedFunc(maps.Keys(p.claims), netip.Addr.Compare) {

@@ -17,7 +17,7 @@ func TestOnlyAClaimantWithTheTokenProvesAnAddress(t *testing.T) {
 	claims := nodefirewall.AddressClaims(self, []overlay.Node{
 		self, {Name: "owner", SecondaryIPs: []netip.Addr{bridge, floating}}, {Name: "liar", SecondaryIPs: kithtest.Addrs("198.51.100.9")},
 	})
-	p := AddressProofs{Changed: func() {}, Lifetime: time.Hour}
+	p := AddressProofs{OnChange: func() {}, Lifetime: time.Hour}
 	requireProved := func(step, want string) {
 		t.Helper()
 		if got, _ := p.proved(); fmt.Sprint(got) != want {

@@ -6,14 +6,14 @@ func (c *Controller) Failure() string {
 	if s.err != nil && c.inUse(s) {
 		return "the node firewall is not loaded: " + s.err.Error()
 	}
-	if err := c.Forbidden(); err != nil && !s.known && c.inUse(s) {
+	if err := c.ForbiddenError(); err != nil && !s.known && c.inUse(s) {
 		return "the node firewall is not loaded: " + err.Error()
 	}
 	return ""
 }
 
-// inUse reports whether an object selects the node. While the objects are unknown, it reports whether an earlier agent
-// left a table, or WasInUse is true.
+// inUse reports whether a NodeFirewall selects the node. While the NodeFirewalls are unknown, it reports whether an
+// earlier agent left a table, or WasInUse is true.
 func (c *Controller) inUse(s state) bool {
 	if s.known {
 		return len(s.selected) > 0
@@ -21,10 +21,10 @@ func (c *Controller) inUse(s state) bool {
 	return s.hasTable || c.WasInUse != nil && c.WasInUse()
 }
 
-// BootScript returns the rules for the next boot, whether an object selects the node, and whether both are known.
+// BootScript returns the rules for the next boot, whether a NodeFirewall selects the node, and whether both are known.
 func (c *Controller) BootScript() (script string, inUse, known bool) {
 	s, _ := c.state()
 	inUse = c.inUse(s)
-	unreadableButUnused := !inUse && c.Forbidden() != nil
+	unreadableButUnused := !inUse && c.ForbiddenError() != nil
 	return s.bootScript, inUse, s.known || unreadableButUnused
 }

@@ -27,7 +27,7 @@ func TestNodeIsNotReadyWhileItsFirewallCannotBeWritten(t *testing.T) {
 func TestHiddenObjectsFailOnlyANodeThatHadAFirewall(t *testing.T) {
 	for _, tt := range []struct{ hasTable, wasInUse, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
 		c := &Controller{current: state{hasTable: tt.hasTable}, Options: Options{
-			Forbidden: func() error { return errors.New("forbidden") }, WasInUse: func() bool { return tt.wasInUse },
+			ForbiddenError: func() error { return errors.New("forbidden") }, WasInUse: func() bool { return tt.wasInUse },
 		}}
 		if _, _, known := c.BootScript(); (c.Failure() != "") != tt.want || known == tt.want {
 			t.Errorf("%+v: got the failure %q, and known boot rules: %t", tt, c.Failure(), known)
@@ -35,13 +35,13 @@ func TestHiddenObjectsFailOnlyANodeThatHadAFirewall(t *testing.T) {
 	}
 }
 
-// TestFirewallFollowsOtherRulesOfTheSameGeneration covers an object that is edited after an etcd restore.
+// TestFirewallFollowsOtherRulesOfTheSameGeneration covers a NodeFirewall that is edited after an etcd restore.
 func TestFirewallFollowsOtherRulesOfTheSameGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lost, current := firewalltest.Object(t, "a", "ingress: [{ports: [{port: 10250}]}]"), firewalltest.Object(t, "a", "ingress: [{ports: [{port: 80}]}]")
+		lost, current := firewalltest.NodeFirewall(t, "a", "ingress: [{ports: [{port: 10250}]}]"), firewalltest.NodeFirewall(t, "a", "ingress: [{ports: [{port: 80}]}]")
 		current.UID, current.Generation = lost.UID, lost.Generation
-		n := startTestNode(t, nil, []nodefirewall.Object{lost})
-		if n.change(&n.InputChanged, func() { n.objects = []nodefirewall.Object{current} }); n.kubeletVerdict() != agentapi.CheckFailed {
+		n := startTestNode(t, nil, []nodefirewall.NodeFirewall{lost})
+		if n.change(&n.InputChanged, func() { n.objects = []nodefirewall.NodeFirewall{current} }); n.kubeletVerdict() != agentapi.CheckFailed {
 			t.Errorf("got %q, want a denial", n.kubeletVerdict())
 		}
 	})

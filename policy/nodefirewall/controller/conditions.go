@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// Conditions returns what the writer of conditions needs for NodeFirewalls. set stores an object's conditions.
-func (c *Controller) Conditions(set func(context.Context, nodefirewall.Object, []metav1.Condition) error) writer.Kind {
+// Conditions returns what the writer of conditions needs for NodeFirewalls. set stores a NodeFirewall's conditions.
+func (c *Controller) Conditions(set func(context.Context, nodefirewall.NodeFirewall, []metav1.Condition) error) writer.Kind {
 	return writer.Kind{
 		Name: nodefirewall.Kind, Changed: c.StatusChanged.Subscribe(),
 		HasObjects: func() bool { s, _ := c.state(); return len(s.all) > 0 },

@@ -1,12 +1,12 @@
 // Package controller runs the node firewall on one node.
 //
 // Input: NodeFirewalls, Nodes, the API server's endpoints, and logged packets. Output: the firewall's table and its
-// management lease, flow records, the node's status, and the objects' conditions.
+// reopen timer, flow records, the node's status, and the NodeFirewalls' conditions.
 //
 // Invariants:
-//   - Until the objects and Nodes are known, the table found at startup is preserved.
-//   - The lease is extended only after a new connection to the API server, and only while the table can be written.
-//   - Without an object, the controller runs no timer and reads no Nodes.
+//   - Until the NodeFirewalls and Nodes are known, the table found at startup is preserved.
+//   - The reopen timer is extended only after a new connection to the API server, and only while the table can be written.
+//   - Without a NodeFirewall, the controller runs no timer and reads no Nodes.
 //
 // Out of scope: verdicts and rules (policy/nodefirewall), and I/O (kernel, kube).
 package controller
@@ -30,7 +30,7 @@ import (
 type Table interface {
 	Read(context.Context) (ruleset.Ruleset, error)
 	Sync(context.Context, ruleset.Ruleset) (differed bool, err error)
-	ExtendLease(ctx context.Context, until time.Time) (time.Time, error)
+	ExtendReopenTimer(ctx context.Context, until time.Time) (time.Time, error)
 	Counts() (map[nodefirewall.Denial]uint64, error)
 	Accepts(nodefirewall.Connection) (bool, error)
 }
@@ -40,15 +40,16 @@ type Options struct {
 	Log           *slog.Logger
 	Node          string
 	WireGuardPort uint16
-	LeaseDuration time.Duration
+	ReopenAfter   time.Duration
 
 	Table         Table
 	TableModified <-chan struct{}
 	Logging       func() nodefirewall.Logging
 
-	// Objects returns all objects, and whether they are known. Forbidden returns an error if RBAC hides them.
-	Objects   func() ([]nodefirewall.Object, bool)
-	Forbidden func() error
+	// ListFirewalls returns all NodeFirewalls, and whether they are known. ForbiddenError returns an error if RBAC
+	// hides them.
+	ListFirewalls  func() ([]nodefirewall.NodeFirewall, bool)
+	ForbiddenError func() error
 	// Nodes returns all validated nodes. Labels whose keys are not in labelKeys may be omitted. It returns nil until
 	// the Nodes and the API server's endpoints are known.
 	Nodes     func(labelKeys []string) []overlay.Node
@@ -61,14 +62,14 @@ type Options struct {
 
 	// CompileBootScript makes BootScript return rules.
 	CompileBootScript bool
-	// WasInUse, if set, reports whether an object selected the node before the agent started.
+	// WasInUse, if set, reports whether a NodeFirewall selected the node before the agent started.
 	WasInUse func() bool
 }
 
 // Controller keeps the node's table up to date.
 type Controller struct {
 	Options
-	// InputChanged must be notified when the objects, the nodes or the API server's endpoints have changed.
+	// InputChanged must be notified when the NodeFirewalls, the nodes or the API server's endpoints have changed.
 	InputChanged task.Signal
 	// StatusChanged is notified when the result of Starting or Report may have changed.
 	StatusChanged task.Signal
@@ -87,15 +88,15 @@ type Controller struct {
 
 // state is the result of the last reconciliation.
 type state struct {
-	known               bool                  // the rules come from the API server's objects
-	all, selected       []nodefirewall.Object // in the cluster, and for this node
-	unused              []string              // the objects that select no node
-	nodesAtAddressLimit []string              // the other nodes that may have more secondary addresses than they publish
+	known               bool                        // the rules come from the API server's NodeFirewalls
+	all, selected       []nodefirewall.NodeFirewall // in the cluster, and for this node
+	unusedNames         []string                    // the NodeFirewalls that select no node
+	nodesAtAddressLimit []string                    // the other nodes that may have more secondary addresses than they publish
 	network             nodefirewall.Network
 	nextTransition      time.Time
 	bootScript          string
 	hasTable            bool
-	leaseExpiry         time.Time
+	reopenTime          time.Time
 	lastDrift           time.Time
 	err                 error // of writing the table
 }
@@ -115,8 +116,9 @@ func (c *Controller) settledState() state {
 	return s
 }
 
-// needsLease reports whether the management ports are restricted now, or will be without any change of an object.
-func (s state) needsLease(now time.Time) bool {
+// needsReopenTimer reports whether the management ports are restricted now, or will be without any change of a
+// NodeFirewall.
+func (s state) needsReopenTimer(now time.Time) bool {
 	return slices.ContainsFunc(append(nodefirewall.Transitions(s.selected, now), now), func(t time.Time) bool {
 		return nodefirewall.Enforced(s.selected, s.network, t).Restricted
 	})
@@ -132,7 +134,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		c.reconciling.Lock()
 		s, renewal := c.state()
 		before := s
-		recompiled := c.readInput(&s, renewal.unresponsive)
+		recompiled := c.readInput(&s, renewal.unresponsiveNodes)
 		if recompiled || modified || s.err != nil || c.want == nil {
 			var differed bool
 			if differed, s.err = c.writeTable(ctx); differed && modified && !recompiled && before.err == nil {
@@ -141,11 +143,11 @@ func (c *Controller) Run(ctx context.Context) error {
 			}
 			s.hasTable = c.want != nil && len(c.want.Chains) > 0
 		}
-		if !s.needsLease(time.Now()) {
+		if !s.needsReopenTimer(time.Now()) {
 			renewal.until = time.Time{}
 		}
 		if s.err == nil {
-			s.leaseExpiry, s.err = c.Table.ExtendLease(ctx, renewal.until)
+			s.reopenTime, s.err = c.Table.ExtendReopenTimer(ctx, renewal.until)
 		}
 		c.publish(before, s)
 		c.reconciling.Unlock()
@@ -184,10 +186,10 @@ func (c *Controller) publish(before, s state) {
 	}
 }
 
-// readInput updates s from the objects and the nodes. If the rules may have changed, it recompiles c.want and returns
-// true.
+// readInput updates s from the NodeFirewalls and the nodes. If the rules may have changed, it recompiles c.want and
+// returns true.
 func (c *Controller) readInput(s *state, unresponsive []string) bool {
-	all, known := c.Objects()
+	all, known := c.ListFirewalls()
 	if !known {
 		return false
 	}
@@ -195,32 +197,33 @@ func (c *Controller) readInput(s *state, unresponsive []string) bool {
 	if len(all) == 0 {
 		*s = state{err: s.err}
 		c.Proofs.setClaims(nil)
-	} else if !c.selectObjects(s, all, unresponsive) {
+	} else if !c.selectFirewalls(s, all, unresponsive) {
 		return false
 	}
 	if before.known && len(before.selected) == 0 && len(s.selected) > 0 {
-		s.network.Proved = c.Proofs.await() // so that the node's first rules cut no connection of another node
+		s.network.ProvedAddresses = c.Proofs.await() // so that the node's first rules cut no connection of another node
 	}
 	s.known, s.nextTransition = true, time.Time{}
 	if times := nodefirewall.Transitions(s.selected, now); len(times) > 0 {
 		s.nextTransition = times[0]
 	}
-	// The objects are compared in full, because a generation can repeat with other rules after an etcd restore.
+	// The NodeFirewalls are compared in full, because a generation can repeat with other rules after an etcd restore.
 	if before.known && reflect.DeepEqual(before.selected, s.selected) &&
 		before.nextTransition.Equal(s.nextTransition) && reflect.DeepEqual(before.network, s.network) {
 		return false
 	}
 	if c.want, s.bootScript = new(ruleset.Ruleset), ""; len(s.selected) > 0 {
-		in := nodefirewall.Input{Objects: s.selected, Network: s.network, Logging: c.Logging(), Now: now}
+		in := nodefirewall.Input{Firewalls: s.selected, Network: s.network, Logging: c.Logging(), Now: now}
 		if *c.want = nodefirewall.Compile(in); c.CompileBootScript {
-			s.bootScript = nodefirewall.BootScript(in, c.LeaseDuration)
+			s.bootScript = nodefirewall.BootScript(in, c.ReopenAfter)
 		}
 	}
 	return true
 }
 
-// selectObjects matches the objects with the nodes. It returns false, and leaves s unchanged, if this node is unknown.
-func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unresponsive []string) bool {
+// selectFirewalls matches the NodeFirewalls with the nodes. It returns false, and leaves s unchanged, if this node is
+// unknown.
+func (c *Controller) selectFirewalls(s *state, all []nodefirewall.NodeFirewall, unresponsive []string) bool {
 	nodes, used := c.Nodes(nodefirewall.LabelKeys(all)), map[string]bool{}
 	for _, n := range nodes {
 		if n.Name == c.Node {
@@ -239,7 +242,7 @@ func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unrespon
 			s.nodesAtAddressLimit = append(s.nodesAtAddressLimit, n.Name)
 		}
 	}
-	s.unused = slices.DeleteFunc(nodefirewall.Names(all), func(name string) bool { return used[name] })
+	s.unusedNames = slices.DeleteFunc(nodefirewall.Names(all), func(name string) bool { return used[name] })
 	if len(s.selected) > 0 {
 		c.Proofs.setClaims(nodefirewall.AddressClaims(*c.self, nodes))
 	} else {
@@ -252,7 +255,7 @@ func (c *Controller) selectObjects(s *state, all []nodefirewall.Object, unrespon
 func (c *Controller) network(self overlay.Node, nodes []overlay.Node, unresponsive []string) nodefirewall.Network {
 	n := nodefirewall.NewNetwork(self, nodes, c.APIServer(), unresponsive)
 	n.WireGuardPort = c.WireGuardPort
-	n.Proved, _ = c.Proofs.proved()
+	n.ProvedAddresses, _ = c.Proofs.proved()
 	return n
 }
 
@@ -267,20 +270,20 @@ func (c *Controller) writeTable(ctx context.Context) (differed bool, err error) 
 	return false, err
 }
 
-// AwaitObject blocks until the cluster has an object, or ctx is canceled.
-func (c *Controller) AwaitObject(ctx context.Context) {
+// AwaitAnyFirewall blocks until the cluster has a NodeFirewall, or ctx is canceled.
+func (c *Controller) AwaitAnyFirewall(ctx context.Context) {
 	c.awaitObjectCount(ctx, func(n int) bool { return n > 0 })
 }
 
-// AwaitNoObject blocks until the cluster has no object, or ctx is canceled.
-func (c *Controller) AwaitNoObject(ctx context.Context) {
+// AwaitNoFirewall blocks until the cluster has no NodeFirewall, or ctx is canceled.
+func (c *Controller) AwaitNoFirewall(ctx context.Context) {
 	c.awaitObjectCount(ctx, func(n int) bool { return n == 0 })
 }
 
 func (c *Controller) awaitObjectCount(ctx context.Context, done func(int) bool) {
 	changed := c.InputChanged.Subscribe()
 	defer c.InputChanged.Unsubscribe(changed)
-	for all, _ := c.Objects(); !done(len(all)) && ctx.Err() == nil; all, _ = c.Objects() {
+	for all, _ := c.ListFirewalls(); !done(len(all)) && ctx.Err() == nil; all, _ = c.ListFirewalls() {
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -288,7 +291,8 @@ func (c *Controller) awaitObjectCount(ctx context.Context, done func(int) bool) 
 	}
 }
 
-// Filter returns the enforced objects with the current network. The network is set even if no object selects this node.
+// Filter returns the enforced NodeFirewalls with the current network. The network is set even if no NodeFirewall
+// selects this node.
 func (c *Controller) Filter() nodefirewall.Filter {
 	s, _ := c.state()
 	return nodefirewall.Enforced(s.selected, c.network(overlay.Node{}, c.Nodes(nil), nil), time.Now())

@@ -28,7 +28,7 @@ type testNode struct {
 	gossip   task.Signal
 
 	guard            sync.Mutex
-	objects          []nodefirewall.Object // nil while unknown
+	objects          []nodefirewall.NodeFirewall // nil while unknown
 	nodes            []overlay.Node
 	livePeers        []string
 	table            ruleset.Ruleset
@@ -54,7 +54,7 @@ func (n *testNode) Sync(_ context.Context, want ruleset.Ruleset) (bool, error) {
 	return differed, n.writeErr
 }
 
-func (n *testNode) ExtendLease(_ context.Context, until time.Time) (time.Time, error) {
+func (n *testNode) ExtendReopenTimer(_ context.Context, until time.Time) (time.Time, error) {
 	defer n.lock()()
 	if until.After(n.lease) {
 		n.lease = until
@@ -82,24 +82,24 @@ func (n *testNode) checkAPIServer(ctx context.Context) error {
 	}
 }
 
-func restrictingObjects(t *testing.T) []nodefirewall.Object {
-	return []nodefirewall.Object{firewalltest.Confirmed(firewalltest.Object(t, "a", "management: {from: [10.0.0.0/8]}"))}
+func restrictingObjects(t *testing.T) []nodefirewall.NodeFirewall {
+	return []nodefirewall.NodeFirewall{firewalltest.Confirmed(firewalltest.NodeFirewall(t, "a", "management: {from: [10.0.0.0/8]}"))}
 }
 
-func startTestNode(t *testing.T, inherited, objects []nodefirewall.Object) *testNode {
+func startTestNode(t *testing.T, inherited, objects []nodefirewall.NodeFirewall) *testNode {
 	apiServer := netip.MustParseAddrPort("192.0.2.1:6443")
-	n := &testNode{t: t, objects: objects, nodes: []overlay.Node{{Name: "n1"}}, table: nodefirewall.Compile(nodefirewall.Input{Objects: inherited})}
+	n := &testNode{t: t, objects: objects, nodes: []overlay.Node{{Name: "n1"}}, table: nodefirewall.Compile(nodefirewall.Input{Firewalls: inherited})}
 	n.Controller = &Controller{Options: Options{
-		Log: slog.New(slog.DiscardHandler), Node: "n1", LeaseDuration: 10 * time.Minute, Table: n, TableModified: n.modified.Subscribe(),
+		Log: slog.New(slog.DiscardHandler), Node: "n1", ReopenAfter: 10 * time.Minute, Table: n, TableModified: n.modified.Subscribe(),
 		Logging:        func() nodefirewall.Logging { return nodefirewall.Logging{} },
-		Objects:        func() ([]nodefirewall.Object, bool) { defer n.lock()(); return n.objects, n.objects != nil },
+		ListFirewalls:  func() ([]nodefirewall.NodeFirewall, bool) { defer n.lock()(); return n.objects, n.objects != nil },
 		Nodes:          func([]string) []overlay.Node { defer n.lock()(); return n.nodes },
 		CheckAPIServer: n.checkAPIServer,
-		Forbidden:      func() error { return nil }, APIServer: func() []netip.AddrPort { return []netip.AddrPort{apiServer} },
+		ForbiddenError: func() error { return nil }, APIServer: func() []netip.AddrPort { return []netip.AddrPort{apiServer} },
 		LiveNodes: func() []string { defer n.lock()(); return append([]string{"n1"}, n.livePeers...) }, LiveNodesChanged: n.gossip.Subscribe(),
 	}}
 	go n.Run(t.Context())
-	go n.RenewLease(t.Context())
+	go n.RenewReopenTimer(t.Context())
 	synctest.Wait()
 	return n
 }
@@ -117,13 +117,13 @@ func (n *testNode) expectAfter(d time.Duration, want agentapi.ManagementState, w
 	time.Sleep(d)
 	synctest.Wait()
 	var codes []agentapi.Code
-	for _, p := range n.Diagnostics() {
+	for _, p := range n.Problems() {
 		codes = append(codes, p.Code)
 	}
 	got := n.Status().Management
 	defer n.lock()()
-	if hasLease := time.Now().Before(n.lease); got != want || hasLease != (want == agentapi.ManagementRestricted) || !slices.Equal(codes, wantProblems) {
-		n.t.Errorf("got %q, a lease: %t, and %v; want %q and %v", got, hasLease, codes, want, wantProblems)
+	if timerRuns := time.Now().Before(n.lease); got != want || timerRuns != (want == agentapi.ManagementRestricted) || !slices.Equal(codes, wantProblems) {
+		n.t.Errorf("got %q, a lease: %t, and %v; want %q and %v", got, timerRuns, codes, want, wantProblems)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestManagementPortsStayRestrictedAfterUnansweredChecks(t *testing.T) {
 						t.Errorf("got %d checks, want at most %d", n.apiChecks, limit)
 					}
 				})
-				n.expectAfter(452*time.Second-outage, agentapi.ManagementRestricted) // just after the first lease
+				n.expectAfter(452*time.Second-outage, agentapi.ManagementRestricted) // just after the first timeout
 			})
 		})
 	}
@@ -221,7 +221,7 @@ func TestInheritedTableIsPreservedUntilObjectsAreKnown(t *testing.T) {
 		if got := n.kubeletVerdict(); got != agentapi.CheckFailed || !n.Starting() {
 			t.Errorf("got %q and starting %t, want a denial while starting", got, n.Starting())
 		}
-		n.change(&n.InputChanged, func() { n.objects = []nodefirewall.Object{} })
+		n.change(&n.InputChanged, func() { n.objects = []nodefirewall.NodeFirewall{} })
 		before := n.calls
 		if time.Sleep(time.Hour); n.calls != before || n.Status() != nil || len(n.table.Chains) > 0 || n.Starting() {
 			t.Errorf("got %d calls, the status %v and %d chains without an object, want none", n.calls-before, n.Status(), len(n.table.Chains))
@@ -231,7 +231,7 @@ func TestInheritedTableIsPreservedUntilObjectsAreKnown(t *testing.T) {
 
 func TestFirewallFollowsLabelsAndOutlivesItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startTestNode(t, nil, []nodefirewall.Object{firewalltest.Object(t, "a", "nodeSelector: {matchLabels: {role: edge}}")})
+		n := startTestNode(t, nil, []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "a", "nodeSelector: {matchLabels: {role: edge}}")})
 		for _, step := range []struct {
 			nodes []overlay.Node
 			want  agentapi.CheckResult

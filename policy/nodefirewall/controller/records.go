@@ -26,15 +26,15 @@ type Recorder struct {
 	// are equal.
 	node     *flow.Owner
 	verdicts map[string]*flow.Audit
-	version  string // of the objects that verdicts come from
+	version  string // of the NodeFirewalls that verdicts come from
 }
 
-// Run records from the time at which the cluster first has an object, until ctx is canceled.
+// Run records from the time at which the cluster first has a NodeFirewall, until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context) error {
 	c := r.Controller
-	// Reading starts as soon as an object exists, without waiting for the table. A connection that the new table cuts
+	// Reading starts as soon as a NodeFirewall exists, without waiting for the table. A connection that the new table cuts
 	// may send no packets after the first ones.
-	if c.AwaitObject(ctx); ctx.Err() != nil || !c.Logging().Enabled {
+	if c.AwaitAnyFirewall(ctx); ctx.Err() != nil || !c.Logging().Enabled {
 		return nil
 	}
 	r.node = &flow.Owner{Node: c.Node}
@@ -102,7 +102,7 @@ func (r *Recorder) build(s state, d nodefirewall.Denial, p flow.KernelEvent) flo
 
 // denial explains a denial by the kernel. The result has no Reason if f allows c, which can happen just after a change.
 func (r *Recorder) denial(f nodefirewall.Filter, c nodefirewall.Connection) *flow.Audit {
-	decision := flow.Decision{Tier: nodefirewall.Kind, IsolatedBy: nodefirewall.Names(f.Objects)}
+	decision := flow.Decision{Tier: nodefirewall.Kind, IsolatedBy: nodefirewall.Names(f.Firewalls)}
 	if d := f.Decide(c); !d.Allowed {
 		if decision.Reason = d.Reason; d.ManagementDenied {
 			decision.Tier = nodefirewall.ManagementTier

@@ -15,17 +15,17 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// Starting reports whether the controller has not yet tried to write the rules. It is false if RBAC hides the objects,
-// so that an agent whose role predates NodeFirewalls becomes ready.
+// Starting reports whether the controller has not yet tried to write the rules. It is false if RBAC hides the
+// NodeFirewalls, so that an agent whose role predates NodeFirewalls becomes ready.
 func (c *Controller) Starting() bool {
 	s, _ := c.state()
-	return !s.known && c.Forbidden() == nil
+	return !s.known && c.ForbiddenError() == nil
 }
 
-// filter returns what the kernel should enforce now, considering the lease.
+// filter returns what the kernel should enforce now, considering the reopen timer.
 func (s state) filter(now time.Time) nodefirewall.Filter {
 	f := nodefirewall.Enforced(s.selected, s.network, now)
-	f.Restricted = f.Restricted && now.Before(s.leaseExpiry)
+	f.Restricted = f.Restricted && now.Before(s.reopenTime)
 	return f
 }
 
@@ -34,10 +34,10 @@ func (s state) management(r renewalState, now time.Time) (agentapi.ManagementSta
 	switch f := nodefirewall.Enforced(s.selected, s.network, now); {
 	case !f.Restricted:
 		return agentapi.ManagementOpen, ""
-	case now.Before(s.leaseExpiry) && len(f.AwaitedNodes()) > 0:
+	case now.Before(s.reopenTime) && len(f.AwaitedNodes()) > 0:
 		return agentapi.ManagementReopened, fmt.Sprintf("TCP %v are open to all, because these nodes behind NAT do not respond and may return from another address: %s",
 			f.ControlPlanePorts(), strings.Join(f.AwaitedNodes(), ", "))
-	case now.Before(s.leaseExpiry):
+	case now.Before(s.reopenTime):
 		return agentapi.ManagementRestricted, ""
 	case r.err != nil:
 		return agentapi.ManagementReopened, "the management ports are open to all, because a new connection to the API server fails: " + r.err.Error()
@@ -75,8 +75,8 @@ func (c *Controller) Status() *agentapi.NodeFirewall {
 	}
 	if f := s.filter(now); status.Version != "" {
 		audited, _ := nodefirewall.Audited(s.selected, s.network, now)
-		status.Enforced = nodefirewall.Names(f.Objects)
-		status.Audited = slices.DeleteFunc(nodefirewall.Names(audited.Objects), func(name string) bool { return slices.Contains(status.Enforced, name) })
+		status.EnforcedNames = nodefirewall.Names(f.Firewalls)
+		status.AuditedNames = slices.DeleteFunc(nodefirewall.Names(audited.Firewalls), func(name string) bool { return slices.Contains(status.EnforcedNames, name) })
 		status.ManagementPorts, status.PublicManagementPorts = f.ManagementPorts(), f.PublicManagementPorts()
 	}
 	counts, err := c.Table.Counts()
@@ -92,8 +92,8 @@ func (c *Controller) Status() *agentapi.NodeFirewall {
 	return status
 }
 
-// Diagnostics returns the problems of the objects and of this node's firewall.
-func (c *Controller) Diagnostics() (all []agentapi.Problem) {
+// Problems returns the problems of the NodeFirewalls and of this node's firewall.
+func (c *Controller) Problems() (all []agentapi.Problem) {
 	s, r := c.state()
 	now := time.Now()
 	add := func(code agentapi.Code, object, detail string) {
@@ -103,11 +103,11 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		name := nodefirewall.Kind + " " + o.Name
 		if len(o.Errors) > 0 {
 			add(agentapi.CodeNodeFirewallInvalid, name, o.ErrorSummary())
-			if o.EnforcedAt(now) && o.Management.Requested && o.Management.Digest == "" && !slices.Contains(s.unused, o.Name) {
+			if o.EnforcedAt(now) && o.Management.Requested && o.Management.Digest == "" && !slices.Contains(s.unusedNames, o.Name) {
 				all[len(all)-1] = problems.WithCause(all[len(all)-1], agentapi.CauseFailsOpen) // all other invalid parts fail closed
 			}
 		}
-		if slices.Contains(s.unused, o.Name) {
+		if slices.Contains(s.unusedNames, o.Name) {
 			add(agentapi.CodeNodeFirewallUnused, name, "no node has the labels "+o.Selector.String())
 		} else if o.EnforcedAt(now) && o.AwaitsConfirmation() && o.Management.Digest != "" {
 			add(agentapi.CodeManagementUnconfirmed, name, "it lacks the annotation "+nodefirewall.ConfirmedAnnotation+"="+o.Management.Digest+", so "+o.UnconfirmedEffect())
@@ -117,7 +117,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 		add(agentapi.CodeNodeAddressUnproved, "node "+node, fmt.Sprintf("it has reached the limit of %d secondary addresses, and the node firewall denies any others", overlay.MaxSecondaryAddresses))
 		all[len(all)-1] = problems.WithCause(all[len(all)-1], agentapi.CauseLimitedEffect) // the others are usually load balancer IPs, which send nothing
 	}
-	if err := c.Forbidden(); err != nil {
+	if err := c.ForbiddenError(); err != nil {
 		add(agentapi.CodeNodeFirewallsUnreadable, "", err.Error())
 	}
 	if s.err != nil {
@@ -128,7 +128,7 @@ func (c *Controller) Diagnostics() (all []agentapi.Problem) {
 	if now.Sub(s.lastDrift) < problems.Of(agentapi.CodePolicyTableModified).Retention {
 		add(agentapi.CodePolicyTableModified, "", fmt.Sprintf("another process modified the nftables table inet %s, last at %s", nodefirewall.Table, s.lastDrift.UTC().Format("15:04:05 MST")))
 	}
-	return append(all, c.Proofs.diagnostics()...)
+	return append(all, c.Proofs.problems()...)
 }
 
 // Check returns the kernel's verdict for a flow, for kith why. It returns false if the firewall does not apply.

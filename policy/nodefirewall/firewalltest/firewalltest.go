@@ -18,9 +18,9 @@ import (
 	"github.com/kithnet/kith/policy/nodefirewall"
 )
 
-// Object parses a NodeFirewall from the fields of its spec in YAML's flow style, and annotations as KEY=VALUE. The
-// selector defaults to all nodes. Different arguments give different versions.
-func Object(t testing.TB, name, spec string, annotations ...string) nodefirewall.Object {
+// NodeFirewall parses a NodeFirewall from the fields of its spec in YAML's flow style, and annotations as KEY=VALUE.
+// The selector defaults to all nodes. Different arguments give different versions.
+func NodeFirewall(t testing.TB, name, spec string, annotations ...string) nodefirewall.NodeFirewall {
 	t.Helper()
 	if !strings.Contains(spec, "nodeSelector") {
 		spec = "nodeSelector: {}, " + spec
@@ -40,7 +40,7 @@ func Object(t testing.TB, name, spec string, annotations ...string) nodefirewall
 }
 
 // Confirmed returns o with the digest of its restriction.
-func Confirmed(o nodefirewall.Object) nodefirewall.Object {
+func Confirmed(o nodefirewall.NodeFirewall) nodefirewall.NodeFirewall {
 	o.Management.Confirmation = o.Management.Digest
 	return o
 }
@@ -78,9 +78,9 @@ func RandomInput(t testing.TB, r *rand.Rand, now time.Time) nodefirewall.Input {
 		spec := "ingress: " + randomList(r, randomRule) + Pick(r, "", ", management: {ports: [2222]}",
 			", management: {from: "+randomList(r, randomCIDR)+"}", ", management: {ports: [2222, 8080], from: "+randomList(r, randomCIDR)+"}")
 		at := now.Add(Pick(r, -time.Hour, time.Hour)).Format(time.RFC3339)
-		o := Object(t, fmt.Sprint("firewall-", i), spec,
+		o := NodeFirewall(t, fmt.Sprint("firewall-", i), spec,
 			Pick(r, nil, nil, nil, nil, []string{"mode=audit"}, []string{"enforce-from=" + at}, []string{"enforce-until=" + at, "trial=lapses"})...)
-		in.Objects = append(in.Objects, Pick(r, o, Confirmed(o), Confirmed(o), Confirmed(o)))
+		in.Firewalls = append(in.Firewalls, Pick(r, o, Confirmed(o), Confirmed(o), Confirmed(o)))
 	}
 	return in
 }

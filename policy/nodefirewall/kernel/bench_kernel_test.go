@@ -31,7 +31,7 @@ func (l *lab) enforcePolicies() {
 	l.must(err)
 	noMarks := func(uint32) ([]uint32, error) { return nil, nil }
 	e := enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{
-		Unsupported: table.UnsupportedExprs(), FastPath: enforce.FastPath{Mask: 0xfe000000, Drain: nft.Drain, Clear: noMarks},
+		UnsupportedExprs: table.UnsupportedExprs(), FastPath: enforce.FastPath{Mask: 0xfe000000, Drain: nft.Drain, ClearStamps: noMarks},
 	})
 	done := make(chan error)
 	go func() { done <- e.Run(l.Context()) }()
@@ -98,7 +98,7 @@ func BenchmarkNodeFirewall(b *testing.B) {
 		defer p.close()
 		paths[name] = p
 	}
-	firewalls, samples := [][]nodefirewall.Object{nil, {manyCIDRs(b, 10)}, {manyCIDRs(b, 10000)}}, map[string][]float64{}
+	firewalls, samples := [][]nodefirewall.NodeFirewall{nil, {manyCIDRs(b, 10)}, {manyCIDRs(b, 10000)}}, map[string][]float64{}
 	for turn := 0; b.Loop(); turn++ {
 		var times [3]map[string]float64
 		for offset := range firewalls {

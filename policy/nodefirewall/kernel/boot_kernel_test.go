@@ -63,11 +63,11 @@ func testBootRules(t *testing.T, program string, rounds int) {
 	for range rounds {
 		in := firewalltest.RandomInput(t, r, time.Now())
 		in.Network.UnresponsiveNATNodes = nil
-		in.Objects = append(slices.DeleteFunc(in.Objects, func(o nodefirewall.Object) bool { return o.Window != policy.EnforcementWindow{} }), firewalltest.Object(t, "closed", ""))
+		in.Firewalls = append(slices.DeleteFunc(in.Firewalls, func(o nodefirewall.NodeFirewall) bool { return o.Window != policy.EnforcementWindow{} }), firewalltest.NodeFirewall(t, "closed", ""))
 		l.boot(program, in)
 		for range 30 {
 			c := randomConnection(r, identity.TCP, identity.TCP, identity.UDP, protocolGRE)
-			want := nodefirewall.Enforced(in.Objects, in.Network, in.Now).Decide(c).Allowed
+			want := nodefirewall.Enforced(in.Firewalls, in.Network, in.Now).Decide(c).Allowed
 			l.expect(c, want)
 			if got, err := l.table.Accepts(c); got != want || err != nil {
 				t.Fatalf("%+v: got the prediction %t (%v), want %t", c, got, err, want)
@@ -79,8 +79,8 @@ func testBootRules(t *testing.T, program string, rounds int) {
 // TestNftToolsBootTableIsAdoptedWithoutAGap uses small batches, so that recreating the table takes many commits.
 func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
 	l := newLab(t, nft.Option{MaxBatchBytes: 16 << 10})
-	objects := []nodefirewall.Object{manyCIDRs(t, 2000), firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.200/32]}"))}
-	l.boot(currentNft(), nodefirewall.Input{Objects: objects, Network: firewalltest.Network(), Now: time.Now()})
+	objects := []nodefirewall.NodeFirewall{manyCIDRs(t, 2000), firewalltest.Confirmed(firewalltest.NodeFirewall(t, "ssh", "management: {from: [192.0.2.200/32]}"))}
+	l.boot(currentNft(), nodefirewall.Input{Firewalls: objects, Network: firewalltest.Network(), Now: time.Now()})
 	denied := l.open(dial(outsideHosts()[0], nodeIPs, identity.UDP, 81))
 	defer denied.close()
 	var done atomic.Bool
@@ -101,7 +101,7 @@ func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
 	if left, err := l.table.newStandIn().exists(); left || err != nil || l.table.table.LacksOwner() {
 		t.Errorf("got a stand-in: %t (%v), and a table without an owner: %t; want neither", left, err, l.table.table.LacksOwner())
 	}
-	if expiry, err := l.table.ExtendLease(t.Context(), time.Time{}); err != nil || expiry.IsZero() || time.Until(expiry) > 10*time.Minute {
+	if expiry, err := l.table.ExtendReopenTimer(t.Context(), time.Time{}); err != nil || expiry.IsZero() || time.Until(expiry) > 10*time.Minute {
 		t.Errorf("got the expiry %s (%v), want the boot's lease of at most ten minutes", expiry, err)
 	}
 	l.expect(dial(outsideHosts()[0], nodeIPs, identity.TCP, 22), false)
@@ -110,7 +110,7 @@ func TestNftToolsBootTableIsAdoptedWithoutAGap(t *testing.T) {
 // A node whose peers got new IPs needs them to start its agent, as with etcd.
 func TestSavedFirewallExpiresEvenIfTheAgentRepairsIt(t *testing.T) {
 	l := newLab(t)
-	in := nodefirewall.Input{Objects: []nodefirewall.Object{firewalltest.Object(t, "closed", "")}, Network: firewalltest.Network(), Now: time.Now()}
+	in := nodefirewall.Input{Firewalls: []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "closed", "")}, Network: firewalltest.Network(), Now: time.Now()}
 	script, denied := nodefirewall.BootScript(in, time.Hour), dial(outsideHosts()[0], nodeIPs, identity.TCP, 81)
 	l.loadScript(currentNft(), script)
 	inherited, err := l.table.Read(t.Context())
@@ -131,14 +131,14 @@ func TestSavedFirewallExpiresEvenIfTheAgentRepairsIt(t *testing.T) {
 		return err == nil && len(remaining) == 0
 	})
 	l.expect(denied, true)
-	l.enforce(in.Objects...)
+	l.enforce(in.Firewalls...)
 	l.expect(dial(outsideHosts()[0], nodeIPs, identity.TCP, 82), false)
 }
 
 func TestNodeFirewallRemovesTheStandInOfAKilledAgent(t *testing.T) {
 	l := newLab(t)
 	standIn := l.table.newStandIn()
-	_, err := standIn.sync(t.Context(), nodefirewall.Compile(nodefirewall.Input{Objects: []nodefirewall.Object{firewalltest.Object(t, "closed", "")}}))
+	_, err := standIn.sync(t.Context(), nodefirewall.Compile(nodefirewall.Input{Firewalls: []nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "closed", "")}}))
 	l.must(err)
 	l.must(standIn.Close())
 	l.enforce()

@@ -53,13 +53,13 @@ func forEachFamily(t *testing.T, test func(l *lab, outside netip.Addr, family in
 	for family, outside := range outsideHosts() {
 		t.Run(outside.String(), func(t *testing.T) {
 			l := newLab(t)
-			l.enforce(firewalltest.Object(t, "open", allowAll))
+			l.enforce(firewalltest.NodeFirewall(t, "open", allowAll))
 			test(l, outside, family)
 		})
 	}
 }
 
-func (l *lab) denyAll() { l.enforce(firewalltest.Object(l, "closed", "")) }
+func (l *lab) denyAll() { l.enforce(firewalltest.NodeFirewall(l, "closed", "")) }
 
 func TestNodeFirewallKeepsIdleConnectionCutAfterConntrackFlush(t *testing.T) {
 	forEachFamily(t, func(l *lab, outside netip.Addr, _ int) {
@@ -78,14 +78,14 @@ func TestNodeFirewallKeepsUDPStreamCutAfterConntrackFlush(t *testing.T) {
 		l.expectDelivery("before the flush", p.server, p.client, false)
 		l.flushConntrack()
 		l.expectDelivery("after the flush", p.server, p.client, false)
-		l.enforce(firewalltest.Object(l, "open", allowAll))
+		l.enforce(firewalltest.NodeFirewall(l, "open", allowAll))
 		l.expectDelivery("allowed again", p.server, p.client, true)
 	})
 }
 
 func TestNodeFirewallCutsConnectionThatConntrackHasInReverse(t *testing.T) {
 	forEachFamily(t, func(l *lab, outside netip.Addr, _ int) {
-		l.enforce(firewalltest.Object(l, "web", fmt.Sprintf("ingress: [{from: [%q], ports: [{port: 80}]}]", nodefirewall.HostPrefix(outside))))
+		l.enforce(firewalltest.NodeFirewall(l, "web", fmt.Sprintf("ingress: [{from: [%q], ports: [{port: 80}]}]", nodefirewall.HostPrefix(outside))))
 		p := l.establish(dial(outside, nodeIPs, identity.TCP, 80))
 		l.table.refreshListeners(l.Context(), 0)
 		l.flushConntrack()
@@ -157,7 +157,7 @@ func TestNodeFirewallCutsInboundConnectionWithThePortsOfAnOutboundOne(t *testing
 // Without a packet before the flush, nothing distinguishes an outbound connection from a denied inbound one.
 func TestNodeFirewallCutsUnseenConnectionFromListeningPortAfterConntrackFlush(t *testing.T) {
 	forEachFamily(t, func(l *lab, _ netip.Addr, family int) {
-		l.enforce(firewalltest.Object(l, "draft", "", "mode=audit"))
+		l.enforce(firewalltest.NodeFirewall(l, "draft", "", "mode=audit"))
 		olderThanFirewall := l.dialFromListeningPort(family, 51413, 80)
 		l.denyAll()
 		l.flushConntrack()

@@ -25,7 +25,7 @@ const maxACKRequests = 4096
 
 // Exposure describes the calling thread's network namespace, to which f applies. It also makes the admitted clients of
 // idle sockets send an ACK, so that a later call can tell them from clients that no longer exist.
-func Exposure(f nodefirewall.Filter) (e agentapi.Exposure, err error) {
+func Exposure(f nodefirewall.Filter) (e agentapi.HostExposure, err error) {
 	established, ackRequests := map[tcpprobe.Connection]time.Duration{}, 0
 	if e.Listeners, err = readSockets(established); err != nil {
 		return e, err

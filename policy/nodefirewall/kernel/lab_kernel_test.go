@@ -160,14 +160,14 @@ func (l *lab) write(in nodefirewall.Input) {
 	}
 }
 
-func (l *lab) enforce(objects ...nodefirewall.Object) {
+func (l *lab) enforce(objects ...nodefirewall.NodeFirewall) {
 	l.Helper()
-	l.write(nodefirewall.Input{Objects: objects, Network: firewalltest.Network(), Now: time.Now()})
+	l.write(nodefirewall.Input{Firewalls: objects, Network: firewalltest.Network(), Now: time.Now()})
 }
 
-func (l *lab) extendLease(d time.Duration) {
+func (l *lab) extendReopenTimer(d time.Duration) {
 	l.Helper()
-	_, err := l.table.ExtendLease(l.Context(), time.Now().Add(d))
+	_, err := l.table.ExtendReopenTimer(l.Context(), time.Now().Add(d))
 	l.must(err)
 }
 

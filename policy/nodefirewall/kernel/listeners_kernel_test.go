@@ -51,7 +51,7 @@ func (l *lab) send(c nodefirewall.Connection) {
 //kith:guest
 func TestNodeFirewallRecordsFollowListenersWithoutSocketExpression(t *testing.T) {
 	l := newLab(t)
-	l.enforce(firewalltest.Object(t, "closed", ""))
+	l.enforce(firewalltest.NodeFirewall(t, "closed", ""))
 	var rules strings.Builder
 	if l.must(l.table.Print(t.Context(), &rules)); strings.Contains(rules.String(), "socket") {
 		t.Error("got a rule that needs CONFIG_NFT_SOCKET, want none")
@@ -77,7 +77,7 @@ func TestNodeFirewallRecordsFollowListenersWithoutSocketExpression(t *testing.T)
 
 func TestNodeFirewallCountersFollowListenersWithoutTheLog(t *testing.T) {
 	l := newLab(t)
-	l.enforce(firewalltest.Object(t, "closed", ""))
+	l.enforce(firewalltest.NodeFirewall(t, "closed", ""))
 	awaitTarget := func(target flow.FirewallTarget) {
 		count := func() uint64 {
 			counts, err := l.table.Counts()

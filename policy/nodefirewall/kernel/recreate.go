@@ -22,11 +22,11 @@ func (t *Table) newStandIn() *Table {
 // would not do: a large table does not fit in a batch, and a packet in flight can find both the old and the new base
 // chain empty.
 func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) {
-	expiry, err := t.extendLease(ctx, time.Time{})
+	expiry, err := t.extendReopenTimer(ctx, time.Time{})
 	if err != nil {
 		return err
 	}
-	if want.Sets[nodefirewall.LeaseSet] == nil {
+	if want.Sets[nodefirewall.ReopenTimerSet] == nil {
 		expiry = time.Time{}
 	}
 	var bootLifetimes map[ruleset.ElementChange]time.Duration
@@ -45,7 +45,7 @@ func (t *Table) recreate(ctx context.Context, want ruleset.Ruleset) (err error) 
 		if err := table.create(ctx, want); err != nil {
 			return err
 		}
-		if _, err := table.extendLease(ctx, expiry); err != nil {
+		if _, err := table.extendReopenTimer(ctx, expiry); err != nil {
 			return err
 		}
 		if err := table.table.SetWriter().AddWithTimeout(ctx, bootLifetimes); err != nil {

@@ -1,6 +1,6 @@
 // Package kernel connects the node firewall to the kernel.
 //
-// Input: compiled rulesets, and renewals of the management lease. Output: the table inet kith_firewall, its counters
+// Input: compiled rulesets, and renewals of the reopen timer. Output: the table inet kith_firewall, its counters
 // and logged packets, and the node's listening sockets.
 //
 // Invariants: no socket stays open while there is no table. No base chain is attached before all that it refers to is
@@ -124,29 +124,29 @@ func (t *Table) sync(ctx context.Context, want ruleset.Ruleset) (differed bool, 
 	return !tx.Empty(), t.table.Apply(ctx, tx)
 }
 
-// ExtendLease makes the management lease last at least until the given time, and returns when it expires. The result
-// is zero if there is no lease.
-func (t *Table) ExtendLease(ctx context.Context, until time.Time) (time.Time, error) {
+// ExtendReopenTimer makes the reopen timer last at least until the given time, and returns when it expires. The result
+// is zero if there is no reopen timer.
+func (t *Table) ExtendReopenTimer(ctx context.Context, until time.Time) (time.Time, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.extendLease(ctx, until)
+	return t.extendReopenTimer(ctx, until)
 }
 
-func (t *Table) extendLease(ctx context.Context, until time.Time) (time.Time, error) {
+func (t *Table) extendReopenTimer(ctx context.Context, until time.Time) (time.Time, error) {
 	if t.table == nil {
 		return time.Time{}, nil
 	}
-	sets, lease := t.table.SetWriter(), nodefirewall.LeaseElement()
-	remaining, err := sets.RemainingTimeouts(lease.Set)
+	sets, timer := t.table.SetWriter(), nodefirewall.ReopenTimerElement()
+	remaining, err := sets.RemainingTimeouts(timer.Set)
 	switch wanted := time.Until(until); {
 	case err != nil:
 		return time.Time{}, err
-	case wanted > remaining[lease]+time.Second:
-		return until, sets.AddWithTimeout(ctx, map[ruleset.ElementChange]time.Duration{lease: wanted})
-	case remaining[lease] == 0:
+	case wanted > remaining[timer]+time.Second:
+		return until, sets.AddWithTimeout(ctx, map[ruleset.ElementChange]time.Duration{timer: wanted})
+	case remaining[timer] == 0:
 		return time.Time{}, nil
 	}
-	return time.Now().Add(remaining[lease]), nil
+	return time.Now().Add(remaining[timer]), nil
 }
 
 // Counts returns the number of denied packets in each class. After an error, these are the previous numbers.

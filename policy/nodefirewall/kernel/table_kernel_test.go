@@ -61,9 +61,9 @@ func TestNodeFirewallMatchesReferenceEvaluator(t *testing.T) {
 	for round := range rounds {
 		in := firewalltest.RandomInput(t, r, time.Now())
 		l.write(in)
-		f := nodefirewall.Enforced(in.Objects, in.Network, in.Now)
+		f := nodefirewall.Enforced(in.Firewalls, in.Network, in.Now)
 		if f.Restricted {
-			l.extendLease(time.Hour)
+			l.extendReopenTimer(time.Hour)
 		}
 		for p, c := range open {
 			if want, back, there := f.Decide(c), l.delivers(p.server, p.client), l.delivers(p.client, p.server); there != want.Allowed || back != want.Allowed {
@@ -90,7 +90,7 @@ func TestNodeFirewallMatchesReferenceEvaluator(t *testing.T) {
 
 func TestNodeFirewallLeavesOtherTrafficAlone(t *testing.T) {
 	l := newLab(t)
-	l.enforce(firewalltest.Object(t, "closed", ""))
+	l.enforce(firewalltest.NodeFirewall(t, "closed", ""))
 	for family, outside := range outsideHosts() {
 		for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP} {
 			l.expect(dial(outside, nodeIPs, protocol, 80), false)
@@ -117,7 +117,7 @@ func TestNodeFirewallLeavesOtherTrafficAlone(t *testing.T) {
 func TestNodeFirewallDecidesUntrackedPacketsByTheirHeaders(t *testing.T) {
 	l := newLab(t)
 	l.addForeignChain(nftables.ChainTypeFilter, *nftables.ChainPriorityRaw, []expr.Any{&expr.Notrack{}})
-	l.enforce(firewalltest.Object(t, "web", "ingress: [{ports: [{port: 80}]}]"))
+	l.enforce(firewalltest.NodeFirewall(t, "web", "ingress: [{ports: [{port: 80}]}]"))
 	for _, outside := range outsideHosts() {
 		for port, want := range map[uint16]bool{22: true, 80: true, 81: false} {
 			l.expect(dial(outside, nodeIPs, identity.TCP, port), want)
@@ -129,17 +129,17 @@ func TestNodeFirewallDecidesUntrackedPacketsByTheirHeaders(t *testing.T) {
 //kith:guest
 func TestNodeFirewallReopensOnlyManagementPortsWithoutLease(t *testing.T) {
 	l := newLab(t)
-	l.enforce(firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.200/32]}")))
+	l.enforce(firewalltest.Confirmed(firewalltest.NodeFirewall(t, "ssh", "management: {from: [192.0.2.200/32]}")))
 	ssh := dial(outsideHosts()[0], nodeIPs, identity.TCP, 22)
-	l.extendLease(2 * time.Second)
+	l.extendReopenTimer(2 * time.Second)
 	kithtest.Eventually(t, "the lease expires", func() bool { return l.connects(ssh) })
 	l.expect(dial(ssh.Client, nodeIPs, identity.TCP, 10250), false)
 	l.expect(dial(ssh.Client, loadBalancerIPs, identity.TCP, 22), false)
-	l.extendLease(2 * time.Second)
-	l.extendLease(time.Hour)
+	l.extendReopenTimer(2 * time.Second)
+	l.extendReopenTimer(time.Hour)
 	l.must(l.table.Close())
-	l.enforce(firewalltest.Confirmed(firewalltest.Object(t, "ssh", "management: {from: [192.0.2.128/32]}")))
-	if expiry, err := l.table.ExtendLease(t.Context(), time.Time{}); err != nil || time.Until(expiry) < time.Minute {
+	l.enforce(firewalltest.Confirmed(firewalltest.NodeFirewall(t, "ssh", "management: {from: [192.0.2.128/32]}")))
+	if expiry, err := l.table.ExtendReopenTimer(t.Context(), time.Time{}); err != nil || time.Until(expiry) < time.Minute {
 		t.Errorf("got the expiry %s (%v) after a renewal, a restart and an update, want one in an hour", expiry, err)
 	}
 	l.expect(ssh, false)
@@ -149,11 +149,11 @@ func TestNodeFirewallReturnsToOldVersionWithoutAWrite(t *testing.T) {
 	l := newLab(t)
 	for _, remaining := range []time.Duration{time.Hour, -time.Second} {
 		end := time.Now().Add(remaining)
-		l.write(nodefirewall.Input{Network: firewalltest.Network(), Now: end.Add(-2 * time.Hour), Objects: []nodefirewall.Object{
-			firewalltest.Object(t, "web", "ingress: [{ports: [{port: 80}]}]", "enforce-from="+end.Format(time.RFC3339)),
-			firewalltest.Object(t, "web-trial", "ingress: [{ports: [{port: 81}]}], management: {from: [192.0.2.200/32]}", "trial=lapses", "enforce-until="+end.Format(time.RFC3339)),
+		l.write(nodefirewall.Input{Network: firewalltest.Network(), Now: end.Add(-2 * time.Hour), Firewalls: []nodefirewall.NodeFirewall{
+			firewalltest.NodeFirewall(t, "web", "ingress: [{ports: [{port: 80}]}]", "enforce-from="+end.Format(time.RFC3339)),
+			firewalltest.NodeFirewall(t, "web-trial", "ingress: [{ports: [{port: 81}]}], management: {from: [192.0.2.200/32]}", "trial=lapses", "enforce-until="+end.Format(time.RFC3339)),
 		}})
-		l.extendLease(time.Hour)
+		l.extendReopenTimer(time.Hour)
 		for port, want := range map[uint16]bool{22: remaining < 0, 80: remaining < 0, 81: remaining > 0} {
 			l.expect(dial(outsideHosts()[0], nodeIPs, identity.TCP, port), want)
 		}
@@ -162,12 +162,12 @@ func TestNodeFirewallReturnsToOldVersionWithoutAWrite(t *testing.T) {
 
 // manyCIDRs returns an object that allows port 80 from count CIDRs that cannot be merged, on both sides of the first
 // outside host, which is one of them.
-func manyCIDRs(t testing.TB, count int) nodefirewall.Object {
+func manyCIDRs(t testing.TB, count int) nodefirewall.NodeFirewall {
 	cidrs := []string{"192.0.2.9/32"}
 	for i := range count - 1 {
 		cidrs = append(cidrs, fmt.Sprintf("%d.%d.%d.0/%d", 100+i%2*100, i>>8, i&255, 25+i%8))
 	}
-	return firewalltest.Object(t, "many", "ingress: [{ports: [{port: 80}, {port: 80, protocol: UDP}], from: ["+strings.Join(cidrs, ", ")+"]}]")
+	return firewalltest.NodeFirewall(t, "many", "ingress: [{ports: [{port: 80}, {port: 80, protocol: UDP}], from: ["+strings.Join(cidrs, ", ")+"]}]")
 }
 
 // TestNodeFirewallUpdatesNeitherLeakNorDrop uses small batches, so that even the table's creation takes many commits.
@@ -217,7 +217,7 @@ func TestNodeFirewallLogsServedPortsDespiteAScan(t *testing.T) {
 		defer unix.Close(server)
 		l.must(unix.Listen(server, 1))
 	}
-	l.enforce(firewalltest.Object(t, "closed", ""), firewalltest.Object(t, "draft", "management: {from: [192.0.2.200/32]}", "mode=audit"))
+	l.enforce(firewalltest.NodeFirewall(t, "closed", ""), firewalltest.NodeFirewall(t, "draft", "management: {from: [192.0.2.200/32]}", "mode=audit"))
 	has := l.readLog()
 	scanner := l.bind(identity.UDP, netip.AddrPortFrom(outsideHosts()[0], 0))
 	defer unix.Close(scanner)
@@ -252,8 +252,8 @@ func TestNodeFirewallTableIsRemovedWithTheLastObject(t *testing.T) {
 // and load it at boot.
 func TestNftToolReloadsFirewallTable(t *testing.T) {
 	l := newLab(t)
-	l.enforce(firewalltest.Confirmed(firewalltest.Object(t, "web", `ingress: [{from: ["::/0", 10.0.0.0/8], ports: [{port: 80}, {port: 9, protocol: SCTP}]}], management: {from: [192.0.2.0/25]}`)),
-		firewalltest.Object(t, "later", "", "enforce-from=2100-01-01T00:00:00Z"))
+	l.enforce(firewalltest.Confirmed(firewalltest.NodeFirewall(t, "web", `ingress: [{from: ["::/0", 10.0.0.0/8], ports: [{port: 80}, {port: 9, protocol: SCTP}]}], management: {from: [192.0.2.0/25]}`)),
+		firewalltest.NodeFirewall(t, "later", "", "enforce-from=2100-01-01T00:00:00Z"))
 	run := func(ns netns.NsHandle, program, stdin string, args ...string) string {
 		cmd := exec.Command(program, args...)
 		cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), t.Output()
@@ -286,7 +286,7 @@ func TestExposureListsListenersAndOutsideClients(t *testing.T) {
 		defer unix.Close(l.bind(identity.UDP, netip.AddrPortFrom(nodeIPs[0], port)))
 	}
 	kithtest.InNamespace(t, l.node, func() {
-		e, err := Exposure(nodefirewall.AsWritten([]nodefirewall.Object{firewalltest.Object(t, "closed", "")}, firewalltest.Network()))
+		e, err := Exposure(nodefirewall.AsWritten([]nodefirewall.NodeFirewall{firewalltest.NodeFirewall(t, "closed", "")}, firewalltest.Network()))
 		slices.SortFunc(e.Listeners, func(a, b agentapi.Listener) int { return a.Address.Compare(b.Address) })
 		for i := range e.DeniedConnections {
 			e.DeniedConnections[i].Idle = 0 // it depends on the machine's speed

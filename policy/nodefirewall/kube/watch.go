@@ -27,19 +27,19 @@ func resource() schema.GroupVersionResource {
 
 // Watch caches the parsed objects.
 type Watch struct {
-	*crdwatch.Watch[nodefirewall.Object]
+	*crdwatch.Watch[nodefirewall.NodeFirewall]
 }
 
 // NewWatch returns a Watch that calls onChange when the result of List or Forbidden may have changed.
 func NewWatch(client dynamic.Interface, onChange func()) *Watch {
-	return &Watch{crdwatch.New(client, crdwatch.Kind[nodefirewall.Object]{
+	return &Watch{crdwatch.New(client, crdwatch.Kind[nodefirewall.NodeFirewall]{
 		Resource: resource().GroupResource(), Versions: []string{resource().Version},
-		Parse: nodefirewall.Parse, Changed: func([]nodefirewall.Object, []string) { onChange() },
+		Parse: nodefirewall.Parse, OnChange: func([]nodefirewall.NodeFirewall, []string) { onChange() },
 	})}
 }
 
 // List returns the objects sorted by name, and whether they are known.
-func (w *Watch) List() (all []nodefirewall.Object, known bool) {
+func (w *Watch) List() (all []nodefirewall.NodeFirewall, known bool) {
 	all, known = w.Watch.List()
 	nodefirewall.ResumeAbandoned(all)
 	return all, known
@@ -47,7 +47,7 @@ func (w *Watch) List() (all []nodefirewall.Object, known bool) {
 
 // SetConditions writes an object's conditions and its confirmed restriction, if they differ. It keeps transition
 // times, and conditions of other types.
-func (w *Watch) SetConditions(ctx context.Context, o nodefirewall.Object, want []metav1.Condition) error {
+func (w *Watch) SetConditions(ctx context.Context, o nodefirewall.NodeFirewall, want []metav1.Condition) error {
 	return w.PatchStatus(ctx, o.Name, o.UID, want, o.StatusFields())
 }
 

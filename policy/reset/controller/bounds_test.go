@@ -50,9 +50,9 @@ func TestScanEvaluatesOnlyTheConnectionsOfAffectedPods(t *testing.T) {
 func TestScanCoversAllRevocationsSinceTheLastOne(t *testing.T) {
 	withWatchedNode(t, func(t *testing.T, n *watchedNode) {
 		n.table.set(fromOutsideHosts(2)...)
-		n.Committed(compile.Revocations{RulesChanged: true, OnlyAffected: true, Affected: []netip.Addr{outsideHost(0)}})
+		n.Committed(compile.Revocations{RulesChanged: true, OnlyAffected: true, AffectedIPs: []netip.Addr{outsideHost(0)}})
 		time.Sleep(scanDelay / 2)
-		n.Committed(compile.Revocations{RulesChanged: true, OnlyAffected: true, Affected: []netip.Addr{outsideHost(1)}})
+		n.Committed(compile.Revocations{RulesChanged: true, OnlyAffected: true, AffectedIPs: []netip.Addr{outsideHost(1)}})
 		n.expectAfter(t, 2*testDelay, 4)
 		n.expectDumpsAfter(t, 0, 1)
 	})
@@ -152,7 +152,7 @@ func TestCachedAnswersAreLimited(t *testing.T) {
 	for i := range maxCachedAnswers {
 		full[ruleset.ElementChange{Set: "full", Key: ruleset.Key{Low: fmt.Sprint(i)}}] = time.Hour
 	}
-	e := evaluation{Rules: Rules{DomainElements: func(string) (domainElements, error) { return full, nil }}, learned: map[string]domainElements{}}
+	e := evaluation{Rules: Rules{DomainElements: func(string) (domainElements, error) { return full, nil }}, learnedSets: map[string]domainElements{}}
 	table := compiletest.MemoryTable{Sets: map[string]*ruleset.Set{
 		"full": {SetSpec: ruleset.SetSpec{Name: "full"}},
 		"next": {SetSpec: ruleset.SetSpec{Name: "next"}, Elements: map[ruleset.Key]ruleset.Value{{Low: "0"}: {}}},
@@ -162,8 +162,8 @@ func TestCachedAnswersAreLimited(t *testing.T) {
 			t.Errorf("got %t and error %v in set %s, want true", found, err, set)
 		}
 	}
-	if len(e.learned) != 1 {
-		t.Errorf("got %d cached sets, want 1", len(e.learned))
+	if len(e.learnedSets) != 1 {
+		t.Errorf("got %d cached sets, want 1", len(e.learnedSets))
 	}
 }
 

@@ -55,10 +55,10 @@ type reboot struct {
 
 // lostIPs holds the IPs whose pod may have ended without a reset of its peers.
 type lostIPs struct {
-	replaced map[netip.Addr]bool
-	vacated  []netip.Prefix // the pod CIDRs of the Nodes that were deleted since the last scan
-	reboots  []reboot       // oldest first
-	scanAt   time.Time      // for the additions since the last scan
+	replaced     map[netip.Addr]bool
+	vacatedCIDRs []netip.Prefix // the pod CIDRs of the Nodes that were deleted since the last scan
+	reboots      []reboot       // oldest first
+	scanAt       time.Time      // for the additions since the last scan
 }
 
 // SetBoots must be called with the current boots of all other nodes, by name, whenever they change. It never blocks.
@@ -80,7 +80,7 @@ func (l *lostIPs) add(replaced []netip.Addr, vacated []netip.Prefix, rebooted []
 	}
 	l.scanAt = earlier(l.scanAt, time.Now().Add(lostScanDelay))
 	l.replaced = addAll(l.replaced, replaced)
-	l.vacated = append(l.vacated, vacated...)
+	l.vacatedCIDRs = append(l.vacatedCIDRs, vacated...)
 	for _, b := range rebooted {
 		l.reboots = slices.DeleteFunc(l.reboots, func(r reboot) bool { return slices.Equal(r.podCIDRs, b.PodCIDRs) })
 		l.reboots = append(l.reboots, reboot{b.PodCIDRs, time.Now().Add(lateScanDelay)})
@@ -95,11 +95,11 @@ func (l *lostIPs) nextScan() time.Time {
 	return earlier(l.scanAt, l.reboots[0].lastScan)
 }
 
-func (l *lostIPs) isEmpty() bool { return len(l.replaced)+len(l.vacated)+len(l.reboots) == 0 }
+func (l *lostIPs) isEmpty() bool { return len(l.replaced)+len(l.vacatedCIDRs)+len(l.reboots) == 0 }
 
 func (l *lostIPs) has(a netip.Addr) bool {
 	isRebooted := slices.ContainsFunc(l.reboots, func(r reboot) bool { return supernet.AnyContains(r.podCIDRs, a) })
-	return l.replaced[a] || isRebooted || supernet.AnyContains(l.vacated, a)
+	return l.replaced[a] || isRebooted || supernet.AnyContains(l.vacatedCIDRs, a)
 }
 
 // of returns the lost IP of a conntrack entry whose other end waits, or the zero IP.
@@ -119,7 +119,7 @@ func withoutIP(ends []reset.End, a netip.Addr) []reset.End {
 
 // scanned forgets what needs no scan after the one that started at the given time.
 func (l *lostIPs) scanned(start time.Time) {
-	l.replaced, l.vacated = nil, nil
+	l.replaced, l.vacatedCIDRs = nil, nil
 	l.scanAt = time.Time{}
 	l.reboots = slices.DeleteFunc(l.reboots, func(r reboot) bool { return r.lastScan.Before(start.Add(lostScanDelay)) })
 }

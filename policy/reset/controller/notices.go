@@ -41,10 +41,10 @@ func (s *Sender) Receive(from Peer, kind peermessage.Kind, body []byte) {
 func (s *Sender) sendNotices(jobs []*job) (direct []*job) {
 	byNode := map[string][]reset.Notice{}
 	for _, j := range jobs {
-		if j.notified = s.NextNode(j.Remote.Addr(), j.Local.Addr()); j.notified != "" {
-			byNode[j.notified] = append(byNode[j.notified], j.Notice)
+		if j.notifiedNode = s.NextNode(j.Remote.Addr(), j.Local.Addr()); j.notifiedNode != "" {
+			byNode[j.notifiedNode] = append(byNode[j.notifiedNode], j.Notice)
 		}
-		if j.notified == "" || j.attempts > noticeOnlyAttempts {
+		if j.notifiedNode == "" || j.attempts > noticeOnlyAttempts {
 			direct = append(direct, j)
 		}
 	}
@@ -63,7 +63,7 @@ func (s *Sender) send(node string, kind peermessage.Kind, notices []reset.Notice
 func (s *Sender) onMessage(m message) {
 	if m.kind == peermessage.ResetReceipt {
 		for _, n := range m.notices {
-			if j := s.queue.jobs[n.Socket]; j != nil && j.notified == m.from.Name {
+			if j := s.queue.jobs[n.Socket]; j != nil && j.notifiedNode == m.from.Name {
 				s.finish(j)
 			}
 		}

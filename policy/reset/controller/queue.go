@@ -20,12 +20,12 @@ const (
 // job is an end that waits for its reset.
 type job struct {
 	reset.Notice
-	peerVeth string              // of the local pod that had the end's remote IP when the job was queued, if any
-	notified string              // the node that was last sent the notice, if any
-	response reset.ProbeResponse // to the probe, once resets is positive
-	resets   int                 // the RSTs that were sent
-	attempts int
-	due      time.Time
+	peerVeth     string              // of the local pod that had the end's remote IP when the job was queued, if any
+	notifiedNode string              // the node that was last sent the notice, if any
+	response     reset.ProbeResponse // to the probe, once resets is positive
+	resets       int                 // the RSTs that were sent
+	attempts     int
+	due          time.Time
 }
 
 // queue holds jobs until their next attempt. First attempts precede retries, so that silent ends delay no others.

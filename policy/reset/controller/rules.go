@@ -72,8 +72,8 @@ type evaluation struct {
 	Rules
 	ownIPs   map[netip.Addr]bool
 	findings map[policy.Flow]finding
-	// learned has the sets that a scan has read. It is nil in a review, which must not miss an element.
-	learned      map[string]domainElements
+	// learnedSets has the sets that a scan has read. It is nil in a review, which must not miss an element.
+	learnedSets  map[string]domainElements
 	learnedCount int
 }
 
@@ -205,12 +205,12 @@ func (e *evaluation) has(t sim.Table, element ruleset.ElementChange) (found bool
 	if !exists {
 		return false, nil
 	}
-	elements, isRead := e.learned[set.Name]
-	if !isRead && e.learned != nil && e.learnedCount < maxCachedAnswers {
+	elements, isRead := e.learnedSets[set.Name]
+	if !isRead && e.learnedSets != nil && e.learnedCount < maxCachedAnswers {
 		if elements, err = e.DomainElements(set.Name); err != nil {
 			return false, err
 		}
-		e.learned[set.Name], isRead = elements, true
+		e.learnedSets[set.Name], isRead = elements, true
 		e.learnedCount += len(elements)
 	}
 	if isRead {

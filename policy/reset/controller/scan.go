@@ -71,7 +71,7 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 	if err == nil && (isLossDue || hasSubjects && (!w.scanAt.IsZero() || len(abandoned) > 0)) {
 		lost := w.lost
 		if !isLossDue {
-			lost.vacated = nil // the deletion of a Node is also a revocation, whose scan must not shorten its time to return
+			lost.vacatedCIDRs = nil // the deletion of a Node is also a revocation, whose scan must not shorten its time to return
 		}
 		err = w.scan(ctx, subjects, abandoned, lost)
 		w.scanPausedUntil = time.Now().Add(min(scanPauseFactor*time.Since(start), maxScanPause))
@@ -89,7 +89,7 @@ func (w *Watcher) scanIfDue(ctx context.Context) error {
 
 func (w *Watcher) scan(ctx context.Context, subjects, abandoned map[netip.Addr]bool, lost lostIPs) error {
 	e, err := w.Rules.newEvaluation()
-	e.learned = map[string]domainElements{}
+	e.learnedSets = map[string]domainElements{}
 	var batch []*denial
 	var overflows bool
 	flush := func() {

@@ -75,12 +75,12 @@ type Watcher struct {
 
 // events is what has happened since the last step.
 type events struct {
-	revoked            scope
-	orphaned, replaced []netip.Addr
-	written            bool
-	deleted            []netip.Addr
-	vacated            []netip.Prefix
-	rebooted           []Boot
+	revoked                  scope
+	orphanedIPs, replacedIPs []netip.Addr
+	written                  bool
+	deletedIPs               []netip.Addr
+	vacatedCIDRs             []netip.Prefix
+	rebooted                 []Boot
 }
 
 // denial is an open connection that this node drops, or whose other end is lost.
@@ -114,18 +114,18 @@ func NewWatcher(o WatcherOptions) *Watcher {
 func (w *Watcher) Committed(r compile.Revocations) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	revokes := r.RulesChanged && (!r.OnlyAffected || len(r.Affected) > 0)
-	if w.isIdle && !revokes && len(r.Orphaned)+len(r.Replaced)+len(r.ReleasedCIDRs) == 0 {
+	revokes := r.RulesChanged && (!r.OnlyAffected || len(r.AffectedIPs) > 0)
+	if w.isIdle && !revokes && len(r.OrphanedIPs)+len(r.ReplacedIPs)+len(r.ReleasedCIDRs) == 0 {
 		return
 	}
 	w.events.written = true
 	if revokes {
-		w.events.revoked.add(scope{isAll: !r.OnlyAffected, ips: addAll(nil, r.Affected)})
+		w.events.revoked.add(scope{isAll: !r.OnlyAffected, ips: addAll(nil, r.AffectedIPs)})
 		w.revoked = time.Now()
 	}
-	w.events.orphaned = append(w.events.orphaned, r.Orphaned...)
-	w.events.replaced = append(w.events.replaced, r.Replaced...)
-	w.events.vacated = append(w.events.vacated, r.ReleasedCIDRs...)
+	w.events.orphanedIPs = append(w.events.orphanedIPs, r.OrphanedIPs...)
+	w.events.replacedIPs = append(w.events.replacedIPs, r.ReplacedIPs...)
+	w.events.vacatedCIDRs = append(w.events.vacatedCIDRs, r.ReleasedCIDRs...)
 	task.Wake(w.wakeup)
 }
 
@@ -135,7 +135,7 @@ func (w *Watcher) Deleting(addresses []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.isIdle {
-		w.events.deleted = append(w.events.deleted, addresses...)
+		w.events.deletedIPs = append(w.events.deletedIPs, addresses...)
 		task.Wake(w.wakeup)
 	}
 }
@@ -201,11 +201,11 @@ func (w *Watcher) takeEvents() []netip.Addr {
 		w.toScan.add(e.revoked)
 		w.scanAt = earlier(w.scanAt, time.Now().Add(scanDelay))
 	}
-	for _, a := range e.orphaned {
+	for _, a := range e.orphanedIPs {
 		w.orphans[a] = time.Now().Add(w.Delay)
 	}
-	w.lost.add(e.replaced, e.vacated, e.rebooted)
-	return e.deleted
+	w.lost.add(e.replacedIPs, e.vacatedCIDRs, e.rebooted)
+	return e.deletedIPs
 }
 
 func (w *Watcher) updateIdle() {

@@ -144,7 +144,7 @@ func (n Node) inspectPath(ctx context.Context, f agentapi.Flow, trace *agentapi.
 		trace.Checks, trace.GuardCause = append(trace.Checks, unknownNodeCheck(to.address)), string(compile.NodeUnknown)
 		return
 	}
-	guard := network.Exceptions.NodeGuard
+	guard := network.Exceptions.NodeTraffic
 	if keepsNodeIP(guard, f, from) {
 		from.interfaces, trace.Source = compile.Devices[:], from.address
 	} else {

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/agentapi/respond"
 )
 
 // Resolver serves agentapi.LookupPath: it resolves a name from the network namespace of a pod or of the node.
@@ -47,7 +48,7 @@ func (r Resolver) Handler(log *slog.Logger) http.Handler {
 			result = agentapi.LookupResult{Outcome: agentapi.LookupInconclusive, Detail: err.Error()}
 		}
 		log.Info("DNS lookup for kith why", "source", l.Sources[0], "name", l.Name, "outcome", result.Outcome)
-		WriteJSON(w, result, log)
+		respond.JSON(w, result, log)
 	})
 }
 

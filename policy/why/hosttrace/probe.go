@@ -2,7 +2,6 @@ package hosttrace
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/agentapi/respond"
 )
 
 // maxProbes limits concurrent probes, each of which occupies a thread.
@@ -41,7 +41,7 @@ func (n Node) ProbeHandler(log *slog.Logger) http.Handler {
 		defer cancel()
 		result := n.probe(ctx, f)
 		log.Info("connection probe", "source", f.Source, "destination", f.Dialed(), "protocol", f.Protocol, "outcome", result.Outcome)
-		WriteJSON(w, result, log)
+		respond.JSON(w, result, log)
 	})
 }
 
@@ -152,12 +152,4 @@ func (d *probeDialer) exchangeUDP(ctx context.Context, to netip.AddrPort) error 
 	}
 	_, err = conn.Read(make([]byte, 1))
 	return err
-}
-
-// WriteJSON sends the response to a request of the CLI. It only logs a failure, because the client has then left.
-func WriteJSON(w http.ResponseWriter, response any, log *slog.Logger) {
-	w.Header().Set("Content-Type", "application/json")
-	if err := json.NewEncoder(w).Encode(response); err != nil {
-		log.Debug("failed to send response", "error", err)
-	}
 }

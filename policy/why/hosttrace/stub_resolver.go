@@ -59,7 +59,7 @@ func (s *stubResolver) resolve(ctx context.Context, name string) agentapi.Lookup
 			break
 		}
 	}
-	if result.Tried = tried; result.Outcome == agentapi.LookupNotFound {
+	if result.TriedNames = tried; result.Outcome == agentapi.LookupNotFound {
 		result.Detail = fmt.Sprintf("name server %s reports that %s", result.Server, s.describeAbsence())
 	}
 	return result

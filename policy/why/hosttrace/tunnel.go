@@ -26,7 +26,7 @@ func routesThroughMesh(protocol uint8, sourcePort uint16, to netip.AddrPort) boo
 
 // sourceAfterSNAT returns the source endpoint as this node sees it, after the sending node's SNAT. A node's traffic to
 // pods has the node's mesh IP as its source, and a pod's traffic to another node has the address of the pod's node.
-func sourceAfterSNAT(guard compile.NodeGuard, f agentapi.Flow, from, dialed endpoint) endpoint {
+func sourceAfterSNAT(guard compile.TunneledNodeTraffic, f agentapi.Flow, from, dialed endpoint) endpoint {
 	toPodCIDR := dialed.location == localPod || anyPrefixContains(dialed.node.PodCIDRs, dialed.address)
 	switch {
 	case from.location == remoteNode && toPodCIDR:
@@ -46,7 +46,7 @@ func sourceAfterSNAT(guard compile.NodeGuard, f agentapi.Flow, from, dialed endp
 
 // keepsNodeIP reports whether a connection from another node to its own NodePort arrives with that node's IP as its
 // source, instead of its mesh IP.
-func keepsNodeIP(guard compile.NodeGuard, f agentapi.Flow, from endpoint) bool {
+func keepsNodeIP(guard compile.TunneledNodeTraffic, f agentapi.Flow, from endpoint) bool {
 	return f.ViaSourceNodePort && from.location == remoteNode && slices.Contains(guard.SameSite, from.address) &&
 		from.address == addrOfSameFamily(from.node.Addresses, from.address)
 }
@@ -55,7 +55,7 @@ func keepsNodeIP(guard compile.NodeGuard, f agentapi.Flow, from endpoint) bool {
 // and returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
 // (guard.Covers and guard.CoversPod), only the WireGuard devices are expected, so that netwalk reports any other route
 // as a failure.
-func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, from, to endpoint, trace *agentapi.NodeTrace) endpoint {
+func resolveDestinationRoute(guard compile.TunneledNodeTraffic, f agentapi.Flow, from, to endpoint, trace *agentapi.NodeTrace) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to
 	}

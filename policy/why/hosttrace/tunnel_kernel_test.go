@@ -51,7 +51,7 @@ func TestInspectFollowsTheMarkOfPodsConnectionsToNodes(t *testing.T) {
 			network.Nodes = append(network.Nodes, policy.Node{
 				Name: "n2", Addresses: kithtest.Addrs(remoteNode), PodCIDRs: kithtest.Prefixes("10.2.0.0/24"), MeshIPs: kithtest.Addrs("10.2.0.1"),
 			})
-			network.Exceptions.NodeGuard = compile.NodeGuard{
+			network.Exceptions.NodeTraffic = compile.TunneledNodeTraffic{
 				PodTargets: kithtest.Addrs(remoteNode), PodsMark: 0x47000000, ExemptPorts: []compile.ProtocolPort{{Protocol: unix.IPPROTO_TCP, Port: 22}},
 			}
 			n.Network = func() compile.Network { return network }

@@ -45,12 +45,12 @@ type Node struct {
 	// WithTable calls its argument with the kernel's nftables table. If the table changes during the call, WithTable
 	// may call the argument again.
 	WithTable func(func(sim.Table) error) error
-	// Firewalls returns a description of each other firewall on the node that drops forwarded traffic. ConntrackFull
-	// returns a message if the conntrack table is full.
-	Firewalls, ConntrackFull func() []string
-	// Listening reports whether a socket in the given pod listens on a protocol, IP and port. The zero Attachment means
+	// HostFirewallDrops returns a description of each other firewall on the node that drops forwarded traffic.
+	// ConntrackFull returns a message if the conntrack table is full.
+	HostFirewallDrops, ConntrackFull func() []string
+	// IsListening reports whether a socket in the given pod listens on a protocol, IP and port. The zero Attachment means
 	// the host's network namespace.
-	Listening func(cni.Attachment, uint8, netip.AddrPort) (bool, error)
+	IsListening func(cni.Attachment, uint8, netip.AddrPort) (bool, error)
 	// ListenAddresses, if set, returns the local addresses on which sockets in the pod listen on a protocol and port.
 	ListenAddresses func(cni.Attachment, uint8, uint16) ([]netip.Addr, error)
 	// HasAddress, if set, reports whether an IP is on one of the node's interfaces. Network lacks the link-local ones.
@@ -126,7 +126,7 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.NodeTrace, error) {
 	trace.IsLinkLocalOfNode = f.Destination.IsLinkLocalUnicast() && n.HasAddress != nil && n.HasAddress(f.Destination)
 	toNode := trace.IsLinkLocalOfNode || n.isLocalAddr(f.Destination)
 	if !n.isLocalAddr(f.Source) && !toNode {
-		trace.Obstacles = append(trace.Obstacles, n.Firewalls()...)
+		trace.Obstacles = append(trace.Obstacles, n.HostFirewallDrops()...)
 	}
 	if to != nil && !f.Via.IsValid() && n.isExternal(f.Source) && trace.GuardCause == "" { // another guard has another remedy
 		check, err := n.checkDirectToPod(f)
@@ -142,7 +142,7 @@ func (n Node) traceFlow(f agentapi.Flow) (agentapi.NodeTrace, error) {
 	if to == nil && !toNode || flow.Protocol != identity.TCP && flow.Protocol != identity.UDP {
 		return trace, nil
 	}
-	listening, err := n.Listening(listener, f.Protocol, netip.AddrPortFrom(f.Destination, f.Port))
+	listening, err := n.IsListening(listener, f.Protocol, netip.AddrPortFrom(f.Destination, f.Port))
 	if err != nil {
 		n.Log.Debug("failed to list listening sockets", "error", err)
 		return trace, nil

@@ -51,11 +51,11 @@ func newTestNode() Node {
 			}
 			return all
 		},
-		WithTable:     func(look func(sim.Table) error) error { return look(compiletest.MemoryTable(rules)) },
-		Firewalls:     func() []string { return []string{"a firewall drops"} },
-		ConntrackFull: func() []string { return nil },
-		Listening:     func(_ cni.Attachment, _ uint8, to netip.AddrPort) (bool, error) { return to.Port() == 80, nil },
-		Log:           slog.New(slog.DiscardHandler),
+		WithTable:         func(look func(sim.Table) error) error { return look(compiletest.MemoryTable(rules)) },
+		HostFirewallDrops: func() []string { return []string{"a firewall drops"} },
+		ConntrackFull:     func() []string { return nil },
+		IsListening:       func(_ cni.Attachment, _ uint8, to netip.AddrPort) (bool, error) { return to.Port() == 80, nil },
+		Log:               slog.New(slog.DiscardHandler),
 
 		HasAddress: func(ip netip.Addr) bool { return ip.String() == "169.254.20.10" },
 	}
@@ -84,7 +84,7 @@ func webToAPIQuery(port uint16, protocol uint8) string {
 // Listening must be omitted if it cannot be determined.
 func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 	broken := newTestNode()
-	broken.Listening = func(cni.Attachment, uint8, netip.AddrPort) (bool, error) { return false, errors.New("no sandbox") }
+	broken.IsListening = func(cni.Attachment, uint8, netip.AddrPort) (bool, error) { return false, errors.New("no sandbox") }
 	for _, tt := range []struct {
 		name                string
 		node                Node

@@ -30,7 +30,7 @@ func TestFirewallProblemWithoutEventIsReportedWithin30Seconds(t *testing.T) {
 						cancel()
 					}
 				}
-				if err := repeatFirewallCheck(ctx, check, record, nil, nil); err != nil {
+				if err := repeatHostFirewallCheck(ctx, check, record, nil, nil); err != nil {
 					t.Fatal(err)
 				}
 				slowest = max(slowest, time.Since(broken))

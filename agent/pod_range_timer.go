@@ -12,23 +12,24 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The agent renews the node lease, an nftables element with a timeout, unless its table may lack a new Node. Without the
-// lease, the kernel drops pods' new connections, and most of the node's new UDP flows, to the allocator's next blocks.
+// The agent renews the node watch timer, an nftables element with a timeout, unless its table may lack a new Node.
+// Without the timer, the kernel drops pods' new connections, and most of the node's new UDP flows, to the allocator's
+// next blocks.
 //
-// No pod may start in such a block before the lease of a stopped agent has expired. A new node waits at least 10 s for
+// No pod may start in such a block before the timer of a stopped agent has expired. A new node waits at least 10 s for
 // a stopped peer, and 35 s for a peer that still gossips, which needs up to apiDeadConnectionTimeout to notice that it
 // has lost the API server. A node that registers again waits for no peer, so it waits for reregisteredNodeWait.
 const (
-	nodeLeaseDuration      = 6 * time.Second
-	nodeLeaseRenewInterval = 2 * time.Second
-	newNodeAge             = nodeLeaseDuration + time.Second // a creationTimestamp is rounded down
+	nodeWatchTimerDuration      = 6 * time.Second
+	nodeWatchTimerRenewInterval = 2 * time.Second
+	newNodeAge                  = nodeWatchTimerDuration + time.Second // a creationTimestamp is rounded down
 	// reregisteredNodeWait includes time for gossip, through which a peer without the API server learns of the Node.
-	reregisteredNodeWait = 2 * nodeLeaseDuration
+	reregisteredNodeWait = 2 * nodeWatchTimerDuration
 )
 
-// renewNodeLease renews the lease while the table has next blocks. It does not end the lease when the agent stops, so
-// that a quick restart drops nothing.
-func (a *agent) renewNodeLease(ctx context.Context) error {
+// renewNodeWatchTimer renews the timer while the table has next blocks. It does not clear the timer when the agent
+// stops, so that a quick restart drops nothing.
+func (a *agent) renewNodeWatchTimer(ctx context.Context) error {
 	sets, err := a.policy.table.NewSetWriter()
 	if err != nil {
 		return err
@@ -44,10 +45,10 @@ func (a *agent) renewNodeLease(ctx context.Context) error {
 		var due <-chan time.Time
 		wake := written // a write may create the set
 		if a.podRange.hasNextBlocks.Load() {
-			due = task.AfterAligned(nodeLeaseRenewInterval)
+			due = task.AfterAligned(nodeWatchTimerRenewInterval)
 		}
 		if due != nil && !a.mayHaveMissedNode() {
-			err := sets.AddWithTimeout(ctx, map[ruleset.ElementChange]time.Duration{ruleset.NodeLease(): nodeLeaseDuration})
+			err := sets.AddWithTimeout(ctx, map[ruleset.ElementChange]time.Duration{ruleset.NodeWatchTimer(): nodeWatchTimerDuration})
 			if err == nil {
 				wake = nil
 			} else if !errors.Is(err, unix.ENOENT) && ctx.Err() == nil {
@@ -77,7 +78,7 @@ func (a *agent) mayHaveMissedNode() bool {
 	return !gossips || a.mesh.claims.SeesUnknownNode()
 }
 
-// isNewNode reports whether an agent that has missed this Node may still hold its lease.
+// isNewNode reports whether an agent that has missed this Node may still have a running timer.
 func (a *agent) isNewNode() bool {
 	self, _ := a.mesh.validatedNodes.Get(a.node)
 	node := a.podRange.localNode.Load()

@@ -14,12 +14,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// diagnostics returns every current problem. Status, metrics and Events all derive from it.
-func (a *agent) diagnostics() []agentapi.Problem {
-	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.diagnostics(),
-		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics(), a.egress.diagnostics(), a.firewall.controller.Diagnostics(),
-		a.boot.Diagnostics(), a.apiState.diagnostics(), a.inputs.diagnostics(), a.configCheck.diagnostics(), a.bypassedGateways(), a.policy.problems.Diagnostics(),
-		a.podRangeDiagnostics())
+// problems returns every current problem. Status, metrics and Events all derive from it.
+func (a *agent) problems() []agentapi.Problem {
+	all := slices.Concat(a.pods.conflist.Problems(), a.pods.lastCheckProblems(), a.pods.hostRepairer.Problems(), a.policy.hostFirewalls.problems(),
+		a.pods.podProblems(), a.mesh.problems(), a.policy.currentProblems(), a.egress.problems(), a.nodeFirewall.controller.Problems(),
+		a.boot.Problems(), a.apiState.problems(), a.inputs.problems(), a.configCheck.problems(), a.bypassedGateways(), a.policy.problems.Problems(),
+		a.podRangeProblems())
 	if self, known := a.mesh.validatedNodes.Get(a.mesh.node); known {
 		all = append(all, servicesOnReservedPorts(ReservedPorts(a.cfg), self.Addresses, a.policy.flowOutputs.serviceNames.Lookup)...)
 	}
@@ -57,7 +57,7 @@ func (a *agent) bypassedGateways() (all []agentapi.Problem) {
 // leader.
 func (a *agent) currentEvents() []events.Event {
 	isLeader := a.mesh.isLeader()
-	current := withoutJoiningNodes(a.diagnostics(), a.started, a.mesh.validatedNodes.Get)
+	current := withoutJoiningNodes(a.problems(), a.started, a.mesh.validatedNodes.Get)
 	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(current, func(p agentapi.Problem) bool {
 		scope := problems.ScopeOf(p)
 		leftToLeader := scope == problems.ClusterScope && !isLeader

@@ -43,11 +43,11 @@ func (s *objectServer) client(t *testing.T) *cluster.Client {
 	}
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
-	k, err := cluster.New(&rest.Config{Host: server.URL, QPS: -1}, time.Minute)
+	client, err := cluster.New(&rest.Config{Host: server.URL, QPS: -1}, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return k
+	return client
 }
 
 func (s *objectServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -138,12 +138,12 @@ func webDeployment() unstructured.Unstructured {
 // gives the same result or error as one that reads the whole cluster, and that it never lists all pods.
 func TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster(t *testing.T) {
 	for _, server := range []*objectServer{{}, {forbidWorkloads: true}} {
-		k := server.client(t)
+		client := server.client(t)
 		server.Items = append(server.Items, webDeployment())
 		forEachQuery(t, func(name string, q why.Query) {
-			want := formatPlan(planFromPermittedObjects(t.Context(), k, q))
+			want := formatPlan(findPathInPermittedObjects(t.Context(), client, q))
 			server.listedAllPods.Store(false)
-			if got := formatPlan(planPath(t.Context(), k, q)); got != want || server.listedAllPods.Load() {
+			if got := formatPlan(findPath(t.Context(), client, q)); got != want || server.listedAllPods.Load() {
 				t.Errorf("%s (listed all pods: %v):\n%s\nwant\n%s", name, server.listedAllPods.Load(), got, want)
 			}
 		})
@@ -155,7 +155,7 @@ func TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster(t *testing.T) {
 func TestUnrelatedPodsAreNotRead(t *testing.T) {
 	podsRead := func(unrelated int) map[string]int64 {
 		server, counts := new(objectServer), map[string]int64{}
-		k := server.client(t)
+		client := server.client(t)
 		server.Items = append(server.Items, webDeployment())
 		for i := range unrelated {
 			server.Items = append(server.Items, unstructured.Unstructured{Object: map[string]any{
@@ -168,7 +168,7 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 			"spec": map[string]any{"selector": map[string]any{"matchExpressions": []any{map[string]any{"key": "x", "operator": "DoesNotExist"}}}},
 		}})
 		forEachQuery(t, func(name string, q why.Query) {
-			_, _ = Run(t.Context(), k, q) // only the number of pods read matters here
+			_, _ = Run(t.Context(), client, q) // only the number of pods read matters here
 			counts[name] = server.podsSent.Swap(0)
 		})
 		return counts
@@ -181,7 +181,7 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 // TestNamespaceAdminGetsPartialVerdict checks that a user who may read only one namespace gets the verdict of its
 // policies, and a list of the missing permissions.
 func TestNamespaceAdminGetsPartialVerdict(t *testing.T) {
-	k := (&objectServer{allowedNamespace: "shop"}).client(t)
+	client := (&objectServer{allowedNamespace: "shop"}).client(t)
 	for _, tt := range []struct{ from, to, sign, want string }{
 		{"shop/deploy/web", "shop/api-0:443", "✗", "shop/api-from-web"},
 		{"shop/deploy/web", "shop/svc/api:80", "?", "the policies allow it, but node node-1 was not checked"},
@@ -195,7 +195,7 @@ func TestNamespaceAdminGetsPartialVerdict(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := Run(t.Context(), k, q)
+		r, err := Run(t.Context(), client, q)
 		got := formatResult(r.Result, err)
 		if !strings.HasPrefix(got, tt.sign) || !strings.Contains(got, tt.want) || !strings.Contains(got, "missing RBAC permission") || strings.Contains(got, "✓") {
 			t.Errorf("%s → %s: want %s and %q:\n%s", tt.from, tt.to, tt.sign, tt.want, got)

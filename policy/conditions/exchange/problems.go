@@ -7,9 +7,9 @@ import (
 	"github.com/kithnet/kith/internal/problems"
 )
 
-// Diagnostics advises against Annotated in a large cluster. Only the writer reports this, so that it appears once.
-func (e *Exchange) Diagnostics(nodes int) []agentapi.Problem {
-	if e.Mode != Annotated || nodes <= problems.MaxNodesWithoutDirectDigests || e.Writer() != e.Node {
+// Problems advises against Annotated in a large cluster. Only the writer reports this, so that it appears once.
+func (e *Exchange) Problems(nodes int) []agentapi.Problem {
+	if e.Mode != Annotated || nodes <= problems.MaxNodesWithoutDirectDigests || e.WriterName() != e.Node {
 		return nil
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{

@@ -47,9 +47,9 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	return problems.WithDefaults(d)
 }
 
-// Diagnostics returns a problem for each signing key change that no administrator has accepted, and for each node whose
+// Problems returns a problem for each signing key change that no administrator has accepted, and for each node whose
 // claims (signed key advertisements) were recently rejected for a reason other than being outdated.
-func (c *Claims) Diagnostics() []agentapi.Problem {
+func (c *Claims) Problems() []agentapi.Problem {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []agentapi.Problem

@@ -37,8 +37,8 @@ const (
 	LastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 )
 
-// Object is a parsed NodeFirewall.
-type Object struct {
+// NodeFirewall is the parsed form of the API object.
+type NodeFirewall struct {
 	Name, UID  string
 	Generation int64
 	Selector   labels.Selector
@@ -78,14 +78,14 @@ type FieldError struct{ Field, Message string }
 func (e FieldError) String() string { return e.Field + ": " + e.Message }
 
 // EnforcedAt reports whether the object is neither in audit mode nor outside its enforcement window.
-func (o Object) EnforcedAt(now time.Time) bool { return !o.Audit && o.Window.Contains(now) }
+func (o NodeFirewall) EnforcedAt(now time.Time) bool { return !o.Audit && o.Window.Contains(now) }
 
 // ErrorSummary returns the first few errors.
-func (o Object) ErrorSummary() string { return abbreviate(o.Errors, "; ") }
+func (o NodeFirewall) ErrorSummary() string { return abbreviate(o.Errors, "; ") }
 
 // ResumeAbandoned ends, in place, the suspension of each object whose new version has been deleted. Its nodes would
 // otherwise be open until the trial's deadline.
-func ResumeAbandoned(all []Object) {
+func ResumeAbandoned(all []NodeFirewall) {
 	for i, o := range all {
 		if o.Suspended && !slices.Contains(Names(all), o.Name+TrialSuffix) {
 			all[i].Window.From = time.Time{}
@@ -94,14 +94,14 @@ func ResumeAbandoned(all []Object) {
 }
 
 // Selects reports whether the object applies to a node with the given labels.
-func (o Object) Selects(nodeLabels map[string]string) bool {
+func (o NodeFirewall) Selects(nodeLabels map[string]string) bool {
 	return o.Selector.Matches(labels.Set(nodeLabels))
 }
 
 // Select returns the objects that select a node with the given labels, sorted by name.
-func Select(all []Object, nodeLabels map[string]string) []Object {
-	selected := slices.DeleteFunc(slices.Clone(all), func(o Object) bool { return !o.Selects(nodeLabels) })
-	slices.SortFunc(selected, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+func Select(all []NodeFirewall, nodeLabels map[string]string) []NodeFirewall {
+	selected := slices.DeleteFunc(slices.Clone(all), func(o NodeFirewall) bool { return !o.Selects(nodeLabels) })
+	slices.SortFunc(selected, func(a, b NodeFirewall) int { return strings.Compare(a.Name, b.Name) })
 	for i, o := range selected {
 		selected[i].Management = o.Management.onNode(nodeLabels)
 	}
@@ -109,7 +109,7 @@ func Select(all []Object, nodeLabels map[string]string) []Object {
 }
 
 // Version identifies a result of [Select] whose objects come from the API server. It is empty for no objects.
-func Version(selected []Object) string {
+func Version(selected []NodeFirewall) string {
 	if len(selected) == 0 {
 		return ""
 	}
@@ -124,7 +124,7 @@ func Version(selected []Object) string {
 }
 
 // LabelKeys returns the keys of the Node labels that the objects select on.
-func LabelKeys(all []Object) (keys []string) {
+func LabelKeys(all []NodeFirewall) (keys []string) {
 	for _, o := range all {
 		requirements, _ := o.Selector.Requirements()
 		if confirmed := o.Management.LastConfirmed; confirmed != nil {
@@ -139,7 +139,7 @@ func LabelKeys(all []Object) (keys []string) {
 }
 
 // Transitions returns the times after now at which an enforcement window starts or ends, in order.
-func Transitions(all []Object, now time.Time) (times []time.Time) {
+func Transitions(all []NodeFirewall, now time.Time) (times []time.Time) {
 	for _, o := range all {
 		times = append(times, slices.DeleteFunc(o.Window.Boundaries(), func(t time.Time) bool { return !t.After(now) })...)
 	}
@@ -148,7 +148,7 @@ func Transitions(all []Object, now time.Time) (times []time.Time) {
 }
 
 // Names returns the objects' names.
-func Names(all []Object) (names []string) {
+func Names(all []NodeFirewall) (names []string) {
 	for _, o := range all {
 		names = append(names, o.Name)
 	}

@@ -43,7 +43,7 @@ type hostFirewallManager struct {
 
 	mu             sync.Mutex
 	network        compile.Network
-	dropped        []agentapi.Problem
+	dropProblems   []agentapi.Problem
 	networkChanged task.Signal
 }
 
@@ -75,23 +75,23 @@ func (f *hostFirewallManager) setNetwork(n compile.Network) {
 	f.networkChanged.Notify()
 }
 
-func (f *hostFirewallManager) diagnostics() []agentapi.Problem {
+func (f *hostFirewallManager) problems() []agentapi.Problem {
 	if f.reconciler == nil {
 		return nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Concat(f.dropped, f.reconciler.Diagnostics())
+	return slices.Concat(f.dropProblems, f.reconciler.Problems())
 }
 
 // Problems describes the chains and rules that drop forwarded pod traffic.
 func (f *hostFirewallManager) Problems() []string {
-	return agentapi.ProblemTexts(slices.DeleteFunc(f.diagnostics(), func(p agentapi.Problem) bool { return p.Code != agentapi.CodeFirewallDropsPodTraffic }))
+	return agentapi.ProblemTexts(slices.DeleteFunc(f.problems(), func(p agentapi.Problem) bool { return p.Code != agentapi.CodeFirewallDropsPodTraffic }))
 }
 
 // maintainAcceptRules restores Kith's rules in iptables whenever a firewall changes, and logs conflicting rules.
 func (pc *policyComponent) maintainAcceptRules(ctx context.Context) error {
-	return pc.firewalls.reconciler.Run(ctx, func(problems []string, err error) {
+	return pc.hostFirewalls.reconciler.Run(ctx, func(problems []string, err error) {
 		if err != nil {
 			pc.log.Warn("failed to inspect the node's other firewalls", "error", err)
 		} else if len(problems) > 0 {
@@ -100,12 +100,12 @@ func (pc *policyComponent) maintainAcceptRules(ctx context.Context) error {
 	})
 }
 
-// checkFirewalls records the traffic that the node's other firewalls drop, until ctx is canceled.
-func (pc *policyComponent) checkFirewalls(ctx context.Context) error {
-	return repeatFirewallCheck(ctx, pc.findDroppedTraffic, pc.setDroppedTraffic, pc.firewalls.reconciler.Changed(), pc.firewalls.networkChanged.Subscribe())
+// checkHostFirewalls records the traffic that the node's other firewalls drop, until ctx is canceled.
+func (pc *policyComponent) checkHostFirewalls(ctx context.Context) error {
+	return repeatHostFirewallCheck(ctx, pc.findDroppedTraffic, pc.setDroppedTraffic, pc.hostFirewalls.reconciler.Changed(), pc.hostFirewalls.networkChanged.Subscribe())
 }
 
-func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, record func([]agentapi.Problem), rulesChanged, networkChanged <-chan struct{}) error {
+func repeatHostFirewallCheck(ctx context.Context, check func() []agentapi.Problem, record func([]agentapi.Problem), rulesChanged, networkChanged <-chan struct{}) error {
 	wasClean := true
 	for {
 		start := time.Now()
@@ -137,9 +137,9 @@ func repeatFirewallCheck(ctx context.Context, check func() []agentapi.Problem, r
 }
 
 func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
-	pc.firewalls.mu.Lock()
-	cluster := firewallcheck.Cluster{Network: pc.firewalls.network}
-	pc.firewalls.mu.Unlock()
+	pc.hostFirewalls.mu.Lock()
+	cluster := firewallcheck.Cluster{Network: pc.hostFirewalls.network}
+	pc.hostFirewalls.mu.Unlock()
 	cluster.IsHub = cluster.Exceptions.Relay.IsValid() &&
 		slices.ContainsFunc(pc.validatedNodes.List(), func(n overlay.Node) bool { return n.Name == pc.node && n.Hub != "" })
 	for _, n := range pc.validatedNodes.List() {
@@ -159,7 +159,7 @@ func (pc *policyComponent) findDroppedTraffic() []agentapi.Problem {
 // updateReversePathChecks updates the table and the mesh if a strict check has appeared. It returns the problems of the
 // checks that drop Kith's packets.
 func (pc *policyComponent) updateReversePathChecks(n compile.Network) ([]agentapi.Problem, error) {
-	strict := &pc.firewalls.reversePath
+	strict := &pc.hostFirewalls.reversePath
 	before := len(strict.Families())
 	conflicts, err := strict.Search(n)
 	if len(strict.Families()) > before {
@@ -170,14 +170,14 @@ func (pc *policyComponent) updateReversePathChecks(n compile.Network) ([]agentap
 }
 
 func (pc *policyComponent) setDroppedTraffic(found []agentapi.Problem) {
-	pc.firewalls.mu.Lock()
-	defer pc.firewalls.mu.Unlock()
+	pc.hostFirewalls.mu.Lock()
+	defer pc.hostFirewalls.mu.Unlock()
 	switch {
-	case slices.Equal(found, pc.firewalls.dropped):
+	case slices.Equal(found, pc.hostFirewalls.dropProblems):
 	case len(found) > 0:
 		pc.log.Warn("other software on this node interferes with cluster traffic", "problems", agentapi.ProblemTexts(found))
 	default:
 		pc.log.Info("other software on this node no longer interferes with cluster traffic")
 	}
-	pc.firewalls.dropped = found
+	pc.hostFirewalls.dropProblems = found
 }

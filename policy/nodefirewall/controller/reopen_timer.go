@@ -10,44 +10,44 @@ import (
 )
 
 const (
-	// renewalsPerLease is the number of renewals within one LeaseDuration. With four, a lease survives an outage of
+	// renewalsPerTimeout is the number of renewals within one ReopenAfter. With four, the timer survives an outage of
 	// three quarters of its duration.
-	renewalsPerLease = 4
-	minCheckTimeout  = 10 * time.Second
-	checkRetryDelay  = 5 * time.Second
-	// intervalWithoutLease is the time between unanswered checks while the agent has no lease to keep.
-	intervalWithoutLease = 15 * time.Second
+	renewalsPerTimeout = 4
+	minCheckTimeout    = 10 * time.Second
+	checkRetryDelay    = 5 * time.Second
+	// intervalWithoutTimer is the time between unanswered checks while the agent has no timer to renew.
+	intervalWithoutTimer = 15 * time.Second
 )
 
 // renewalState is the outcome of the checks that the management restriction depends on.
 type renewalState struct {
-	until time.Time // when the lease may expire; zero before the first successful check
+	until time.Time // when the reopen timer may expire; zero before the first successful check
 	err   error     // of the last check
 	// recovering is true after the first successful check that follows an expiry.
 	recovering bool
-	// missing names the nodes that have not been live since the last check. unresponsive names the nodes that were not
-	// live at any time between the last two checks.
-	missing, unresponsive []string
+	// missingNodes names the nodes that have not been live since the last check. unresponsiveNodes names the nodes that
+	// were not live at any time between the last two checks.
+	missingNodes, unresponsiveNodes []string
 }
 
-// RenewLease checks the API server regularly while the management ports are restricted, until ctx is canceled.
-func (c *Controller) RenewLease(ctx context.Context) error {
+// RenewReopenTimer checks the API server regularly while the management ports are restricted, until ctx is canceled.
+func (c *Controller) RenewReopenTimer(ctx context.Context) error {
 	for changed := c.StatusChanged.Subscribe(); ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 		}
-		if c.needsLease() {
+		if c.needsReopenTimer() {
 			c.renewWhileNeeded(ctx, changed)
 			c.setRenewal(renewalState{})
 		}
 	}
 }
 
-func (c *Controller) needsLease() bool {
+func (c *Controller) needsReopenTimer() bool {
 	s, _ := c.state()
-	return s.needsLease(time.Now())
+	return s.needsReopenTimer(time.Now())
 }
 
 func (c *Controller) renewWhileNeeded(ctx context.Context, changed <-chan struct{}) {
@@ -55,7 +55,7 @@ func (c *Controller) renewWhileNeeded(ctx context.Context, changed <-chan struct
 	defer cancel()
 	results := make(chan error)
 	go c.keepChecking(ctx, results)
-	for ctx.Err() == nil && c.needsLease() {
+	for ctx.Err() == nil && c.needsReopenTimer() {
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -78,9 +78,9 @@ func (c *Controller) setRenewal(r renewalState) {
 // outage, which opens the API server's ports. An unresponsive node stays so until the next check, which leaves it time
 // to announce and prove its addresses.
 func (c *Controller) forgetReturnedNodes() {
-	if _, r := c.state(); len(r.missing) > 0 {
+	if _, r := c.state(); len(r.missingNodes) > 0 {
 		live := c.LiveNodes()
-		r.missing = slices.DeleteFunc(slices.Clone(r.missing), func(name string) bool { return slices.Contains(live, name) })
+		r.missingNodes = slices.DeleteFunc(slices.Clone(r.missingNodes), func(name string) bool { return slices.Contains(live, name) })
 		c.setRenewal(r)
 	}
 }
@@ -88,7 +88,7 @@ func (c *Controller) forgetReturnedNodes() {
 // keepChecking sends the results of CheckAPIServer until ctx is canceled. A slow API server can still deliver a
 // correction, so a late answer counts.
 func (c *Controller) keepChecking(ctx context.Context, results chan<- error) {
-	period := c.LeaseDuration / renewalsPerLease
+	period := c.ReopenAfter / renewalsPerTimeout
 	schedule := overlap.Schedule{MaxInterval: c.unansweredCheckInterval, Backoff: task.Backoff{Initial: checkRetryDelay, Max: checkRetryDelay}}
 	check := func(ctx context.Context) (struct{}, error) {
 		ctx, cancel := context.WithTimeout(ctx, max(minCheckTimeout, period))
@@ -108,13 +108,13 @@ func (c *Controller) keepChecking(ctx context.Context, results chan<- error) {
 }
 
 // unansweredCheckInterval returns how long a pending check delays the next one. Each check costs a slow API server a
-// TLS handshake, so checks are frequent only near the end of the lease.
+// TLS handshake, so checks are frequent only near the timer's expiry.
 func (c *Controller) unansweredCheckInterval() time.Duration {
 	_, r := c.state()
 	if remaining := time.Until(r.until); remaining > 0 {
 		return max(checkRetryDelay, remaining/8)
 	}
-	return intervalWithoutLease
+	return intervalWithoutTimer
 }
 
 func (c *Controller) renewalAfterCheck(err error) renewalState {
@@ -126,9 +126,9 @@ func (c *Controller) renewalAfterCheck(err error) renewalState {
 		before.err, before.recovering = err, false
 		return before
 	}
-	r := renewalState{until: time.Now().Add(c.LeaseDuration)}
+	r := renewalState{until: time.Now().Add(c.ReopenAfter)}
 	if expired := !before.until.IsZero() && time.Now().After(before.until); expired && !before.recovering {
-		// An expired lease is renewed only by the second successful check. If the restriction itself cut off the API
+		// An expired reopen timer is renewed only by the second successful check. If the restriction itself cut off the API
 		// server, the first check succeeded only because the ports had opened. Closing the ports at once would leave
 		// the operator no time to correct the restriction.
 		r.until, r.recovering = before.until, true
@@ -138,8 +138,8 @@ func (c *Controller) renewalAfterCheck(err error) renewalState {
 		if slices.Contains(live, n.Name) {
 			continue
 		}
-		if r.missing = append(r.missing, n.Name); slices.Contains(before.missing, n.Name) {
-			r.unresponsive = append(r.unresponsive, n.Name)
+		if r.missingNodes = append(r.missingNodes, n.Name); slices.Contains(before.missingNodes, n.Name) {
+			r.unresponsiveNodes = append(r.unresponsiveNodes, n.Name)
 		}
 	}
 	return r

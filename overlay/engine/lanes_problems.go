@@ -27,8 +27,8 @@ func (k *keylessPeers) observe(now time.Time, peerViews []peerView, lanes map[st
 	k.since, k.observedAt = since, now
 }
 
-// diagnostics returns only warnings. The agent escalates them unless the negotiations are making progress.
-func (k *keylessPeers) diagnostics() (out []agentapi.Problem) {
+// problems returns only warnings. The agent escalates them unless the negotiations are making progress.
+func (k *keylessPeers) problems() (out []agentapi.Problem) {
 	for _, node := range slices.Sorted(maps.Keys(k.since)) {
 		if k.observedAt.Sub(k.since[node]) >= problems.Of(agentapi.CodePresharedKeyMissing).Grace {
 			out = append(out, problems.WithDefaults(agentapi.Problem{

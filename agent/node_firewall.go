@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/internal/agentapi/respond"
 	"github.com/kithnet/kith/internal/peermessage"
 	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/overlay"
@@ -23,63 +24,62 @@ import (
 	firewallcontroller "github.com/kithnet/kith/policy/nodefirewall/controller"
 	firewallkernel "github.com/kithnet/kith/policy/nodefirewall/kernel"
 	firewallkube "github.com/kithnet/kith/policy/nodefirewall/kube"
-	"github.com/kithnet/kith/policy/why/hosttrace"
 )
 
-// firewallComponent applies the cluster's NodeFirewalls.
-type firewallComponent struct {
+// nodeFirewallComponent applies the cluster's NodeFirewalls.
+type nodeFirewallComponent struct {
 	*environment
-	firewallDeps
+	nodeFirewallDeps
 	dialer     apiDialer
 	watch      *firewallkube.Watch
 	table      *firewallkernel.Table
 	controller *firewallcontroller.Controller
 }
 
-// firewallDeps is what firewallComponent needs from the rest of the agent.
-type firewallDeps struct {
+// nodeFirewallDeps is what nodeFirewallComponent needs from the rest of the agent.
+type nodeFirewallDeps struct {
 	nodeWatch      *overlaykube.Nodes
 	validatedNodes *engine.Nodes
 	apiServerWatch *policykube.APIServerWatch
 	liveNodes      func() []string
 	meshChanged    <-chan struct{}
-	flowRecorder   *observe.Observer
+	flowObserver   *observe.Observer
 	serviceName    func(protocol string, destination netip.AddrPort) string
 	reportChanged  func()
 	sendToNode     func(node string, message []byte)
 }
 
-func newFirewallComponent(env *environment, api apiClients) *firewallComponent {
-	fc := &firewallComponent{environment: env, dialer: api.dialer, table: firewallkernel.NewTable(), controller: &firewallcontroller.Controller{}}
+func newNodeFirewallComponent(env *environment, api apiClients) *nodeFirewallComponent {
+	fc := &nodeFirewallComponent{environment: env, dialer: api.dialer, table: firewallkernel.NewTable(), controller: &firewallcontroller.Controller{}}
 	fc.watch = firewallkube.NewWatch(api.dynamic, fc.controller.InputChanged.Notify)
 	return fc
 }
 
-func (fc *firewallComponent) wire(deps firewallDeps) {
-	fc.firewallDeps = deps
+func (fc *nodeFirewallComponent) wire(deps nodeFirewallDeps) {
+	fc.nodeFirewallDeps = deps
 	fc.controller.Options = firewallcontroller.Options{
-		Log: fc.log, Node: fc.node, WireGuardPort: fc.cfg.WireGuard.Port, LeaseDuration: fc.cfg.Policy.ReopenManagementAfter,
+		Log: fc.log, Node: fc.node, WireGuardPort: fc.cfg.WireGuard.Port, ReopenAfter: fc.cfg.Policy.ReopenManagementAfter,
 		Table: fc.table, TableModified: fc.table.Modified.Subscribe(),
-		Objects: fc.watch.List, Forbidden: fc.watch.Forbidden,
+		ListFirewalls: fc.watch.List, ForbiddenError: fc.watch.ForbiddenError,
 		// The dialer falls back to the endpoints, so a broken ClusterIP alone does not reopen the management ports.
 		CheckAPIServer: func(ctx context.Context) error { return firewallkube.CheckNewConnection(ctx, fc.dialer.DialContext) },
 		Nodes:          fc.nodes, LiveNodes: fc.liveNodes, LiveNodesChanged: fc.meshChanged,
 		// The firewall admits these endpoints on all ports. A load balancer would pass that access on to its clients.
 		APIServer: fc.apiServerWatch.DirectEndpoints,
 		Logging: sync.OnceValue(func() nodefirewall.Logging {
-			return nodefirewall.Logging{Enabled: fc.flowRecorder.IsRecording()}
+			return nodefirewall.Logging{Enabled: fc.flowObserver.IsRecording()}
 		}),
 	}
-	fc.controller.Proofs.Challenge = func(to netip.Addr, token []byte) error { return firewallkernel.SendChallenge(fc.node, to, token) }
-	fc.controller.Proofs.Changed, fc.controller.Proofs.Lifetime = fc.controller.InputChanged.Notify, fc.controller.LeaseDuration
+	fc.controller.Proofs.SendChallenge = func(to netip.Addr, token []byte) error { return firewallkernel.SendChallenge(fc.node, to, token) }
+	fc.controller.Proofs.OnChange, fc.controller.Proofs.Lifetime = fc.controller.InputChanged.Notify, fc.controller.ReopenAfter
 }
 
-// respondToChallenges proves this node's addresses to the other nodes' firewalls. Its sockets are open only while the
-// cluster has an object.
-func (fc *firewallComponent) respondToChallenges(ctx context.Context) error {
-	for fc.controller.AwaitObject(ctx); ctx.Err() == nil; fc.controller.AwaitObject(ctx) {
+// respondToChallenges returns the tokens that other nodes send to this node's addresses, which proves that it has them.
+// Its sockets are open only while the cluster has a NodeFirewall.
+func (fc *nodeFirewallComponent) respondToChallenges(ctx context.Context) error {
+	for fc.controller.AwaitAnyFirewall(ctx); ctx.Err() == nil; fc.controller.AwaitAnyFirewall(ctx) {
 		inUse, stop := context.WithCancel(ctx)
-		go func() { fc.controller.AwaitNoObject(inUse); stop() }()
+		go func() { fc.controller.AwaitNoFirewall(inUse); stop() }()
 		_, err := task.Retry(inUse, fc.log, "address challenges", func() (struct{}, error) {
 			return struct{}{}, firewallkernel.ReceiveChallenges(inUse, func(node string, token []byte) {
 				fc.sendToNode(node, peermessage.AddressProof.Encode(token))
@@ -95,11 +95,11 @@ func (fc *firewallComponent) respondToChallenges(ctx context.Context) error {
 
 // networkIsKnown reports whether the Nodes and the API server's endpoints have been listed. Until then, the nodes come
 // from the disk cache, which may lack a new node.
-func (fc *firewallComponent) networkIsKnown() bool {
+func (fc *nodeFirewallComponent) networkIsKnown() bool {
 	return fc.nodeWatch.HasSynced() && fc.apiServerWatch.HasSynced()
 }
 
-func (fc *firewallComponent) nodes(labelKeys []string) []overlay.Node {
+func (fc *nodeFirewallComponent) nodes(labelKeys []string) []overlay.Node {
 	if fc.nodeWatch.UseLabels(labelKeys...); !fc.networkIsKnown() {
 		return nil
 	}
@@ -107,30 +107,30 @@ func (fc *firewallComponent) nodes(labelKeys []string) []overlay.Node {
 }
 
 // tasks returns the component's long-lived tasks, by name.
-func (fc *firewallComponent) tasks() map[string]task.Func {
+func (fc *nodeFirewallComponent) tasks() map[string]task.Func {
 	c := fc.controller
-	recorder := &firewallcontroller.Recorder{Controller: c, ReadLog: fc.table.ReadLog, ServiceName: fc.serviceName, Store: fc.flowRecorder.AddFirewall}
+	recorder := &firewallcontroller.Recorder{Controller: c, ReadLog: fc.table.ReadLog, ServiceName: fc.serviceName, Store: fc.flowObserver.AddFirewallRecords}
 	return map[string]task.Func{
 		"watch node firewalls":       fc.watch.Run,
 		"enforce the node firewall":  func(ctx context.Context) error { return errors.Join(c.Run(ctx), fc.table.Close()) },
-		"renew the management lease": c.RenewLease,
+		"renew the management lease": c.RenewReopenTimer,
 		"challenge node addresses":   c.Proofs.Run,
 		"prove node addresses":       fc.respondToChallenges,
 		"record firewall flows":      recorder.Run,
 		"report the node firewall": func(ctx context.Context) error {
-			// The firewall does not wait for pods and policies, because a rebooted node is open until the firewall's
-			// table is written.
+			// The controller starts as soon as the network is known. It does not wait for pods and policies, because a
+			// rebooted node is open until the firewall's table is written.
 			if cache.WaitForCacheSync(ctx.Done(), fc.networkIsKnown) {
 				c.InputChanged.Notify()
 			}
-			return onEach(ctx, c.StatusChanged.Subscribe(), func() { fc.readyChanged.Notify(); fc.reportChanged() })
+			return task.OnEach(ctx, c.StatusChanged.Subscribe(), func() { fc.readyChanged.Notify(); fc.reportChanged() })
 		},
 	}
 }
 
-// exposureHandler serves the node's listening sockets and client connections (agentapi.Exposure), for kith policy
+// exposureHandler serves the node's listening sockets and client connections (agentapi.HostExposure), for kith policy
 // suggest and kith policy apply.
-func (fc *firewallComponent) exposureHandler() http.Handler {
+func (fc *nodeFirewallComponent) exposureHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if !fc.networkIsKnown() {
 			http.Error(w, "the agent has not listed the Nodes yet", http.StatusServiceUnavailable)
@@ -146,6 +146,6 @@ func (fc *firewallComponent) exposureHandler() http.Handler {
 				return l.Address.Port() == reserved.Port && strings.EqualFold(l.Protocol, reserved.Protocol)
 			})
 		}
-		hosttrace.WriteJSON(w, e, fc.log)
+		respond.JSON(w, e, fc.log)
 	})
 }

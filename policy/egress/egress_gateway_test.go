@@ -22,7 +22,7 @@ func validSpec() Spec {
 }
 
 // newObject returns an object that was created age seconds ago. Its lists are separated by spaces.
-func newObject(name string, age int, destinations, nodes, addresses string) Object {
+func newObject(name string, age int, destinations, nodes, addresses string) EgressGateway {
 	spec := validSpec()
 	spec.Destinations, spec.Nodes = strings.Fields(destinations), strings.Fields(nodes)
 	spec.Addresses = strings.Fields(addresses)
@@ -95,7 +95,7 @@ func FuzzParse(f *testing.F) {
 
 func TestOverlappingObjectsShareAGroupOrConflict(t *testing.T) {
 	invalid := newObject("invalid", 9, "0.0.0.0/0", "x", "bad")
-	all := Resolve([]Object{
+	all := Resolve([]EgressGateway{
 		newObject("bridge", 2, "10.0.0.0/8", "a b", "192.0.2.12"),
 		newObject("reordered", 1, "10.1.1.0/24", "b a", "192.0.2.10"),
 		newObject("first", 5, "10.1.0.0/16", "a b", "192.0.2.10"),
@@ -122,8 +122,8 @@ func TestOverlappingObjectsShareAGroupOrConflict(t *testing.T) {
 
 func TestConflictDropsOnlyTheOverlap(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
-	s := State{Selected: map[netip.Addr][]int{pod: {1}}, Rules: Rules{
-		Objects: Resolve([]Object{newObject("partner", 2, "198.51.100.0/24", "a", "192.0.2.10"), newObject("internet", 1, "0.0.0.0/0", "b", "192.0.2.11")}),
+	s := State{SelectedPods: map[netip.Addr][]int{pod: {1}}, Rules: Rules{
+		Objects: Resolve([]EgressGateway{newObject("partner", 2, "198.51.100.0/24", "a", "192.0.2.10"), newObject("internet", 1, "0.0.0.0/0", "b", "192.0.2.11")}),
 	}}
 	for destination, want := range map[string]string{"198.51.100.7": ReasonConflict, "203.0.113.7": ""} {
 		if o, _ := s.ObjectFor(pod, netip.MustParseAddr(destination)); o.Name != "internet" || o.Reason != want {
@@ -142,7 +142,7 @@ func TestPriorityOverridesAge(t *testing.T) {
 		{nil, nil, "older", 1}, {new(int32(5)), new(int32(5)), "older", 1}, {nil, new(int32(MaxPriority)), "newer", 0}, {new(int32(1)), new(int32(0)), "newer", 0},
 	} {
 		older.Priority, newer.Priority = tt.older, tt.newer
-		s := State{Selected: map[netip.Addr][]int{netip.MustParseAddr("10.244.1.5"): {0, 1}}, Rules: Rules{Objects: Resolve([]Object{older, newer})}}
+		s := State{SelectedPods: map[netip.Addr][]int{netip.MustParseAddr("10.244.1.5"): {0, 1}}, Rules: Rules{Objects: Resolve([]EgressGateway{older, newer})}}
 		if s.Objects[0].Name != tt.first || len(s.Ties()) != tt.ties {
 			t.Errorf("got %s first and %d ties, want %s and %d", s.Objects[0].Name, len(s.Ties()), tt.first, tt.ties)
 		}
@@ -150,7 +150,7 @@ func TestPriorityOverridesAge(t *testing.T) {
 }
 
 func TestObjectsBeyondTheLimitAreRejected(t *testing.T) {
-	var all []Object
+	var all []EgressGateway
 	for i := range maxObjects + 1 {
 		all = append(all, newObject(fmt.Sprint(i), -i, "0.0.0.0/0", "a", "192.0.2.10"))
 	}
@@ -162,8 +162,8 @@ func TestObjectsBeyondTheLimitAreRejected(t *testing.T) {
 
 func TestOldestObjectAppliesOutsideTheCluster(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
-	s := State{Selected: map[netip.Addr][]int{pod: {0, 1}}, Rules: Rules{
-		Objects:       Resolve([]Object{newObject("old", 2, "198.51.100.0/24 10.244.7.0/24", "a", "192.0.2.10"), newObject("new", 1, "0.0.0.0/0", "a", "192.0.2.11")}),
+	s := State{SelectedPods: map[netip.Addr][]int{pod: {0, 1}}, Rules: Rules{
+		Objects:       Resolve([]EgressGateway{newObject("old", 2, "198.51.100.0/24 10.244.7.0/24", "a", "192.0.2.10"), newObject("new", 1, "0.0.0.0/0", "a", "192.0.2.11")}),
 		InternalCIDRs: InternalRanges(kithtest.Prefixes("10.244.0.0/16")),
 	}}
 	for destination, want := range map[string]string{"198.51.100.1": "old", "203.0.113.1": "new", "10.244.7.1": "", "169.254.169.254": "", "2001:db8::1": ""} {

@@ -43,8 +43,8 @@ const (
 	MaxProbeTargets = 4
 )
 
-// Object is a parsed EgressGateway.
-type Object struct {
+// EgressGateway is the parsed form of the API object.
+type EgressGateway struct {
 	Name, UID  string
 	Generation int64
 	Created    time.Time
@@ -75,10 +75,10 @@ const (
 )
 
 // Accepted reports whether the object is valid, and has a destination without a conflict.
-func (o Object) Accepted() bool { return o.Reason == "" }
+func (o EgressGateway) Accepted() bool { return o.Reason == "" }
 
 // Routed returns the destinations that an accepted object sends to its gateway, sorted and disjoint.
-func (o Object) Routed() []netip.Prefix {
+func (o EgressGateway) Routed() []netip.Prefix {
 	if len(o.Conflicts) == 0 {
 		return o.Destinations
 	}
@@ -86,7 +86,7 @@ func (o Object) Routed() []netip.Prefix {
 }
 
 // ConflictingPart returns a rejected object whose destinations are o.Conflicts.
-func (o Object) ConflictingPart() Object {
+func (o EgressGateway) ConflictingPart() EgressGateway {
 	o.Destinations, o.Conflicts = o.Conflicts, nil
 	o.Reason, o.Message = ReasonConflict, o.ConflictMessage
 	return o
@@ -98,12 +98,12 @@ type Labels interface {
 }
 
 // Selects reports whether the object's subject matches a pod.
-func (o Object) Selects(namespaceLabels, podLabels Labels) bool {
+func (o EgressGateway) Selects(namespaceLabels, podLabels Labels) bool {
 	return matches(o.Subject.PodSelector, podLabels) && o.SelectsNamespace(namespaceLabels)
 }
 
 // SelectsNamespace reports whether the object's subject may match pods of a namespace.
-func (o Object) SelectsNamespace(labels Labels) bool {
+func (o EgressGateway) SelectsNamespace(labels Labels) bool {
 	return matches(o.Subject.NamespaceSelector, labels)
 }
 
@@ -134,9 +134,9 @@ func matches(s metav1.LabelSelector, labels Labels) bool {
 
 // Parse converts a spec. An invalid spec yields a rejected object with the widest scope that its author could have
 // meant.
-func Parse(spec Spec) Object {
+func Parse(spec Spec) EgressGateway {
 	var p specParser
-	o := Object{Subject: p.parseSubject(spec.Subject), Nodes: p.parseNodes(spec.Nodes), Addresses: p.parseAddresses(spec.Addresses)}
+	o := EgressGateway{Subject: p.parseSubject(spec.Subject), Nodes: p.parseNodes(spec.Nodes), Addresses: p.parseAddresses(spec.Addresses)}
 	o.ProbeTargets = p.parseProbeTargets(spec.ProbeTargets, o.Addresses)
 	if o.Priority = spec.Priority; o.Priority != nil && (*o.Priority < 0 || *o.Priority > MaxPriority) {
 		p.fail("spec.priority is %d; use 0 to %d", *o.Priority, MaxPriority)
@@ -170,7 +170,7 @@ func Parse(spec Spec) Object {
 }
 
 // HasDestinationsInFamilyOf reports whether the object has a destination in the IP family of addr.
-func (o Object) HasDestinationsInFamilyOf(addr netip.Addr) bool {
+func (o EgressGateway) HasDestinationsInFamilyOf(addr netip.Addr) bool {
 	n := len(o.Destinations)
 	return n > 0 && (o.Destinations[0].Addr().Is4() == addr.Is4() || o.Destinations[n-1].Addr().Is4() == addr.Is4())
 }
