@@ -102,7 +102,7 @@ func signingKeyMutants() []mutant {
 		},
 		{
 			name: "preshared key negotiation trusts the annotation over the pinned key", file: "overlay/engine/peer_view.go",
-			right: "out = append(out, o)", wrong: "o.presharedPeer.SigningKey, _ = claim.parseSigningKey(n.SigningKey)\n\t\tout = append(out, o)",
+			right: "out = append(out, o)", wrong: "annotated, _ := claim.ParseAcceptance(\"uid \" + n.SigningKey)\n\t\to.presharedPeer.SigningKey = annotated.Key\n\t\tout = append(out, o)",
 			pkg: "./overlay/engine", test: "TestPresharedKeysUsePinnedSigningKey",
 		},
 		{

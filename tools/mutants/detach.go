@@ -12,7 +12,7 @@ func podDetachMutants() []mutant {
 			pkg: "./agent", test: "TestCrashAtEveryPointSharesNoIPAndBypassesNoPolicy/DEL",
 		}
 	}
-	const release = "_ = d.Addresses.Release(a.Key)\n"
+	const release = "_ = d.IPAM.Release(a.Key)\n"
 	const endConnections = "if err := d.Conntrack.DeleteConnections("
 	return []mutant{
 		crash("DEL frees an IP before it deletes the conntrack entries", endConnections, release+endConnections, "inherited the connection"),
