@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 )
 
-// respond returns the response of the test zone to a query. client.test resolves to the client's IPv4 address.
-func respond(t *testing.T, query []byte, client net.Addr) []byte {
+// answerQueries returns the response of the test zone to a query. client.test resolves to the client's IPv4 address.
+func answerQueries(t *testing.T, query []byte, client net.Addr) []byte {
 	var m dnsmessage.Message
 	if err := m.Unpack(query); err != nil {
 		t.Error(err)
@@ -62,7 +62,7 @@ func serveTestZone(t *testing.T, sockets *ProbeSockets) {
 		if from := netip.MustParseAddrPort(client.String()); from.Addr().As16()[15] == 2 && !sockets.AwaitsResponse(from) {
 			t.Errorf("got a query from %s, want only registered sockets", from)
 		}
-		return respond(t, query, client)
+		return answerQueries(t, query, client)
 	}
 	for _, address := range []string{"10.1.0.1:53", "[fd00::1]:53"} {
 		udp, err := net.ListenPacket("udp", address)
