@@ -19,11 +19,14 @@ const (
 // happens on every attempt while a chained plugin's program is missing, because DEL calls the plugins in reverse order
 // and stops at the first error.
 //
-// A failure does not fail the ADD.
+// A failure does not fail the ADD. The caller must hold no lock, because releaseAbandoned waits for those of other
+// containers. Discarding a sandbox makes the repairers lock it, and skipping it then would leave its host port rules
+// in front of the new pod's.
 func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request, scope cleanupScope) {
 	for _, a := range s.Deps.Records.List() {
 		earlierAttempt := r.Pod.UID != "" && a.Pod == r.Pod && a.IfName == r.IfName
-		if !earlierAttempt && scope == ownPod {
+		inScope := a.ContainerID != r.ContainerID && (earlierAttempt || scope == allPods)
+		if !inScope || s.Deps.Links.SandboxExists(a.Netns) {
 			continue
 		}
 		if err := s.releaseIfAbandoned(ctx, a.Key); err != nil {
@@ -54,9 +57,9 @@ func (s *Server) leftoverHostPorts(ctx context.Context, network string) []string
 // releaseIfAbandoned deletes an attachment if neither its sandbox nor its veth exists, as cni.Reconcile does. A missing
 // path alone proves nothing, because a network namespace outlives its mount while a process runs in it.
 func (s *Server) releaseIfAbandoned(ctx context.Context, k cni.Key) error {
-	unlock, free := s.locks.tryLockContainer(k.ContainerID)
-	if !free {
-		return nil
+	unlock, err := s.locks.lockContainer(ctx, k.ContainerID)
+	if err != nil {
+		return err
 	}
 	defer unlock()
 	a, exists := s.Deps.Records.Get(k)

@@ -4,7 +4,9 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/kithnet/kith/cni"
 )
@@ -22,7 +24,7 @@ func TestAddReleasesOnlyAbandonedAttachments(t *testing.T) {
 		{"earlier attempt", web, web, "eth0", "", true},
 		{"sandbox that exists", web, web, "eth0", "sandbox", false},
 		{"running sandbox without a mount", web, web, "eth0", "veth", false},
-		{"operation in progress", web, web, "eth0", "locked", false},
+		{"running sandbox that is locked", web, web, "eth0", "sandbox veth locked", false},
 		{"secondary interface", web, web, "net1", "", false},
 		{"another pod with the same name", namesake, web, "eth0", "", false},
 		{"no UIDs", withoutUID, withoutUID, "eth0", "", false},
@@ -52,6 +54,36 @@ func TestAddReleasesOnlyAbandonedAttachments(t *testing.T) {
 			}
 			if _, kept := n.Get(old.Key); kept == tt.wantReleased {
 				t.Errorf("got released %t, want %t", !kept, tt.wantReleased)
+			}
+		})
+	}
+}
+
+// A repairer locks a container as soon as its veth is gone, which can coincide with the pod's next ADD.
+func TestAddWaitsForTheLockOfAnAbandonedAttachment(t *testing.T) {
+	for name, gcWaitsToo := range map[string]bool{"alone": false, "beside a waiting GC": true} {
+		synctest.Test(t, func(t *testing.T) {
+			next := cni.Request{Key: cni.Key{ContainerID: "new", IfName: "eth0"}, Pod: cni.Pod{Namespace: "ns", Name: "web", UID: "1"}}
+			old := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "old", IfName: "eth0"}, Netns: "/old", Pod: next.Pod}, 1420)
+			old.Complete = true
+			n := newFakeNode()
+			n.records[old.Key], n.endedSandboxes = old, map[string]bool{old.Netns: true}
+			s := n.newServer(0)
+			release, _ := s.TryLock(old.Key)
+			var running sync.WaitGroup
+			var addErr, gcErr error
+			running.Go(func() { _, addErr = s.add(t.Context(), next) })
+			synctest.Wait()
+			if gcWaitsToo {
+				running.Go(func() {
+					_, gcErr = s.gc(t.Context(), cni.Request{Config: cni.NetConf{ValidAttachments: []cni.Key{old.Key, next.Key}}})
+				})
+				synctest.Wait()
+			}
+			release()
+			running.Wait()
+			if _, kept := n.Get(old.Key); kept || addErr != nil || gcErr != nil {
+				t.Errorf("%s: got released %t and the errors %v and %v, want true and none", name, !kept, addErr, gcErr)
 			}
 		})
 	}

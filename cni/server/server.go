@@ -103,8 +103,8 @@ func New(o Options) *Server {
 // Handle mounts another handler on the same socket. It must be called before Serve.
 func (s *Server) Handle(pattern string, h http.Handler) { s.mux.Handle(pattern, h) }
 
-// TryLock blocks operations on an attachment's container until release is called. It returns false if an operation is
-// running or a DEL is pending. Options.OnUnlock signals when to try again.
+// TryLock blocks operations on an attachment's container until release is called. It returns false if the container is
+// locked or a DEL is pending.
 func (s *Server) TryLock(k cni.Key) (release func(), free bool) {
 	release, free = s.locks.tryLockContainer(k.ContainerID)
 	if free && s.Pending.Has(k) {
