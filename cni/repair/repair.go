@@ -105,7 +105,7 @@ func New(log *slog.Logger, links Links, records Records) *Repairer {
 	return &Repairer{log: log, links: links, records: records, history: map[string]repairHistory{}}
 }
 
-// OperationEnded notifies r that a CNI operation has finished, so that r retries any repair that it skipped meanwhile.
+// OperationEnded notifies r that a CNI operation has finished, so that r checks the attachments as they are now.
 func (r *Repairer) OperationEnded() { r.operationEnded.Notify() }
 
 // EnsureIPv6Forwarding enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the
@@ -205,8 +205,8 @@ func (r *Repairer) repairVeth(ctx context.Context, d cni.Drift) (retryAt time.Ti
 		return due
 	}
 	release, locked := r.tryLock(d.Attachment.Key)
-	if !locked {
-		return time.Time{}
+	if !locked { // the PodRepairer may have the lock, and its release is not signaled
+		return time.Now()
 	}
 	defer release()
 	a, exists := r.records.Get(d.Attachment.Key)

@@ -251,6 +251,20 @@ func TestRepairWaitsForRunningCNIOperation(t *testing.T) {
 	})
 }
 
+// One change of a veth wakes both repairers, and no CNI operation ends when the PodRepairer releases the lock.
+func TestRepairIsRetriedAfterAnotherRepairerHadTheLock(t *testing.T) {
+	withRepairer(t, func(t *testing.T, _ *Repairer, w *fakeNode, a cni.Attachment) {
+		w.update(func() { w.operationRunning = true })
+		w.setLinkDown(a)
+		advanceTime(time.Second)
+		w.update(func() { w.operationRunning = false })
+		advanceTime(maxPassInterval)
+		if got := w.restoreCount(); got != 1 {
+			t.Errorf("got %d restores, want 1", got)
+		}
+	})
+}
+
 // TestRepeatedChangesAreReportedAndRateLimited covers another process that keeps undoing the repair.
 func TestRepeatedChangesAreReportedAndRateLimited(t *testing.T) {
 	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
