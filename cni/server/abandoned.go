@@ -3,9 +3,15 @@ package server
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/kithnet/kith/cni"
 )
+
+// maxAbandonedLockWait is how long an ADD waits for the lock of an abandoned sandbox. The repairers briefly lock a
+// sandbox that has just been discarded, and skipping it would leave its host port rules in front of the new pod's. The
+// wait is limited, because a CNI operation can hold the lock until it times out.
+const maxAbandonedLockWait = 5 * time.Second
 
 // cleanupScope says whose abandoned sandboxes an ADD cleans up.
 type cleanupScope int
@@ -19,9 +25,7 @@ const (
 // happens on every attempt while a chained plugin's program is missing, because DEL calls the plugins in reverse order
 // and stops at the first error.
 //
-// A failure does not fail the ADD. The caller must hold no lock, because releaseAbandoned waits for those of other
-// containers. Discarding a sandbox makes the repairers lock it, and skipping it then would leave its host port rules
-// in front of the new pod's.
+// A failure does not fail the ADD. The caller must hold the lock of the request's container.
 func (s *Server) releaseAbandoned(ctx context.Context, r cni.Request, scope cleanupScope) {
 	for _, a := range s.Deps.Records.List() {
 		earlierAttempt := r.Pod.UID != "" && a.Pod == r.Pod && a.IfName == r.IfName
@@ -57,7 +61,9 @@ func (s *Server) leftoverHostPorts(ctx context.Context, network string) []string
 // releaseIfAbandoned deletes an attachment if neither its sandbox nor its veth exists, as cni.Reconcile does. A missing
 // path alone proves nothing, because a network namespace outlives its mount while a process runs in it.
 func (s *Server) releaseIfAbandoned(ctx context.Context, k cni.Key) error {
-	unlock, err := s.locks.lockContainer(ctx, k.ContainerID)
+	wait, cancel := context.WithTimeout(ctx, maxAbandonedLockWait)
+	defer cancel()
+	unlock, err := s.locks.lockSecondContainer(wait, k.ContainerID)
 	if err != nil {
 		return err
 	}

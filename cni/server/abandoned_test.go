@@ -1,12 +1,15 @@
 package server
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/kithnet/kith/cni"
 )
@@ -106,4 +109,73 @@ func TestGCLogsEachAttachmentThatItDeletes(t *testing.T) {
 			t.Errorf("got %d lines for the pod %s, want %d:\n%s", got, name, want, &log)
 		}
 	}
+}
+
+// lockedAbandonedSandbox is a node on which the sandbox of another pod has ended, and its container is locked.
+type lockedAbandonedSandbox struct {
+	node    *fakeNode
+	server  *Server
+	release func()
+	// request is the ADD of a pod with host ports, which cleans up after all pods.
+	request cni.Request
+}
+
+func newLockedAbandonedSandbox() lockedAbandonedSandbox {
+	old := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "old", IfName: "eth0"}, Netns: "/old", Pod: cni.Pod{Name: "job"}}, 1420)
+	n := newFakeNode()
+	n.records[old.Key], n.endedSandboxes = old, map[string]bool{old.Netns: true}
+	s := n.newServer(0)
+	release, _ := s.TryLock(old.Key)
+	return lockedAbandonedSandbox{node: n, server: s, release: release, request: cni.Request{
+		Key:    cni.Key{ContainerID: "new", IfName: "eth0"},
+		Config: cni.NetConf{Delegates: []cni.Delegate{{Name: cni.Portmap}}},
+	}}
+}
+
+func TestAddSucceedsWhileAnotherPodsOperationIsStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLockedAbandonedSandbox()
+		defer l.release()
+		ctx, cancel := context.WithTimeout(t.Context(), DefaultTimeout)
+		defer cancel()
+		start := time.Now()
+		if _, err := l.server.add(ctx, l.request); err != nil {
+			t.Errorf("got the error %q after %v, want none", err, time.Since(start))
+		}
+	})
+}
+
+func TestDelDoesNotOvertakeAnAddThatWaitsForAnotherContainer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLockedAbandonedSandbox()
+		var running sync.WaitGroup
+		for _, operation := range []func(context.Context, cni.Request) (any, error){l.server.add, l.server.del} {
+			running.Go(func() {
+				if _, err := operation(t.Context(), l.request); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(time.Second)
+		}
+		l.release()
+		running.Wait()
+		if _, attached := l.node.Get(l.request.Key); attached {
+			t.Error("the container is attached after its DEL has succeeded")
+		}
+	})
+}
+
+func TestAddThatIsCanceledWhileItWaitsDoesNotAttach(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLockedAbandonedSandbox()
+		defer l.release()
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		if _, err := l.server.add(ctx, l.request); !errors.Is(err, context.Canceled) {
+			t.Errorf("got the error %v, want %v", err, context.Canceled)
+		}
+		if _, attached := l.node.Get(l.request.Key); attached {
+			t.Error("the container is attached")
+		}
+	})
 }

@@ -33,15 +33,35 @@ func (l *operationLocks) lockContainer(ctx context.Context, id string) (unlock f
 	if err := l.global.Acquire(ctx, 1); err != nil {
 		return nil, fmt.Errorf("wait for GC to end: %w", err)
 	}
+	lock, err := l.awaitContainer(ctx, id)
+	if err != nil {
+		l.global.Release(1)
+		return nil, err
+	}
+	return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil
+}
+
+// lockSecondContainer is like lockContainer, for an operation that has locked another container and so excludes GC
+// already. Taking a second unit of the global lock would deadlock with a waiting GC. ctx must have a deadline, because
+// two operations can wait for each other's container.
+func (l *operationLocks) lockSecondContainer(ctx context.Context, id string) (unlock func(), err error) {
+	lock, err := l.awaitContainer(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return func() { <-lock.semaphore; l.releaseRef(id, lock) }, nil
+}
+
+// awaitContainer takes a container's lock, but not the global one.
+func (l *operationLocks) awaitContainer(ctx context.Context, id string) (*containerLock, error) {
 	lock := l.acquireRef(id)
 	select {
 	case lock.semaphore <- struct{}{}:
+		return lock, nil
 	case <-ctx.Done():
 		l.releaseRef(id, lock)
-		l.global.Release(1)
 		return nil, fmt.Errorf("wait for another operation of container %s: %w", id, ctx.Err())
 	}
-	return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil
 }
 
 // tryLockContainer is like lockContainer, but returns false instead of waiting. The unlock function that it returns

@@ -39,18 +39,6 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 			return nil, fmt.Errorf("wait for the agent to start: %w", ctx.Err())
 		}
 	}
-	if !slices.ContainsFunc(r.Config.Delegates, func(d cni.Delegate) bool { return d.Name == cni.Portmap }) {
-		if result, err := s.cleanAndAdd(ctx, r, ownPod); !errors.Is(err, cni.ErrExhausted) {
-			return result, err
-		}
-	}
-	return s.cleanAndAdd(ctx, r, allPods)
-}
-
-// cleanAndAdd adds an attachment after it has removed what abandoned sandboxes have left. Their host port rules
-// keep an IP from being allocated, and precede a new pod's rules for the same port.
-func (s *Server) cleanAndAdd(ctx context.Context, r cni.Request, scope cleanupScope) (any, error) {
-	s.releaseAbandoned(ctx, r, scope)
 	unlock, err := s.locks.lockContainer(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err
@@ -64,6 +52,21 @@ func (s *Server) cleanAndAdd(ctx context.Context, r cni.Request, scope cleanupSc
 		if err := s.Pending.Remove(r.Key); err != nil {
 			return nil, err
 		}
+	}
+	if !slices.ContainsFunc(r.Config.Delegates, func(d cni.Delegate) bool { return d.Name == cni.Portmap }) {
+		if result, err := s.cleanAndAdd(ctx, r, ownPod); !errors.Is(err, cni.ErrExhausted) {
+			return result, err
+		}
+	}
+	return s.cleanAndAdd(ctx, r, allPods)
+}
+
+// cleanAndAdd adds an attachment after it has removed what abandoned sandboxes have left. Their host port rules
+// keep an IP from being allocated, and precede a new pod's rules for the same port.
+func (s *Server) cleanAndAdd(ctx context.Context, r cni.Request, scope cleanupScope) (any, error) {
+	s.releaseAbandoned(ctx, r, scope)
+	if err := ctx.Err(); err != nil {
+		return nil, fmt.Errorf("release abandoned sandboxes: %w", err)
 	}
 	if scope == allPods && !r.IsRetry {
 		if ids := s.leftoverHostPorts(ctx, r.Config.Name); len(ids) > 0 {
