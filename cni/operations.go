@@ -20,7 +20,7 @@ type IPAM interface {
 	Available() error
 }
 
-// Records gives access to the attachment records that Addresses creates.
+// Records gives access to the attachment records that IPAM creates.
 type Records interface {
 	Get(Key) (Attachment, bool)
 	List() []Attachment
@@ -118,7 +118,7 @@ func (d Deps) reportStep(s Step) {
 // ErrUnavailable marks transient errors. ToError converts them to the CNI code "try again later".
 var ErrUnavailable = errors.New("not available now")
 
-// ErrExhausted is wrapped by the errors of Addresses when an IP family has no free address. It is transient.
+// ErrExhausted is wrapped by the errors of IPAM when an IP family has no free address. It is transient.
 var ErrExhausted = fmt.Errorf("addresses exhausted: %w", ErrUnavailable)
 
 // codeMismatch is the CNI error code for a CHECK that finds the attachment changed since ADD.
@@ -276,7 +276,7 @@ func GC(ctx context.Context, d Deps, r Request) error {
 }
 
 // Status returns nil if the agent can serve ADD, and otherwise CNI error 50 (plugin not available) with the reason. If
-// d.Ready returns a CNI error, such as 51 (existing pods are affected too), Status returns it unchanged.
+// d.CheckReady returns a CNI error, such as 51 (existing pods are affected too), Status returns it unchanged.
 //
 // Contrary to the specification, IP exhaustion fails only ADD. If STATUS failed, the kubelet would mark the node
 // NotReady, and Kubernetes would evict all its pods after five minutes.

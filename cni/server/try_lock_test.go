@@ -34,7 +34,7 @@ func TestExternalContainerLockExcludesCNIOperations(t *testing.T) {
 	}()
 	<-gateReached
 	if _, free := s.TryLock(key); free {
-		t.Error("TryHold succeeded during ADD")
+		t.Error("TryLock succeeded during ADD")
 	}
 	close(proceed)
 	await()
@@ -43,19 +43,19 @@ func TestExternalContainerLockExcludesCNIOperations(t *testing.T) {
 	}
 	release, free := s.TryLock(key)
 	if !free {
-		t.Fatal("TryHold failed after ADD")
+		t.Fatal("TryLock failed after ADD")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := s.del(ctx, cni.Request{Key: key}); err == nil || n.leftoverCount() == 0 {
-		t.Errorf("DEL during TryHold: got error %v and %d leftovers, want it to block", err, n.leftoverCount())
+		t.Errorf("DEL during TryLock: got error %v and %d leftovers, want it to block", err, n.leftoverCount())
 	}
 	release()
 	n.mu.Lock()
 	n.pendingDels[key] = true
 	n.mu.Unlock()
 	if _, free := s.TryLock(key); free {
-		t.Fatal("TryHold succeeded while a DEL is pending")
+		t.Fatal("TryLock succeeded while a DEL is pending")
 	}
 	if _, err := s.del(t.Context(), cni.Request{Key: key}); err != nil || n.leftoverCount() != 0 {
 		t.Errorf("DEL: got error %v and %d leftovers, want none", err, n.leftoverCount())

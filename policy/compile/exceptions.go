@@ -18,8 +18,8 @@ type Exceptions struct {
 	NodeAddresses []netip.Addr
 	// TargetsBySource maps another of NodeAddresses to the IPs of other nodes for which it is the source instead.
 	TargetsBySource map[netip.Addr][]netip.Addr
-	// OnlyFromKnownNodes admits traffic from the tunnel to NodeAddresses only from the IPs in NodeGuard. Replies to any
-	// other IP would leave unencrypted, as they would while the table lacks a node that the mesh already has.
+	// OnlyFromKnownNodes admits traffic from the tunnel to NodeAddresses only from the IPs in NodeTraffic. Replies to
+	// any other IP would leave unencrypted, as they would while the table lacks a node that the mesh already has.
 	OnlyFromKnownNodes bool
 	// FirstPort and LastPort are the source port range for SNAT of connections to other nodes' IPs.
 	FirstPort, LastPort uint16

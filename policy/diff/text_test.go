@@ -69,9 +69,9 @@ func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	after.Pods, after.Nodes = []identity.Pod{pod("stays", "10.0.0.2"), pod("comes", "10.0.0.1"), pod("six", "fd00::3")}, nil
 	r := CompareExisting(before, after)
 	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.RemovedEndpoints, want) {
-		t.Errorf("Gone = %v, want %v", r.RemovedEndpoints, want)
+		t.Errorf("got the removed endpoints %v, want %v", r.RemovedEndpoints, want)
 	}
 	if want := []string{"pod a/comes", "pod a/six"}; !slices.Equal(r.AddedEndpoints, want) || len(r.Lines) > 0 {
-		t.Errorf("got Fresh %v and lines %v, want %v and no lines", r.AddedEndpoints, r.Lines, want)
+		t.Errorf("got the added endpoints %v and lines %v, want %v and no lines", r.AddedEndpoints, r.Lines, want)
 	}
 }

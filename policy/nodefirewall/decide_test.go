@@ -33,8 +33,8 @@ func TestCompiledRulesMatchReferenceAtAnyLaterTime(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		in := firewalltest.RandomInput(t, r, testTime)
 		table, timerRuns := nodefirewall.Compile(in), seed%4 > 0
-		if lease := table.Sets[nodefirewall.ReopenTimerSet]; lease != nil && timerRuns {
-			lease.Elements = map[ruleset.Key]ruleset.Value{nodefirewall.ReopenTimerElement().Key: {}}
+		if timer := table.Sets[nodefirewall.ReopenTimerSet]; timer != nil && timerRuns {
+			timer.Elements = map[ruleset.Key]ruleset.Value{nodefirewall.ReopenTimerElement().Key: {}}
 		}
 		for range 100 {
 			c, now := randomConnection(r), testTime.Add(firewalltest.Pick(r, 0, time.Hour-time.Second, time.Hour))

@@ -40,7 +40,7 @@ func nodeFirewallMutants() []mutant {
 			pkg: "./" + model, test: "TestRecreatedObjectRestrictsOnlyWithItsConfirmedList",
 		},
 		{
-			name: "the management lease is renewed without the API server", file: controller + "/reopen_timer.go",
+			name: "the reopen timer is renewed without the API server", file: controller + "/reopen_timer.go",
 			right: "\t\treturn before\n", wrong: "",
 			pkg: "./" + controller, test: "TestManagementPortsReopenWithoutAPIServerAndCloseWithADelay",
 		},

@@ -29,11 +29,11 @@ func podRangeMutants() []mutant {
 			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, wantOutput: "whole range",
 		},
 		{
-			name: "the agent does not renew the node lease", file: "agent/pod_range_timer.go", tags: kernelTag,
+			name: "the agent does not renew the node watch timer", file: "agent/pod_range_timer.go", tags: kernelTag,
 			right: "due = task.AfterAligned(nodeWatchTimerRenewInterval)", wrong: "due = task.AfterAligned(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
 		},
 		{
-			name: "an agent that has missed a Node renews the node lease", file: "agent/pod_range_timer.go", tags: kernelTag,
+			name: "an agent that has missed a Node renews the node watch timer", file: "agent/pod_range_timer.go", tags: kernelTag,
 			right: " || a.mesh.claims.SeesUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
 		},
 		{

@@ -17,7 +17,7 @@ func vethRepairMutants() []mutant {
 		{
 			name: "an interface is repaired during a CNI operation", file: "cni/server/locks.go",
 			right: "case lock.semaphore <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.semaphore <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
-			pkg: "./cni/server", test: "TestExternalContainerLockExcludesCNIOperations", wantOutput: "TryHold succeeded during ADD",
+			pkg: "./cni/server", test: "TestExternalContainerLockExcludesCNIOperations", wantOutput: "TryLock succeeded during ADD",
 		},
 		{
 			name: "an interface is repaired while its DEL is pending", file: "cni/server/server.go",

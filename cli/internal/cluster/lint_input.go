@@ -47,7 +47,7 @@ func lintResources() map[string][]string {
 type LintInput struct {
 	Lists                io.Reader // for manifest.LiveSource
 	UnreadInputs         []string  // describes what the user may not list, and what is unavailable
-	LacksForeignPolicies bool      // Unread includes another plugin's policies
+	LacksForeignPolicies bool      // UnreadInputs includes another plugin's policies
 }
 
 // ReadLintInput does not need Kith in the cluster. A resource that the user may not list cluster-wide is read from the

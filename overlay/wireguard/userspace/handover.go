@@ -96,7 +96,7 @@ func receiveConfig(ctx context.Context, active net.Conn) string {
 	return string(text)
 }
 
-// relock is released the lease and sends config to the standbys. The device must be closed already.
+// release releases the lock and sends config to the standbys. The device must be closed already.
 func (l *deviceLock) release(config string) {
 	l.listener.Close()
 	l.accepting.Wait()

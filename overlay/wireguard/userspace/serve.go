@@ -55,10 +55,10 @@ func Run(ctx context.Context, names []string, log *slog.Logger) {
 func superviseDevice(ctx context.Context, name string, log *slog.Logger) {
 	failures := &logDeduplicator{seen: make(map[string]*repeatState)}
 	for {
-		lease, config, err := acquireLock(ctx, name, log)
+		lock, config, err := acquireLock(ctx, name, log)
 		if err == nil {
 			config, err = serveDevice(ctx, name, config, log)
-			lease.release(config)
+			lock.release(config)
 		}
 		if ctx.Err() != nil {
 			return

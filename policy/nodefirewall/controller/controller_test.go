@@ -32,7 +32,7 @@ type testNode struct {
 	nodes            []overlay.Node
 	livePeers        []string
 	table            ruleset.Ruleset
-	lease            time.Time
+	reopenTime       time.Time
 	apiErr, writeErr error
 	apiDelay         time.Duration
 	calls, apiChecks int
@@ -56,10 +56,10 @@ func (n *testNode) Sync(_ context.Context, want ruleset.Ruleset) (bool, error) {
 
 func (n *testNode) ExtendReopenTimer(_ context.Context, until time.Time) (time.Time, error) {
 	defer n.lock()()
-	if until.After(n.lease) {
-		n.lease = until
+	if until.After(n.reopenTime) {
+		n.reopenTime = until
 	}
-	return n.lease, nil
+	return n.reopenTime, nil
 }
 
 func (*testNode) Counts() (map[nodefirewall.Denial]uint64, error) { return nil, nil }
@@ -122,8 +122,8 @@ func (n *testNode) expectAfter(d time.Duration, want agentapi.ManagementState, w
 	}
 	got := n.Status().Management
 	defer n.lock()()
-	if timerRuns := time.Now().Before(n.lease); got != want || timerRuns != (want == agentapi.ManagementRestricted) || !slices.Equal(codes, wantProblems) {
-		n.t.Errorf("got %q, a lease: %t, and %v; want %q and %v", got, timerRuns, codes, want, wantProblems)
+	if timerRuns := time.Now().Before(n.reopenTime); got != want || timerRuns != (want == agentapi.ManagementRestricted) || !slices.Equal(codes, wantProblems) {
+		n.t.Errorf("got %q, a running timer: %t, and %v; want %q and %v", got, timerRuns, codes, want, wantProblems)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestAPIServerPortsOpenOnlyForOneLongOutageOfANodeBehindNAT(t *testing.T) {
 	})
 }
 
-func TestLeaseExpiresWhileACorrectionCannotBeWritten(t *testing.T) {
+func TestReopenTimerExpiresWhileACorrectionCannotBeWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startTestNode(t, nil, restrictingObjects(t))
 		n.change(&n.modified, func() { n.writeErr = errors.New("out of memory") })
