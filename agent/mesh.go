@@ -132,7 +132,7 @@ func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error)
 	cached := engine.LoadCache(mc.log, mc.stateDir, mc.claims)
 	mc.savedCache = cached
 	mc.joinedUID.Store(new(mc.previousUID()))
-	mc.reservedRanges = engine.NewBounds(mc.log, mc.node, mc.cfg.PodCIDRs, wireguard.ReservedRanges)
+	mc.reservedRanges = engine.NewPodCIDRBoundsTracker(mc.log, mc.node, mc.cfg.PodCIDRs, wireguard.ReservedRanges)
 	mc.reservedRanges.SetCluster(overlay.ClusterAddresses{APIServerPorts: cached.APIServerPorts})
 	mc.reservedRanges.AddLoadBalancers(cached.LoadBalancers, cached.Nodes)
 	mc.validatedNodes = engine.NewNodes(mc.nodeWatch, cached.Nodes, mc.reservedRanges.Get, mc.claims)

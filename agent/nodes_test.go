@@ -88,7 +88,7 @@ func newAgentWatching(ctx context.Context, t *testing.T, api *modelAPIServer, no
 	a.mesh.nodeWatch = live
 	a.mesh.claims = engine.NewClaims(log, 7946)
 	a.mesh.diskCache = &engine.Cache{}
-	a.mesh.reservedRanges = engine.NewBounds(log, "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
+	a.mesh.reservedRanges = engine.NewPodCIDRBoundsTracker(log, "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
 	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{ServiceCIDRs: kithtest.Prefixes("10.96.0.0/12"), APIServers: kithtest.Addrs("192.0.2.10")})
 	a.mesh.validatedNodes = engine.NewNodes(live, nil, a.mesh.reservedRanges.Get, a.mesh.claims)
 	ctx, cancel := context.WithCancel(ctx)

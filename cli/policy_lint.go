@@ -119,6 +119,6 @@ func readLintInput(ctx context.Context, f *objectFlags, source manifest.Source) 
 		return in, errors.New("the input contains no policy, workload or pod")
 	}
 	found.Lint.UnreadInputs = append(found.Lint.UnreadInputs, declared.UnreadInputs...)
-	found.Lint.HasUnreadForeignPolicies = declared.LacksForeignPolicies
+	found.Lint.HasUnreadForeignPolicies = declared.HasUnreadForeignPolicies
 	return found.Lint, err
 }

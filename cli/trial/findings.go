@@ -40,7 +40,7 @@ func (o Options) printFindings(ctx context.Context, client *cluster.Client, file
 		fmt.Fprintf(o.Err, "warning: the policies were not linted: %v\n", err)
 		return
 	}
-	live.Lint.HasUnreadForeignPolicies = declared.LacksForeignPolicies
+	live.Lint.HasUnreadForeignPolicies = declared.HasUnreadForeignPolicies
 	for _, text := range declared.UnreadInputs {
 		fmt.Fprintln(o.Err, "note: lint did not check "+text)
 	}

@@ -33,9 +33,9 @@ type PodCIDRBoundsTracker struct {
 	loadBalancers []netip.Addr
 }
 
-// NewBounds returns a PodCIDRBoundsTracker for the named node. configured are the pod ranges from the configuration, if
-// any. reserved returns the addresses that the node must reach outside the tunnel.
-func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.ReservedRange, error)) *PodCIDRBoundsTracker {
+// NewPodCIDRBoundsTracker returns a tracker for the named node. configured are the pod ranges from the configuration,
+// if any. reserved returns the addresses that the node must reach outside the tunnel.
+func NewPodCIDRBoundsTracker(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.ReservedRange, error)) *PodCIDRBoundsTracker {
 	b := &PodCIDRBoundsTracker{log: log, node: node, configuredPodRanges: configured, readLocalReserved: reserved, clusterRead: make(chan struct{})}
 	b.refreshLocalReserved()
 	return b

@@ -29,7 +29,7 @@ func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 		"complete, and empty":         {podCIDR: "10.244.1.0/24"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
+			b := NewPodCIDRBoundsTracker(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
 			b.SetCluster(known)
 			nodes := &countingWatch{nodes: []overlay.Node{{Name: "n1", RequestedPodCIDRs: kithtest.Prefixes(tt.podCIDR)}}}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -46,7 +46,7 @@ func TestDeniedReadKeepsTheClusterRangesThatAreInUse(t *testing.T) {
 func TestDeniedReadIsRepeatedSoonAndCountsOnlyIfItLasts(t *testing.T) {
 	for _, tt := range []struct{ deniedFor, want time.Duration }{{0, 0}, {time.Second, 2 * time.Second}, {time.Hour, 62 * time.Second}} {
 		synctest.Test(t, func(t *testing.T) {
-			b, start := NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil }), time.Now()
+			b, start := NewPodCIDRBoundsTracker(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil }), time.Now()
 			go b.Run(t.Context(), &countingWatch{}, func(context.Context) (overlay.ClusterAddresses, error) {
 				return overlay.ClusterAddresses{Incomplete: time.Since(start) < tt.deniedFor}, nil
 			})

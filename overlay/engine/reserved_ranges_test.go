@@ -59,7 +59,7 @@ func startRangeLab(t *testing.T) *rangeLab {
 	for i := range 3 {
 		l.setNode(i, fmt.Sprintf("10.244.%d.0/24", i))
 	}
-	l.bounds = NewBounds(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
+	l.bounds = NewPodCIDRBoundsTracker(slog.New(slog.DiscardHandler), "n1", nil, func() ([]overlay.ReservedRange, error) { return nil, nil })
 	go l.bounds.Run(t.Context(), l, func(context.Context) (overlay.ClusterAddresses, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()

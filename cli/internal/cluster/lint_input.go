@@ -45,9 +45,9 @@ func lintResources() map[string][]string {
 
 // LintInput is what lint reads from a cluster.
 type LintInput struct {
-	Lists                io.Reader // for manifest.LiveSource
-	UnreadInputs         []string  // describes what the user may not list, and what is unavailable
-	LacksForeignPolicies bool      // UnreadInputs includes another plugin's policies
+	Lists                    io.Reader // for manifest.LiveSource
+	UnreadInputs             []string  // describes what the user may not list, and what is unavailable
+	HasUnreadForeignPolicies bool      // UnreadInputs includes another plugin's policies
 }
 
 // ReadLintInput does not need Kith in the cluster. A resource that the user may not list cluster-wide is read from the
@@ -85,7 +85,7 @@ func (c *Client) ReadLintInput(ctx context.Context, fallback ...string) (d LintI
 		// A cluster-scoped resource is not found in a namespace.
 		if err := errs[i]; apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			forbidden = append(forbidden, r.Resource)
-			d.LacksForeignPolicies = d.LacksForeignPolicies || isForeignPolicy(r)
+			d.HasUnreadForeignPolicies = d.HasUnreadForeignPolicies || isForeignPolicy(r)
 		} else if isUnavailable(r.Group, err) || err != nil && r.Resource == crdResource { // the CRDs can be too large for the timeout
 			unavailable = append(unavailable, r)
 		} else if err != nil {
@@ -127,8 +127,8 @@ func (c *Client) listWithoutSchemas(ctx context.Context, crds Resource) ([]byte,
 }
 
 func (d *LintInput) describeUnread(forbidden []string, unavailable []Resource) {
-	d.LacksForeignPolicies = d.LacksForeignPolicies || slices.ContainsFunc(unavailable, isForeignPolicy)
-	if d.LacksForeignPolicies {
+	d.HasUnreadForeignPolicies = d.HasUnreadForeignPolicies || slices.ContainsFunc(unavailable, isForeignPolicy)
+	if d.HasUnreadForeignPolicies {
 		d.UnreadInputs = []string{"all declared connections, because another plugin's policies may allow them"}
 	}
 	if len(forbidden) > 0 {

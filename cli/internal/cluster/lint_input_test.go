@@ -67,8 +67,8 @@ func TestDeclarationsNameAnUnavailableAPI(t *testing.T) {
 		{"apps", "apps/v1/deployments", "[] list deployments.apps", false},
 	} {
 		d, err := clientWithFailingPaths(t, http.StatusServiceUnavailable, strings.Fields(tt.groups), strings.Fields(tt.failing)).ReadLintInput(t.Context())
-		if got := fmt.Sprint(d.UnreadInputs, err); !strings.Contains(got, tt.want) || d.LacksForeignPolicies != tt.lacksPolicies {
-			t.Errorf("%s: got %s and LacksForeignPolicies %t, want %s and %t", tt.failing, got, d.LacksForeignPolicies, tt.want, tt.lacksPolicies)
+		if got := fmt.Sprint(d.UnreadInputs, err); !strings.Contains(got, tt.want) || d.HasUnreadForeignPolicies != tt.lacksPolicies {
+			t.Errorf("%s: got %s and HasUnreadForeignPolicies %t, want %s and %t", tt.failing, got, d.HasUnreadForeignPolicies, tt.want, tt.lacksPolicies)
 		}
 	}
 }
