@@ -324,7 +324,7 @@ func (c Cluster) matchPeer(p Policy, action Action, peer Peer, side flowSide) bo
 		return false
 	}
 	if peer.OwnNamespace {
-		return side.peer.Namespace == p.Namespace
+		return side.peer.Namespace == side.subject.Namespace
 	}
 	ns, ok := c.findNamespace(side.peer.Namespace)
 	return ok && selectorMatches(peer.Namespaces, ns.LabelSet())

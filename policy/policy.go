@@ -177,7 +177,7 @@ func (r Rule) HasDomainPeer() bool {
 // API server. A nil selector matches nothing.
 type Peer struct {
 	Namespaces   labels.Selector
-	OwnNamespace bool // match the policy's own namespace, and ignore Namespaces
+	OwnNamespace bool // match the namespace of the subject pod, and ignore Namespaces
 	Pods         labels.Selector
 	Block        *IPBlock
 	Nodes        labels.Selector

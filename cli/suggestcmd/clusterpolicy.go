@@ -3,6 +3,7 @@ package suggestcmd
 import (
 	"strings"
 
+	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -52,7 +53,11 @@ func toClusterPolicyPeer(p policy.Peer) jsonObject {
 	case p.Nodes != nil:
 		return jsonObject{"nodes": toLabelSelector(p.Nodes)}
 	}
-	return jsonObject{"pods": jsonObject{"namespaceSelector": toLabelSelector(p.Namespaces), "podSelector": toLabelSelector(p.Pods)}}
+	namespaces := reservedkeys.SameNamespaceSelector()
+	if !p.OwnNamespace {
+		namespaces = toLabelSelector(p.Namespaces)
+	}
+	return jsonObject{"pods": jsonObject{"namespaceSelector": namespaces, "podSelector": toLabelSelector(p.Pods)}}
 }
 
 func toClusterPolicyProtocol(port policy.Port) jsonObject {

@@ -17,7 +17,7 @@ import (
 
 // The reserved selector keys. They never match a label of a pod or a namespace.
 const (
-	// Peer names a part of the cluster. Its only value is APIServer.
+	// Peer names a part of the cluster. Its values are APIServer and SameNamespace.
 	Peer = "kith.network/peer"
 	// Domain names a domain, without its subdomains. It is valid only in egress rules.
 	Domain = "kith.network/domain"
@@ -31,11 +31,18 @@ const (
 // ingress rule it means the nodes that have those endpoints' IPs.
 const APIServer = "api-server"
 
+// SameNamespace is the value of Peer for the namespace of the pod that a policy applies to. It is valid only in a
+// ClusterNetworkPolicy, as the whole namespace selector of a peer.
+const SameNamespace = "same-namespace"
+
 // IsReserved reports whether key is one of the reserved selector keys.
 func IsReserved(key string) bool { return key == Peer || key == Domain || key == SubdomainsOf }
 
 // APIServerSelector returns the podSelector of a peer that names the API server.
 func APIServerSelector() *metav1.LabelSelector { return selector(Peer, []string{APIServer}) }
+
+// SameNamespaceSelector returns the namespace selector of a ClusterNetworkPolicy's peer in the subject's namespace.
+func SameNamespaceSelector() *metav1.LabelSelector { return selector(Peer, []string{SameNamespace}) }
 
 // DomainSelector returns the podSelector of a peer that names one or more domains. Each name must pass CheckName.
 func DomainSelector(names ...string) *metav1.LabelSelector { return selector(Domain, names) }

@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"slices"
@@ -76,7 +77,7 @@ func rulesMayWiden(namespace string, d policy.Direction, rules *policy.Rules, ne
 func peerSelects(namespace string, peer policy.Peer, id *identity.Identity) bool {
 	s := peerSet{namespaceSelector: peer.Namespaces, podSelector: peer.Pods}
 	if peer.OwnNamespace {
-		s.namespace = namespace
+		s.namespace = cmp.Or(namespace, id.Namespace())
 	}
 	return s.selects(id)
 }

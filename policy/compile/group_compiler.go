@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -132,7 +133,7 @@ func (b *groupBuilder) addPodPeers(p policy.Policy, peers []policy.Peer, ports p
 	var sets []*peerSet
 	for _, peer := range peers {
 		if peer.SelectsPods() {
-			sets = append(sets, b.compiler.peers.acquire(p.Namespace, peer, b.chain, b.compiler.identities))
+			sets = append(sets, b.compiler.peers.acquire(cmp.Or(p.Namespace, b.chain.namespace), peer, b.chain, b.compiler.identities))
 		}
 	}
 	if len(sets) == 0 {

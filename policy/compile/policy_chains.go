@@ -22,7 +22,8 @@ type policyChain struct {
 	labels        labelVersion
 	policies      []policy.Name // sorted by name
 	resolvedPorts resolvedPortNames
-	refCount      int // number of references from attachments
+	namespace     string // the subjects' namespace, if a ClusterNetworkPolicy of the chain has a peer for it
+	refCount      int    // number of references from attachments
 	groups        []*ruleGroup
 	domains       []policy.Domain // the domains in the FQDN rules of groups, sorted
 	logsDenials   bool            // denied packets are logged to NFLOG
@@ -36,6 +37,9 @@ func (ch *policyChain) canonicalText() string {
 		fmt.Fprintf(&b, "%s\n", p)
 	}
 	b.WriteString(ch.resolvedPorts.String())
+	if ch.namespace != "" {
+		fmt.Fprintf(&b, "\nin %s", ch.namespace)
+	}
 	return b.String()
 }
 
@@ -100,6 +104,9 @@ func (m *chainManager) acquireChain(t policy.Tier, d policy.Direction, subject *
 	ch := &policyChain{tier: t, direction: d, labels: labels}
 	for _, p := range applicable {
 		ch.policies = append(ch.policies, p.Key())
+		if t != policy.NetworkPolicy && slices.ContainsFunc(*p.RulesFor(d), namesOwnNamespace) {
+			ch.namespace = subject.Namespace()
+		}
 	}
 	if d == policy.Ingress {
 		ch.resolvedPorts = resolveIngressPortNames(subject, applicable)
@@ -116,6 +123,10 @@ func (m *chainManager) acquireChain(t policy.Tier, d policy.Direction, subject *
 	m.installChain(ch)
 	ch.refCount++
 	return ch
+}
+
+func namesOwnNamespace(r policy.Rule) bool {
+	return slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.OwnNamespace })
 }
 
 // assignChainName sets ch.name, and returns the existing chain with the same policies, if any. A hash collision with a

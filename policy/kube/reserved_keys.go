@@ -38,6 +38,11 @@ func findReservedKey(s *metav1.LabelSelector) (r reservedRequirement, found bool
 	return r, false
 }
 
+// isSameNamespace reports whether a ClusterNetworkPolicy's selector of peer namespaces names the subject's namespace.
+func isSameNamespace(s *metav1.LabelSelector) bool {
+	return s != nil && len(s.MatchExpressions) == 0 && maps.Equal(s.MatchLabels, map[string]string{reservedkeys.Peer: reservedkeys.SameNamespace})
+}
+
 // rejectReservedKey records a problem and returns true if s has a reserved key. It is used for every selector that is
 // matched against labels, so that a label with such a key never gains or loses access.
 func (t *translator) rejectReservedKey(field string, s *metav1.LabelSelector) bool {

@@ -180,6 +180,10 @@ func (t *translator) translateClusterPeer(field string, p policyv1alpha2.Cluster
 		t.addProblem(field, "set one field", "the entry is empty, or uses an unsupported field")
 	case set > 1:
 		t.addProblem(field, "split it into several entries", "one entry sets several fields")
+	case isSameNamespace(p.Namespaces):
+		return []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}
+	case p.Pods != nil && isSameNamespace(&p.Pods.NamespaceSelector):
+		return []policy.Peer{{OwnNamespace: true, Pods: t.peerSelector(field+".pods.podSelector", &p.Pods.PodSelector)}}
 	case p.Namespaces != nil:
 		return []policy.Peer{{Namespaces: t.peerSelector(field+".namespaces", p.Namespaces), Pods: labels.Everything()}}
 	case p.Pods != nil:
