@@ -278,7 +278,7 @@ func (c Cluster) matchRule(p Policy, r Rule, side flowSide, f Flow) bool {
 	if side.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
 		return true
 	}
-	if side.direction == Egress && f.IsDNSCacheQuery() && c.ClusterDNS().IsMatchedBy(p, r, f.Protocol) {
+	if side.direction == Egress && f.IsDNSCacheQuery() && c.ClusterDNS().IsMatchedBy(side.subject.Namespace, r, f.Protocol) {
 		return true
 	}
 	byNumber := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return port.Name == "" && matchPort(port, side, f) })
@@ -320,13 +320,18 @@ func (c Cluster) matchPeer(p Policy, action Action, peer Peer, side flowSide) bo
 			return (slices.Contains(n.IPsForAction(action), side.peerAddr) || slices.Contains(n.MeshIPs, side.peerAddr)) && peer.Nodes.Matches(labels.Set(n.Labels))
 		})
 	}
-	if side.peer == nil || !selectorMatches(peer.Pods, labels.Set(side.peer.Labels)) {
+	return side.peer != nil && c.matchPodPeer(peer, side.peer, side.subject.Namespace)
+}
+
+// matchPodPeer reports whether a peer entry selects pod, in a rule that applies to a pod of subjectNamespace.
+func (c Cluster) matchPodPeer(peer Peer, pod *identity.Pod, subjectNamespace string) bool {
+	if !selectorMatches(peer.Pods, labels.Set(pod.Labels)) {
 		return false
 	}
 	if peer.OwnNamespace {
-		return side.peer.Namespace == side.subject.Namespace
+		return pod.Namespace == subjectNamespace
 	}
-	ns, ok := c.findNamespace(side.peer.Namespace)
+	ns, ok := c.findNamespace(pod.Namespace)
 	return ok && selectorMatches(peer.Namespaces, ns.LabelSet())
 }
 

@@ -58,9 +58,9 @@ func isDNS(protocol identity.Protocol, port uint16) bool {
 	return port == DNSPort && (protocol == identity.UDP || protocol == identity.TCP)
 }
 
-// IsMatchedBy reports whether the egress rule r of p matches a query to one of the DNS pods, by a selector or a CIDR.
-// While there is no such pod, one with only the usual label and port names takes its place.
-func (d ClusterDNS) IsMatchedBy(p Policy, r Rule, protocol identity.Protocol) bool {
+// IsMatchedBy reports whether the egress rule r matches a query from clientNamespace to one of the DNS pods, by a
+// selector or a CIDR. While there is no such pod, one with only the usual label and port names takes its place.
+func (d ClusterDNS) IsMatchedBy(clientNamespace string, r Rule, protocol identity.Protocol) bool {
 	pods := d.Pods
 	if len(pods) == 0 {
 		pods = []identity.Pod{{
@@ -79,7 +79,7 @@ func (d ClusterDNS) IsMatchedBy(p Policy, r Rule, protocol identity.Protocol) bo
 				mayHaveNextPod := func(cidr netip.Prefix) bool { return peer.Block.Contains(cidr.Addr()) }
 				return slices.ContainsFunc(pod.Addresses, peer.Block.Contains) || slices.ContainsFunc(d.PodCIDRs, mayHaveNextPod)
 			}
-			return peer.SelectsPods() && c.matchPeer(p, r.Action, peer, side)
+			return peer.SelectsPods() && c.matchPodPeer(peer, &pod, clientNamespace)
 		})
 	})
 }

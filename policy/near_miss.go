@@ -253,10 +253,15 @@ func (c Cluster) peerMismatches(p Policy, action Action, peer Peer, side flowSid
 		return []string{fmt.Sprintf("%s is not a pod, and the rule selects pods", c.describeAddr(side.peerAddr))}
 	}
 	var out []string
-	if peer.OwnNamespace && side.peer.Namespace != p.Namespace {
-		out = append(out, fmt.Sprintf("the namespace is %s, but the rule selects only the policy's namespace, %s", side.peer.Namespace, p.Namespace))
-	} else if ns, _ := c.findNamespace(side.peer.Namespace); !peer.OwnNamespace {
+	switch {
+	case !peer.OwnNamespace:
+		ns, _ := c.findNamespace(side.peer.Namespace)
 		out = labelMismatches(peer.Namespaces, ns.LabelSet(), "namespace "+ns.Name)
+	case side.peer.Namespace == side.subject.Namespace:
+	case p.Tier == NetworkPolicy:
+		out = append(out, fmt.Sprintf("the namespace is %s, but the rule selects only the policy's namespace, %s", side.peer.Namespace, p.Namespace))
+	default:
+		out = append(out, fmt.Sprintf("the namespace is %s, but the rule selects only the same namespace as %s", side.peer.Namespace, side.subject.Key()))
 	}
 	return append(out, labelMismatches(peer.Pods, labels.Set(side.peer.Labels), "pod "+side.peer.Key().String())...)
 }

@@ -114,6 +114,17 @@ func (p Policy) AllPeers() (all []Peer) {
 	return all
 }
 
+// HasSameNamespacePeer reports whether p is a ClusterNetworkPolicy with a peer in the subject's namespace in direction
+// d. The pods that such a peer selects differ between the policy's subjects.
+func (p Policy) HasSameNamespacePeer(d Direction) bool {
+	if p.Tier == NetworkPolicy || p.RulesFor(d) == nil {
+		return false
+	}
+	return slices.ContainsFunc(*p.RulesFor(d), func(r Rule) bool {
+		return slices.ContainsFunc(r.Peers, func(peer Peer) bool { return peer.OwnNamespace })
+	})
+}
+
 // Direction is the side of a connection on which a policy is evaluated: the destination (Ingress) or the source
 // (Egress).
 type Direction uint8

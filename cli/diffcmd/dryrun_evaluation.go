@@ -144,7 +144,8 @@ func (e evaluation) unusedRules(flows []*diff.RecordedFlow) (unused []UnusedRule
 				continue
 			}
 			for i, rule := range *p.RulesFor(d) {
-				mayServeCache := d == policy.Egress && dns.IsMatchedBy(p, rule, identity.UDP) // its queries are not recorded
+				clientNamespace := cmp.Or(p.Namespace, policy.DNSNamespace)
+				mayServeCache := d == policy.Egress && dns.IsMatchedBy(clientNamespace, rule, identity.UDP) // its queries are not recorded
 				if !used[diff.RuleRef{Policy: p.Key(), Direction: d, Index: i}] && !mayServeCache && !e.mayMatchOwnNode(p, rule) {
 					unused = append(unused, UnusedRule{Policy: p.Key().String(), Direction: d.String(), Index: i, Summary: summarizeRule(rule, d)})
 				}

@@ -74,10 +74,12 @@ func rulesMayWiden(namespace string, d policy.Direction, rules *policy.Rules, ne
 	return false
 }
 
-func peerSelects(namespace string, peer policy.Peer, id *identity.Identity) bool {
+// peerSelects reports whether a peer selects id for some subject of its policy. policyNamespace is empty for a
+// ClusterNetworkPolicy, which may have a subject in the namespace of id.
+func peerSelects(policyNamespace string, peer policy.Peer, id *identity.Identity) bool {
 	s := peerSet{namespaceSelector: peer.Namespaces, podSelector: peer.Pods}
 	if peer.OwnNamespace {
-		s.namespace = cmp.Or(namespace, id.Namespace())
+		s.namespace = cmp.Or(policyNamespace, id.Namespace())
 	}
 	return s.selects(id)
 }

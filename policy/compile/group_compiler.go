@@ -1,7 +1,6 @@
 package compile
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -133,7 +132,7 @@ func (b *groupBuilder) addPodPeers(p policy.Policy, peers []policy.Peer, ports p
 	var sets []*peerSet
 	for _, peer := range peers {
 		if peer.SelectsPods() {
-			sets = append(sets, b.compiler.peers.acquire(cmp.Or(p.Namespace, b.chain.namespace), peer, b.chain, b.compiler.identities))
+			sets = append(sets, b.compiler.peers.acquire(b.chain.subjectNamespace(p), peer, b.chain, b.compiler.identities))
 		}
 	}
 	if len(sets) == 0 {

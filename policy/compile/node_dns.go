@@ -30,7 +30,7 @@ func (b *groupBuilder) acquireNodeDNSLists(run ruleRun) (lists nodeDNSLists) {
 		port := portRange{uint8(protocol), policy.DNSPort, policy.DNSPort}
 		var ranges []addrRange
 		for _, r := range run.rules {
-			if b.compiler.dns.IsMatchedBy(r.policy, r.rule, protocol) {
+			if b.compiler.dns.IsMatchedBy(b.chain.subjectNamespace(r.policy), r.rule, protocol) {
 				cachePorts = append(cachePorts, port)
 			}
 			ranges = append(ranges, b.rangesOnPort(r.rule, port)...)

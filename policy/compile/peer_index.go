@@ -54,12 +54,12 @@ func selectorKey(s labels.Selector) string {
 }
 
 // acquire returns the peerSet for the selectors of p, creating it if necessary, and registers ch as a user of the set.
-// policyNamespace is the namespace of the policy that contains p.
-func (pi *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyChain, t *identity.Table) *peerSet {
+// subjectNamespace is the namespace that p selects if it has OwnNamespace.
+func (pi *peerIndex) acquire(subjectNamespace string, p policy.Peer, ch *policyChain, t *identity.Table) *peerSet {
 	s := &peerSet{namespaceSelector: p.Namespaces, podSelector: p.Pods, labels: ch.labels}
 	if p.OwnNamespace {
-		s.namespace = policyNamespace
-		s.name = "in " + policyNamespace + "\n" + selectorKey(p.Pods)
+		s.namespace = subjectNamespace
+		s.name = "in " + subjectNamespace + "\n" + selectorKey(p.Pods)
 	} else {
 		s.name = "any " + selectorKey(p.Namespaces) + "\n" + selectorKey(p.Pods)
 	}

@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -14,7 +15,9 @@ import (
 )
 
 // policyChain is the nftables chain for the policies of one tier and direction that select a local pod. Pods with the
-// same policies share it, provided that their named ports resolve to the same numbers.
+// same policies share it, provided that their named ports resolve to the same numbers. If a ClusterNetworkPolicy has a
+// peer in the subject's namespace, only the pods of one namespace share the chain, so that its sets can hold the pods
+// of that namespace and a packet meets no extra rule.
 type policyChain struct {
 	name          string
 	tier          policy.Tier
@@ -22,15 +25,15 @@ type policyChain struct {
 	labels        labelVersion
 	policies      []policy.Name // sorted by name
 	resolvedPorts resolvedPortNames
-	namespace     string // the subjects' namespace, if a ClusterNetworkPolicy of the chain has a peer for it
+	namespace     string // set only if a ClusterNetworkPolicy limits the chain to the pods of one namespace
 	refCount      int    // number of references from attachments
 	groups        []*ruleGroup
 	domains       []policy.Domain // the domains in the FQDN rules of groups, sorted
 	logsDenials   bool            // denied packets are logged to NFLOG
 }
 
-// canonicalText returns the chain's policy names and resolved named ports as text, which identifies the chain within
-// its tier, direction and pass. The chain's name contains a hash of this text.
+// canonicalText returns the chain's policy names, resolved named ports and namespace as text, which identifies the
+// chain within its tier, direction and pass. The chain's name contains a hash of this text.
 func (ch *policyChain) canonicalText() string {
 	var b strings.Builder
 	for _, p := range ch.policies {
@@ -41,6 +44,12 @@ func (ch *policyChain) canonicalText() string {
 		fmt.Fprintf(&b, "\nin %s", ch.namespace)
 	}
 	return b.String()
+}
+
+// subjectNamespace returns the namespace of the pods to which the chain applies its policy p. It is empty if those pods
+// may be in several namespaces, and no peer of p then depends on it.
+func (ch *policyChain) subjectNamespace(p policy.Policy) string {
+	return cmp.Or(p.Namespace, ch.namespace)
 }
 
 // chainManager owns the policy chains. It builds a chain when the first attachment needs it, rebuilds it when its
@@ -104,7 +113,7 @@ func (m *chainManager) acquireChain(t policy.Tier, d policy.Direction, subject *
 	ch := &policyChain{tier: t, direction: d, labels: labels}
 	for _, p := range applicable {
 		ch.policies = append(ch.policies, p.Key())
-		if t != policy.NetworkPolicy && slices.ContainsFunc(*p.RulesFor(d), namesOwnNamespace) {
+		if p.HasSameNamespacePeer(d) {
 			ch.namespace = subject.Namespace()
 		}
 	}
@@ -123,10 +132,6 @@ func (m *chainManager) acquireChain(t policy.Tier, d policy.Direction, subject *
 	m.installChain(ch)
 	ch.refCount++
 	return ch
-}
-
-func namesOwnNamespace(r policy.Rule) bool {
-	return slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.OwnNamespace })
 }
 
 // assignChainName sets ch.name, and returns the existing chain with the same policies, if any. A hash collision with a
