@@ -42,6 +42,7 @@ func Cluster(r *rand.Rand) policy.Cluster {
 	}
 	c.DNSAnswers = append(c.DNSAnswers, s.answersForNetworkPolicies(c)...)
 	c.APIServer = s.randomAPIServer(c)
+	s.addSameNamespacePeers(&c)
 	return c
 }
 
