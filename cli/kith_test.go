@@ -214,6 +214,10 @@ func fakeAPIServer(t *testing.T, fallbackStatus int, responses map[string]any) s
 			http.Error(w, "not here", fallbackStatus)
 			return
 		}
+		if handler, ok := response.(http.HandlerFunc); ok {
+			handler(w, r)
+			return
+		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(response)
 	}))

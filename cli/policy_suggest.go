@@ -23,6 +23,7 @@ type policySuggestFlags struct {
 	suggestTargetFlags
 	ingress, egress, includeRare bool
 	includeDenied                bool
+	client                       string // --from
 	nodeCIDRs                    []netip.Prefix
 	podRange                     []netip.Prefix // --pod-cidr, unless it has its default
 	nodeFirewall                 bool
@@ -40,10 +41,12 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 			"applied. One-off and suspicious connections are excluded and listed on standard error, with the period that the records\n" +
 			"cover. With the traffic history, read access to the namespace is enough.\n" +
 			"Start with --by namespace, which is safe for failovers. Policies by workload for a whole namespace replace its result.\n" +
+			"With -A, it also prints a floor of Baseline policies that isolates later namespaces.\n" +
 			"With --node-firewall, draft a NodeFirewall from the nodes' listening sockets, hostPorts and Services instead.\n" +
 			fmt.Sprintf("The exit code is %d if the records have gaps or cannot decide a rule, and %d if nothing could be generated.", exitNotReady, exitUsage),
 		Example: c.examples(
 			"policy suggest -A --by namespace --ingress            # isolate each namespace from the others",
+			"policy suggest shop --by namespace --denied --from ops/backup",
 			"policy suggest shop                                   # all workloads of a namespace",
 			"policy suggest -n shop deploy/web svc/api --since 24h --ingress",
 			"policy suggest shop --flows week.json -f deploy/      # without a cluster; kith flows --last 0 -o json wrote the first file",
@@ -80,6 +83,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names and the API server peer, which other network plugins do not support")
 	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
 	cmd.Flags().BoolVar(&f.includeDenied, "denied", false, "Also allow connections that are denied")
+	cmd.Flags().StringVar(&f.client, "from", "", "Limit --denied to this `client`: a namespace, workload, IP or CIDR")
 	cmd.Flags().Func("node-cidr", "`CIDRs` that contain all current and future nodes, for clients and servers on nodes", networkList(&f.nodeCIDRs))
 	cmd.Flags().BoolVar(&f.nodeFirewall, "node-firewall", false, "Draft a NodeFirewall from the ports that the nodes expose; -l then selects nodes")
 	return cmd
@@ -109,12 +113,21 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	}
 	q := suggest.Request{Targets: f.targets, Directions: f.directions(), IncludeRare: f.includeRare, IncludeDenied: f.includeDenied, NodeCIDRs: f.nodeCIDRs, ByAddress: f.useAddresses}
 	q.PodCIDRs, q.ByNamespace = f.podRange, f.unit == "namespace"
+	q.WithFloor = q.ByNamespace && f.allNamespaces && f.labelSelector == "" && len(f.targetNames) == 0
+	if err := f.resolveClient(ctx, in, &q); err != nil {
+		return err
+	}
+	if q.ByNamespace && slices.Contains(q.Directions, policy.Ingress) && f.usesCluster() {
+		if err := in.ReadAccounts(ctx, f.resolver.Client); err != nil {
+			return err
+		}
+	}
 	result, text, err := in.Generate(q, f.output.Format)
 	if err != nil {
 		return err
 	}
 	if f.allNamespaces && q.ByNamespace {
-		result.Notes = append(result.Notes, in.EmptyNamespaceNotes(q.Targets)...)
+		result.Notes = append(result.Notes, in.EmptyNamespaceNotes(q.Targets, result)...)
 	}
 	in.PrintSummary(c.err, "", result)
 	if _, err := c.out.Write(text); err != nil {

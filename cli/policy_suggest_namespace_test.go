@@ -11,7 +11,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -94,15 +93,7 @@ func (c suggestCase) run(t *testing.T) {
 		}
 		applied.apply(t, documents)
 	}
-	model := readObjects(t, nodeManifests(2)+c.podManifests(c.pods)+c.objects+applied.policyText())
-	for _, text := range c.connections {
-		ends, wantDenied := strings.CutPrefix(text, "!")
-		r := c.record(ends)
-		f := policy.Flow{Source: r.Source.Address, Destination: r.Destination.Address, Protocol: identity.TCP, Port: r.Destination.Port}
-		if v := policy.Decide(model, f); v.Allowed == wantDenied {
-			t.Errorf("%s: got allowed %t\n%s", text, v.Allowed, applied.policyText())
-		}
-	}
+	c.checkConnections(t, c.objects+applied.policyText(), c.connections...)
 }
 
 const byNamespace = "shop --by namespace"
@@ -178,7 +169,7 @@ func TestPoliciesByNamespace(t *testing.T) {
 		steps: []string{"-A --by namespace"}, connections: []string{"edge/traefik>shop/new:8089", "edge/traefik>ops/other:4317", "!edge/traefik>ops/backup:22"},
 	}, {
 		name: "a namespace without pods", pods: shop, objects: "---\n{apiVersion: v1, kind: Namespace, metadata: {name: idle}}\n", recorded: []string{"shop/web>shop/db:5432"},
-		steps: []string{"-A --by namespace"}, output: []string{"no pod on the pod network: idle\n"},
+		steps: []string{"-A --by namespace --egress"}, output: []string{"no pod on the pod network: idle\n"},
 	}, {
 		name: "no recorded traffic", pods: shop, recorded: []string{"ops/backup>ops/other:80"}, steps: []string{byNamespace}, code: exitUsage, output: []string{"!kind:"},
 	}, {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -45,6 +46,8 @@ func (f *policySuggestFlags) parseTargets(ctx context.Context, args []string) (e
 		return errors.New("-l and names conflict: use one of them, or write NAMESPACE/LABELS")
 	case len(args) == 0 && f.labelSelector == "" && explicitNamespace == "" && !f.allNamespaces:
 		return errors.New("specify namespaces or workloads, such as shop or shop/web")
+	case f.client != "" && !f.includeDenied:
+		return errors.New("--from limits a repair to one client: add --denied")
 	case !f.usesCluster() && f.File == "":
 		return errors.New("-f without --flows: manifests contain no traffic to generate policies from")
 	}
@@ -123,6 +126,30 @@ func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.
 			}
 		}
 		f.targets = append(f.targets, targets...)
+	}
+	return nil
+}
+
+// resolveClient limits the request to the client that --from names, if any.
+func (f *policySuggestFlags) resolveClient(ctx context.Context, in suggestcmd.Input, req *suggest.Request) error {
+	if f.client == "" {
+		return nil
+	}
+	r := suggestcmd.NewTargetResolver(f.resolver, in.Manifests, in.Traffic.Records)
+	n, err := f.resolver.Parse(ctx, f.client, suggestSyntax(), r.KnownPods)
+	switch {
+	case err != nil:
+	case n.Kind == names.IP:
+		req.ClientCIDRs = []netip.Prefix{netip.PrefixFrom(n.Addr, n.Addr.BitLen())}
+	case n.Kind == names.CIDR:
+		req.ClientCIDRs = []netip.Prefix{n.Prefix}
+	case n.Kind == names.Namespace || n.Kind.IsNamespaced():
+		req.Clients, err = r.Resolve(ctx, n.WithDefaultNamespace(f.resolver.Namespace))
+	default:
+		err = errors.New("name a namespace, workload, IP or CIDR")
+	}
+	if err != nil {
+		return fmt.Errorf("--from %s: %w", f.client, err)
 	}
 	return nil
 }

@@ -73,6 +73,9 @@ func (r *reader) readClusterNetworkPolicy(src sourceObject) {
 	r.addPolicy(src, p, problems, before)
 	r.objects.recordLimitedPolicy(src, p, &o)
 	r.collectPolicy(src, p, nil)
+	if o.Labels[suggest.ModeLabel] == suggest.ModeNamespace {
+		r.suggest.NamespacePolicies[p.Key()] = true
+	}
 	if spec != nil {
 		r.decoder.validateSpec(src, r.decoder.clusterPolicySchema(), before)
 		r.decoder.rejectNullSelectorFields(src, before)

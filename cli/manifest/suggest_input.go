@@ -16,7 +16,7 @@ import (
 type SuggestInput struct {
 	// Templates has the pod template of each workload.
 	Templates map[suggest.Target]suggest.Template
-	// NamespacePolicies names the NetworkPolicies that have rules and the label suggest.ModeLabel.
+	// NamespacePolicies names the policies of both kinds that have rules and the label suggest.ModeLabel.
 	NamespacePolicies map[policy.Name]bool
 	// PodCIDRs is the podCIDRs of the agents' ConfigMap, or else kubeadm's podSubnet.
 	PodCIDRs []netip.Prefix

@@ -93,8 +93,12 @@ func (in Input) idleWorkloadNotes(req suggest.Request) (notes []string) {
 	return notes
 }
 
-// EmptyNamespaceNotes names the namespaces that the targets of a whole cluster lack, because they have no pods.
-func (in Input) EmptyNamespaceNotes(targets []suggest.Target) []string {
+// EmptyNamespaceNotes names the namespaces that the targets of a whole cluster lack, because they have no pods, unless
+// a floor covers them.
+func (in Input) EmptyNamespaceNotes(targets []suggest.Target, r suggest.Result) []string {
+	if r.HasFloor {
+		return nil
+	}
 	var empty []string
 	for _, n := range in.Cluster.Namespaces {
 		neverHasPods := n.Name == metav1.NamespacePublic || n.Name == corev1.NamespaceNodeLease

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/kinds"
 	"github.com/kithnet/kith/cli/internal/output"
 	"github.com/kithnet/kith/internal/reservedkeys"
@@ -23,28 +24,47 @@ import (
 	"github.com/kithnet/kith/policy/suggest"
 )
 
-// renderPolicies renders policies as JSON or YAML for kubectl apply. omittedKinds becomes a YAML comment, or a field
-// of the JSON List, from which kubectl reads only the items.
-func renderPolicies(all []suggest.Policy, format output.Format, omittedKinds []string) ([]byte, error) {
+// renderPolicies renders policies as JSON or YAML for kubectl apply. The omitted kinds become a YAML comment, or a
+// field of the JSON List, from which kubectl reads only the items.
+func (in Input) renderPolicies(all []suggest.Policy, format output.Format) ([]byte, error) {
 	objects := []any{}
 	for _, p := range all {
-		o := toNetworkPolicy(p.Policy)
-		if p.ByNamespace {
-			o.Labels = map[string]string{suggest.ModeLabel: suggest.ModeNamespace}
-		}
-		objects = append(objects, o)
+		objects = append(objects, in.suggestedObject(p))
 	}
 	if format == "json" {
 		list := struct {
 			metav1.TypeMeta
 			Items        []any    `json:"items"`
 			OmittedKinds []string `json:"omittedKinds,omitempty"`
-		}{metav1.TypeMeta{Kind: "List", APIVersion: "v1"}, objects, omittedKinds}
+		}{metav1.TypeMeta{Kind: "List", APIVersion: "v1"}, objects, in.OmittedKinds}
 		text, err := json.MarshalIndent(list, "", "  ")
 		return append(text, '\n'), err
 	}
 	text, err := yamlDocuments(objects, all)
-	return append([]byte(kinds.OmittedLine("# ", omittedKinds)), text...), err
+	return append([]byte(kinds.OmittedLine("# ", in.OmittedKinds)), text...), err
+}
+
+func (in Input) suggestedObject(p suggest.Policy) any {
+	var mode map[string]string
+	if p.ByNamespace {
+		mode = map[string]string{suggest.ModeLabel: suggest.ModeNamespace}
+	}
+	if p.Tier == policy.NetworkPolicy {
+		o := toNetworkPolicy(p.Policy)
+		o.Labels = mode
+		return o
+	}
+	rules := slices.Clone(*p.Ingress)
+	for i := range rules {
+		rules[i].Name, _, _ = strings.Cut(rules[i].Name, ":") // the rest is only a comment
+	}
+	p.Ingress = &rules
+	o := toClusterNetworkPolicy(p.Policy)
+	o["metadata"] = jsonObject{"name": p.Name, "labels": mode}
+	if version := in.snapshot.ClusterPolicyVersion; version != "" {
+		o["apiVersion"] = cluster.ClusterNetworkPolicies(version).GroupVersion().String()
+	}
+	return o
 }
 
 func apiObject(p policy.Policy) any {
@@ -113,9 +133,6 @@ func normalizeStyle(n *yaml.Node) {
 	if n.Tag == "!!str" {
 		// Re-encoding quotes the strings that kubectl, which reads YAML 1.1, would parse as a boolean or a number.
 		_ = n.Encode(n.Value)
-	}
-	if n.Tag == "!!str" {
-		_ = n.Encode(n.Value) // quotes strings such as "yes"; encoding a string cannot fail
 	}
 	if n.Kind == yaml.MappingNode {
 		order := []string{

@@ -30,6 +30,8 @@ type Input struct {
 	missingPermissions []string // what the user may not read
 	partialNamespaces  []string // the peers' namespaces whose pods the user may not read
 	idleWorkloads      []suggest.Target
+	snapshot           cluster.Snapshot                    // empty for files
+	accounts           map[identity.PodKey]suggest.Account // nil if they are unknown
 }
 
 // ReadCluster reads the cluster's objects and the connections of source.Namespaces. It needs access only to those
@@ -53,6 +55,7 @@ func ReadCluster(ctx context.Context, client *cluster.Client, source cluster.Flo
 	if err != nil {
 		return Input{}, err
 	}
+	in.snapshot = snapshot
 	in.noteMissingAccess(snapshot, source.Namespaces)
 	in.missingPermissions = append(in.missingPermissions, unchecked...)
 	in.Suggest.PodCIDRs = readPodCIDRs(ctx, client)
@@ -121,12 +124,19 @@ func (in Input) Generate(req suggest.Request, format output.Format) (suggest.Res
 	req.Templates, req.NamespacePolicies = in.Suggest.Templates, in.Suggest.NamespacePolicies
 	req.HasProxyOnNodes = slices.ContainsFunc(in.HostNetworkEndpoints, func(e matrix.Endpoint) bool { return software.IsIngressController(e.Labels) })
 	req.HasDNSCache = in.HasDNSCache()
+	req.Accounts, req.LacksClusterPolicies = in.accounts, in.snapshot.LacksClusterPolicies()
+	floorObstacle := in.floorObstacle(req)
+	req.WithFloor = req.WithFloor && floorObstacle == ""
 	result, err := suggest.Suggest(req)
 	if err != nil {
 		return result, nil, err
 	}
 	result.Notes = append(result.Notes, in.idleWorkloadNotes(req)...)
-	text, err := renderPolicies(result.Policies, format, in.OmittedKinds)
+	in.reportUnknownOperators(req, &result)
+	if floorObstacle != "" && result.AdmitsOperators {
+		result.Notes = append(result.Notes, "there is no floor, so later namespaces stay open, because "+floorObstacle)
+	}
+	text, err := in.renderPolicies(result.Policies, format)
 	if err != nil || len(result.Policies) == 0 {
 		return result, text, err
 	}
@@ -135,6 +145,18 @@ func (in Input) Generate(req suggest.Request, format output.Format) (suggest.Res
 		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
 	}
 	return result, text, result.Check(parsed.Cluster.Policies)
+}
+
+// floorObstacle returns why the floor that req asks for cannot be written, or "".
+func (in Input) floorObstacle(req suggest.Request) string {
+	switch {
+	case !req.WithFloor:
+	case req.ByAddress:
+		return "--addresses avoids the peers that only Kith understands"
+	case in.snapshot.Pods != nil && in.snapshot.ClusterPolicyVersion == "":
+		return "the cluster does not serve ClusterNetworkPolicies"
+	}
+	return ""
 }
 
 // PrintSummary lists the connections that the policies do not allow, and states which period they were generated from.

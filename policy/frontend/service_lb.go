@@ -1,5 +1,10 @@
 package frontend
 
+import (
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+)
+
 // The labels by which a pod of k3s's ServiceLB names its Service (pkg/cloudprovider/servicelb.go in k3s).
 const (
 	serviceLBNameLabel      = "svccontroller.k3s.cattle.io/svcname"
@@ -14,6 +19,12 @@ func ServiceLBLabels(podLabels map[string]string) map[string]string {
 		return nil
 	}
 	return map[string]string{serviceLBNameLabel: name, serviceLBNamespaceLabel: namespace}
+}
+
+// ServiceLBSelector returns the selector for the ServiceLB pods of all Services.
+func ServiceLBSelector() labels.Selector {
+	hasService, _ := labels.NewRequirement(serviceLBNameLabel, selection.Exists, nil) // the key is valid
+	return labels.NewSelector().Add(*hasService)
 }
 
 // IsServiceLBPod reports whether a pod is one with which ServiceLB forwards the outside clients of the port's Service.

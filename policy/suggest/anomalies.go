@@ -54,8 +54,8 @@ func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	if protocolOf(t.protocol) == 0 {
 		return "only a rule for all ports would allow " + t.protocol
 	}
-	denial := cs.denialOf(t.samples)
-	if maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool { return !cs.decide(s, cs.limitingPolicies).Allowed }); len(t.samples) == 0 {
+	denial := cs.denialOf(t, t.samples)
+	if maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool { return !cs.decide(s, cs.limitsFor(t)).Allowed }); len(t.samples) == 0 {
 		return "current policies deny it: " + denial
 	}
 	return ""
@@ -153,10 +153,12 @@ func (s trafficStats) oneOffReason(t *trafficGroup) string {
 
 // applyOneOffRule returns oneOffReason, unless the single connection may be a regular one. It then sets
 // t.oneOffException. The exception applies to a pooled connection, to one from a known ingress controller to any
-// Service, and to one that the history has known for less than ten minutes.
+// Service, and to one that the history has known for less than ten minutes. A single connection also gets a rule if a
+// repair names its client, or if it crosses the border of a policy by namespace, as an operator's call does.
 func (cs *clusterSnapshot) applyOneOffRule(t *trafficGroup, stats trafficStats) string {
+	crossesNamespaces := t.from.workload != nil && t.to.workload != nil && t.from.namespace != t.to.namespace
 	switch reason := stats.oneOffReason(t); {
-	case reason == "":
+	case reason == "", cs.byNamespace && crossesNamespaces, cs.hasNamedClients() && cs.repairsClient(t.from):
 	case cs.isPooled(t):
 		t.oneOffException = "such a client can send all requests over one connection"
 	case t.recent:

@@ -29,7 +29,7 @@ func (r *Result) classifyTraffic(req Request) {
 			continue
 		}
 		denial := r.snapshot.currentDenial(t)
-		if denial != "" {
+		if isUnwanted := req.IncludeDenied && !r.snapshot.repairsClient(t.from); denial != "" && !isUnwanted {
 			stillDenied++
 		}
 		reason := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))

@@ -10,35 +10,102 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// permitDenied permits new rules for connections that the subject's own NetworkPolicies deny in the given directions,
-// if Request.IncludeDenied is set.
-func (cs *clusterSnapshot) permitDenied(namespace string, subject labels.Selector, directions ...policy.Direction) {
+// resolveClients finds the clients to which a repair is limited.
+func (cs *clusterSnapshot) resolveClients(req Request) error {
+	cs.clients, cs.clientCIDRs = map[*workload]bool{}, req.ClientCIDRs
+	for _, t := range req.Clients {
+		workloads, err := cs.resolveTargets([]Target{t})
+		if err != nil {
+			return err
+		}
+		for _, w := range workloads {
+			cs.clients[w] = cs.clients[w] || t.Workload != ""
+		}
+	}
+	return nil
+}
+
+func (cs *clusterSnapshot) hasNamedClients() bool { return len(cs.clients)+len(cs.clientCIDRs) > 0 }
+
+// repairsClient reports whether the denied connections of a client may get a rule.
+func (cs *clusterSnapshot) repairsClient(client endpoint) bool {
+	_, isNamed := cs.clients[client.workload]
+	return cs.allowsDenied && (!cs.hasNamedClients() || isNamed || covers(cs.clientCIDRs, client.prefix()))
+}
+
+// limitsFor returns the policies that must allow a connection of t for it to get a rule.
+func (cs *clusterSnapshot) limitsFor(t *trafficGroup) []policy.Policy {
+	if cs.repairsClient(t.from) {
+		return cs.limitingPolicies
+	}
+	return cs.current
+}
+
+// canRepairIngress reports whether an ingress policy for w would override no Baseline denial other than the floor's.
+// Beside the floor, that policy admits the whole namespace, which another Baseline policy may forbid.
+func (cs *clusterSnapshot) canRepairIngress(w *workload) bool {
+	return !slices.ContainsFunc(cs.Policies, cs.isFloorDenial) || cs.hasFloor(w.namespace) || len(cs.isolatingPolicies(w, policy.Ingress)) > 0
+}
+
+// isDeniedAtIngress reports whether the current policies deny a connection of t at its server.
+func (cs *clusterSnapshot) isDeniedAtIngress(t *trafficGroup) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(t.samples)), func(s flowSample) bool { return !cs.decide(s, cs.current).Ingress.Allowed })
+}
+
+// assumeHiddenFloor adds a floor to the current policies if the user may not read it, and a pod without a NetworkPolicy
+// has denied another namespace. The repair would otherwise isolate both directions.
+func (r *Result) assumeHiddenFloor(req Request) {
+	cs := r.snapshot
+	suggestsFloor := func(t *trafficGroup) bool {
+		isFromOtherNamespace := t.from.workload != nil && r.isSubject[t.to.workload] && t.from.namespace != t.to.namespace
+		return isFromOtherNamespace && t.wasDeniedAtIngress && len(cs.isolatingPolicies(t.to.workload, policy.Ingress)) == 0
+	}
+	if !req.LacksClusterPolicies || !req.IncludeDenied || !slices.ContainsFunc(r.allTraffic, suggestsFloor) {
+		return
+	}
+	floor := floorDenial().Policy
+	floor.Name = floorDenialName
+	cs.current = append(slices.Clone(cs.current), floor)
+	cs.Policies, cs.limitingPolicies = cs.current, slices.Clone(cs.current)
+	cs.namespacePolicies = map[policy.Name]bool{floor.Key(): true}
+	maps.Copy(cs.namespacePolicies, req.NamespacePolicies)
+	r.addUndecided("a ClusterNetworkPolicy that you may not read seems to isolate the pods; the result replaces it without its unrecorded clients, " +
+		"such as operators, so ask an administrator to run this command")
+}
+
+// permitDenied permits new rules for connections that the subject's own NetworkPolicies or the floor deny in direction
+// d, if Request.IncludeDenied is set.
+func (cs *clusterSnapshot) permitDenied(namespace string, subject labels.Selector, d policy.Direction) {
 	if !cs.allowsDenied || subject == nil {
 		return
 	}
 	p, all := policy.Policy{Namespace: namespace, Subject: subject}, &policy.Rules{{AllPeers: true, AllPorts: true}}
-	if slices.Contains(directions, policy.Ingress) {
+	if d == policy.Ingress {
 		p.Ingress = all
-	}
-	if slices.Contains(directions, policy.Egress) {
+	} else {
 		p.Egress = all
 	}
 	cs.limitingPolicies = append(cs.limitingPolicies, p)
 }
 
-// limitToRepairs keeps a request for denied connections from isolating anything new, if it names no direction and the
-// user has already chosen how far to isolate the targets with policies by namespace.
+// limitToRepairs keeps a request for denied connections from isolating anything new, if it names the clients. It does
+// the same if the request names no direction, and the user has already chosen how far to isolate the targets with
+// policies by namespace or the floor.
 func (r *Result) limitToRepairs(req Request) {
 	hasChosen := slices.ContainsFunc(req.Targets, func(t Target) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Keys(req.NamespacePolicies)), func(n policy.Name) bool { return n.Namespace == t.Namespace })
 	})
-	if !req.IncludeDenied || !hasChosen {
+	cs := r.snapshot
+	switch {
+	case !req.IncludeDenied:
 		return
-	}
-	if r.snapshot.onlyRepairs = len(req.Directions) > 1; r.snapshot.onlyRepairs {
+	case cs.hasNamedClients():
+		cs.onlyRepairs = true
+	case len(req.Directions) > 1 && (hasChosen || slices.ContainsFunc(cs.Policies, cs.isFloorDenial)):
+		cs.onlyRepairs = true
 		r.addNote("--denied isolates nothing new beside policies by namespace, unless you pass either --ingress or --egress")
 	}
-	if !req.ByNamespace {
+	if hasChosen && !req.ByNamespace {
 		r.addNote("--denied keeps the policies by namespace; to replace them, apply this repair, and then run the command without --denied")
 	}
 }
@@ -49,14 +116,14 @@ func (cs *clusterSnapshot) currentDenial(t *trafficGroup) string {
 	if t.scan || t.unattributedReason != "" || t.from.isExternal() || protocolOf(t.protocol) == 0 {
 		return ""
 	}
-	return cmp.Or(cs.denialOf(t.deniedSamples), cs.denialOf(t.samples))
+	return cmp.Or(cs.denialOf(t, t.deniedSamples), cs.denialOf(t, t.samples))
 }
 
-// denialOf returns a reason why no new rule may allow one of the samples, or "".
-func (cs *clusterSnapshot) denialOf(samples map[sampleKey]flowSample) string {
+// denialOf returns a reason why no new rule may allow one of the given samples of t, or "".
+func (cs *clusterSnapshot) denialOf(t *trafficGroup, samples map[sampleKey]flowSample) string {
 	var reasons []string
 	for _, s := range samples {
-		v := cs.decide(s, cs.limitingPolicies)
+		v := cs.decide(s, cs.limitsFor(t))
 		for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 			if !d.Allowed {
 				reasons = append(reasons, d.Reason)

@@ -1,6 +1,7 @@
 package suggest
 
 import (
+	"net/netip"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -14,18 +15,32 @@ func (w *workload) isClusterDNS() bool {
 	return policy.IsDNSPod(w.namespace, w.pods[0].Labels[policy.DNSLabel])
 }
 
-func usualDNSServers() []policy.Peer {
-	return []policy.Peer{{Namespaces: namespaceNamed(policy.DNSNamespace), Pods: labels.SelectorFromSet(labels.Set{policy.DNSLabel: policy.DNSLabelValue})}}
-}
-
 func dnsPorts() []policy.Port {
 	return []policy.Port{{Protocol: identity.UDP, First: 53, Last: 53}, {Protocol: identity.TCP, First: 53, Last: 53}}
 }
 
-// clusterDNSRule returns the ingress rule of a DNS server, which admits every pod.
-func clusterDNSRule(ports []policy.Port) rule {
-	everyPod := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
-	return widenedRule(policy.Rule{Ports: ports, Peers: []policy.Peer{everyPod}}, "cluster DNS, because any pod may resolve a name")
+// dnsServers returns the peer for the cluster's DNS servers, with the label that they have in this cluster.
+func (cs *clusterSnapshot) dnsServers() policy.Peer {
+	value := policy.DNSLabelValue
+	if i := slices.IndexFunc(cs.workloads, (*workload).isClusterDNS); i >= 0 {
+		value = cs.workloads[i].pods[0].Labels[policy.DNSLabel]
+	}
+	return policy.Peer{Namespaces: namespaceNamed(policy.DNSNamespace), Pods: labels.SelectorFromSet(labels.Set{policy.DNSLabel: value})}
+}
+
+// clusterDNSRule returns the ingress rule of a DNS server, which admits every pod. A pod with hostNetwork has its
+// node's IP, and may ask rarely: a CSI plugin resolves its server only to mount a volume.
+func (r *Result) clusterDNSRule(ports []policy.Port) rule {
+	cs := r.snapshot
+	dns := widenedRule(policy.Rule{Ports: ports, Peers: []policy.Peer{everyPodPeer()}}, "cluster DNS, because any pod may resolve a name, including one with hostNetwork")
+	otherNodes := cs.nodesOutsideCIDRs([]netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()})
+	for _, cidr := range outermost(slices.Concat(cs.nodeCIDRs, otherNodes)) {
+		dns.Peers = append(dns.Peers, policy.Peer{Block: cs.blockOutsidePods(cidr)})
+	}
+	if len(cs.nodeCIDRs) == 0 {
+		r.addNote("the rule for cluster DNS admits pods with hostNetwork only on the nodes that are known today; pass --node-cidr to cover new ones")
+	}
+	return dns
 }
 
 // unrecordedDNSRule returns the rule for DNS that s needs in direction d although no query was recorded.
@@ -35,7 +50,10 @@ func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*t
 		return r.unrecordedDNSClientRule(s, members)
 	}
 	isQueryOfPod := func(t *trafficGroup) bool { return t.to.workload == s && t.peerKindFor(d) == dnsPeers }
-	return clusterDNSRule(dnsPorts()), s.isClusterDNS() && !slices.ContainsFunc(r.allowedTraffic, isQueryOfPod)
+	if !s.isClusterDNS() || slices.ContainsFunc(r.allowedTraffic, isQueryOfPod) {
+		return dns, false
+	}
+	return r.clusterDNSRule(dnsPorts()), true
 }
 
 // unrecordedDNSClientRule returns a rule for the cluster's DNS servers, if s connects to Services but has no recorded
@@ -60,7 +78,7 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 	if !isNeeded || s.isClusterDNS() {
 		return dns, false
 	}
-	servers := usualDNSServers()
+	servers := []policy.Peer{r.snapshot.dnsServers()}
 	if i := slices.IndexFunc(r.snapshot.workloads, (*workload).isClusterDNS); i >= 0 {
 		servers, _ = r.snapshot.podPeers(s, []*peerPorts{{endpoint: endpoint{workload: r.snapshot.workloads[i]}}})
 	}

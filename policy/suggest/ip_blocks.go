@@ -68,6 +68,16 @@ func (cs *clusterSnapshot) blockOutsidePods(network netip.Prefix) *policy.IPBloc
 	return &policy.IPBlock{CIDR: network, Except: except}
 }
 
+// blocksOutsidePods returns the peers for all IPs outside the pod range, in the IP families whose pod range is known.
+func (cs *clusterSnapshot) blocksOutsidePods() (peers []policy.Peer) {
+	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		if block := cs.blockOutsidePods(netip.PrefixFrom(family, 0)); len(block.Except) > 0 {
+			peers = append(peers, policy.Peer{Block: block})
+		}
+	}
+	return peers
+}
+
 // aggregateAddrs returns one prefix per IP, but merges minAddrsPerBlock or more IPs of one /24 or /64 into their
 // narrowest common prefix.
 func aggregateAddrs(sorted []netip.Addr) (blocks []netip.Prefix) {

@@ -26,9 +26,10 @@ func (cs *clusterSnapshot) wholeNamespace(name string) *workload {
 }
 
 // peerOfNamespace returns the peer that a policy by namespace allows instead of e. An ingress controller, the DNS
-// servers and ServiceLB keep their selectors, because k3s runs them in kube-system, beside other pods.
+// servers and ServiceLB keep their selectors, because k3s runs them in kube-system, beside other pods. So does a
+// workload that a repair names, because its neighbors may be the strangers that the repair must keep out.
 func (cs *clusterSnapshot) peerOfNamespace(e endpoint) endpoint {
-	if e.workload == nil || e.isIngressController() || e.isClusterDNS() || frontend.ServiceLBLabels(e.pods[0].Labels) != nil {
+	if e.workload == nil || cs.clients[e.workload] && e.selector != nil || e.isIngressController() || e.isClusterDNS() || frontend.ServiceLBLabels(e.pods[0].Labels) != nil {
 		return e
 	}
 	return endpoint{workload: cs.wholeNamespace(e.namespace)}
@@ -42,20 +43,25 @@ func (w *workload) isIngressController() bool {
 // cross-namespace rules that the earlier one lacks.
 func (r *Result) addNamespacePolicies(scope namespaceScope) {
 	cs, d := r.snapshot, scope.direction
+	if scope.replacesFloor && cs.onlyRepairs && !slices.ContainsFunc(r.neededTraffic(scope.members, d), cs.isDeniedAtIngress) {
+		return
+	}
 	var crossNamespace []*trafficGroup
 	var external []*workload
-	for _, t := range r.neededTraffic(scope.members, d) {
+	standing := r.standingRules(scope)
+	for _, t := range r.neededTraffic(scope.members, d, standing...) {
 		isBetweenPods := t.from.workload != nil && t.to.workload != nil
 		switch {
 		case isBetweenPods && (t.from.namespace == t.to.namespace || t.to.isClusterDNS() && t.port == 53):
 		case cs.followsRoute(t): // see routeRules
 		case isBetweenPods || d == policy.Egress:
 			crossNamespace = append(crossNamespace, t)
+		case scope.isNew && t.to.isServiceLB(): // see addServiceLBPolicy
 		case !slices.Contains(external, t.to.workload):
 			external = append(external, t.to.workload)
 		}
 	}
-	rules := slices.Concat(r.routeRules(scope), r.rulesFor(cs.wholeNamespace(scope.namespace), d, crossNamespace))
+	rules := slices.Concat(r.routeRules(scope, standing), r.rulesFor(cs.wholeNamespace(scope.namespace), d, crossNamespace))
 	for i := range rules {
 		if !rules[i].isWidened {
 			rules[i].widen("for all pods of the namespace, so that a new one needs no rule")
@@ -63,18 +69,21 @@ func (r *Result) addNamespacePolicies(scope namespaceScope) {
 	}
 	if len(rules) > 0 || scope.isNew {
 		p := Policy{Policy: policy.Policy{Namespace: scope.namespace, Subject: scope.subject}, Description: scope.describe(), ByNamespace: true}
-		r.setRules(&p, d, slices.Concat(cs.baseRules(scope), rules))
+		r.setRules(&p, d, slices.Concat(r.baseRules(scope), standing, rules))
 		r.addPolicy(p, "namespace-"+d.String())
 	}
 	for _, w := range external {
-		r.addExternalPolicy(scope, w)
+		r.addExternalPolicy(scope, w, standing)
+	}
+	if d == policy.Ingress {
+		r.addServiceLBPolicy(scope)
 	}
 }
 
 // addExternalPolicy adds a policy for the clients of a workload that are not pods. In the namespace's policy, the
 // clients of a public front end would also reach an internal one on the same port.
-func (r *Result) addExternalPolicy(scope namespaceScope, w *workload) {
-	traffic := slices.DeleteFunc(r.neededTraffic([]*workload{w}, policy.Ingress), func(t *trafficGroup) bool { return t.from.workload != nil })
+func (r *Result) addExternalPolicy(scope namespaceScope, w *workload, standing []rule) {
+	traffic := slices.DeleteFunc(r.neededTraffic([]*workload{w}, policy.Ingress, standing...), func(t *trafficGroup) bool { return t.from.workload != nil })
 	p := Policy{Policy: policy.Policy{Namespace: w.namespace, Subject: scope.narrow(w.selector)}, Description: "the clients that are not pods, for " + w.describe(), ByNamespace: true}
 	r.setRules(&p, policy.Ingress, r.rulesFor(w, policy.Ingress, traffic))
 	r.addPolicy(p, w.policyName()+"-external")
@@ -95,20 +104,38 @@ func (scope namespaceScope) describe() string {
 		return "the pods of " + scope.namespace
 	}
 	return "the pods of " + scope.namespace + ", except those with their own policy: " + joinNames(names) +
-		"\nA later pod that the selector leaves out stays open until it has its own policy too."
+		"\nA later pod that the selector leaves out has only the floor, if there is one, until it has its own policy too."
 }
 
-// baseRules returns the rules that need no record: for the namespace's own pods, and for the cluster's DNS.
-func (cs *clusterSnapshot) baseRules(scope namespaceScope) []rule {
-	rules := []rule{widenedRule(policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}},
-		"everything inside the namespace, because a recording misses failovers and new pods")}
-	switch {
-	case scope.direction == policy.Ingress && slices.ContainsFunc(scope.members, (*workload).isClusterDNS):
-		rules = append(rules, clusterDNSRule(dnsPorts()))
-	case scope.direction == policy.Egress && scope.namespace != policy.DNSNamespace:
-		rules = append(rules, widenedRule(policy.Rule{Ports: dnsPorts(), Peers: usualDNSServers()}, "DNS, because any pod may resolve a name"))
+func sameNamespaceRule() rule {
+	return widenedRule(policy.Rule{AllPorts: true, Peers: []policy.Peer{ownNamespacePeer()}}, "everything inside the namespace, because a recording misses failovers and new pods")
+}
+
+// baseRules returns the rules of every policy by namespace: for the namespace's own pods, and for queries to DNS.
+func (r *Result) baseRules(scope namespaceScope) []rule {
+	rules := []rule{sameNamespaceRule()}
+	if scope.direction == policy.Egress && scope.namespace != policy.DNSNamespace {
+		rules = append(rules, widenedRule(policy.Rule{Ports: dnsPorts(), Peers: []policy.Peer{r.snapshot.dnsServers()}}, "DNS, because any pod may resolve a name"))
 	}
 	return rules
+}
+
+// standingRules returns the ingress rules for clients that need no record, if the scope isolates pods for the first
+// time: the clients of DNS, those that the floor has admitted so far, and the operators.
+func (r *Result) standingRules(scope namespaceScope) (rules []rule) {
+	if scope.direction == policy.Egress || !scope.isNew {
+		return nil
+	}
+	if slices.ContainsFunc(scope.members, (*workload).isClusterDNS) {
+		rules = append(rules, r.clusterDNSRule(dnsPorts()))
+	}
+	if scope.replacesFloor {
+		rules = append(rules, r.snapshot.baselineRules(scope.members...)...)
+	}
+	if scope.replacesFloor && r.snapshot.onlyRepairs {
+		rules = append(rules, r.nonPodRule()...)
+	}
+	return append(rules, r.operatorRule(scope.namespace, rules)...)
 }
 
 // followsRoute reports whether t shows that an ingress controller serves another namespace. Without the routes, any
@@ -125,12 +152,12 @@ func (cs *clusterSnapshot) followsRoute(t *trafficGroup) bool {
 
 // routeRules returns the rule between the ingress controllers and the namespaces that they serve, if a scope needs it.
 // A backend with its own policy counts too, because the solver for its certificate is another pod.
-func (r *Result) routeRules(scope namespaceScope) []rule {
+func (r *Result) routeRules(scope namespaceScope, standing []rule) []rule {
 	cs, d := r.snapshot, scope.direction
 	var peers []*peerPorts
 	for _, t := range r.allowedTraffic {
 		subject := t.subject(d).workload
-		if subject == nil || subject.namespace != scope.namespace || !cs.followsRoute(t) {
+		if subject == nil || subject.namespace != scope.namespace || !cs.followsRoute(t) || cs.admits(standing, t.from.workload) {
 			continue
 		}
 		isMember, peer := slices.Contains(scope.members, subject), cs.peerOfNamespace(t.peer(d))

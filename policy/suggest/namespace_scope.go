@@ -20,6 +20,8 @@ type namespaceScope struct {
 	members   []*workload   // the workloads with a pod that subject matches
 	isNew     bool          // subject matches a pod that no earlier policy by namespace selects
 	except    []policy.Name // the policies whose pods subject does not match
+	// replacesFloor means that only the floor isolates the members so far.
+	replacesFloor bool
 }
 
 // namespaceScopes returns the scopes for the namespaces of the subjects, except those without members.
@@ -60,16 +62,18 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 		}
 		exclusions = append(exclusions, exclusionOf(p.Subject, pods, open))
 	}
-	earlier := cs.earlierSubjects(scope.namespace, d)
-	if len(earlier) == 0 && cs.onlyRepairs {
+	earlier := cs.earlierPolicies(scope.namespace, d)
+	hasFloor := d == policy.Ingress && cs.hasFloor(scope.namespace)
+	if len(earlier) == 0 && cs.onlyRepairs && !hasFloor {
 		return scope
 	}
 	if len(earlier) > 0 && cs.allowsDenied { // a repair respects the exclusions that the user has added
-		added, _ := earlier[0].Requirements()
-		exclusions, open = append(exclusions, added...), matchingPods(open, earlier[0])
+		added, _ := earlier[0].Subject.Requirements()
+		exclusions, open = append(exclusions, added...), matchingPods(open, earlier[0].Subject)
 	}
 	scope.subject = joinExclusions(exclusions)
 	scope.isNew = len(earlier) == 0 || cs.hasUncoveredPod(matchingPods(open, scope.subject), earlier)
+	scope.replacesFloor = hasFloor && len(earlier) == 0
 	for _, w := range workloads {
 		if cs.selectsAnyPod(scope.subject, w) {
 			scope.members = append(scope.members, w)
@@ -84,21 +88,21 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 	return scope
 }
 
-// earlierSubjects returns the selectors of the current policies by namespace for direction d.
-func (cs *clusterSnapshot) earlierSubjects(namespace string, d policy.Direction) (all []labels.Selector) {
+// earlierPolicies returns the current policies by namespace for direction d, without those for outside clients.
+func (cs *clusterSnapshot) earlierPolicies(namespace string, d policy.Direction) (all []policy.Policy) {
 	for _, p := range cs.Policies {
 		if p.Namespace == namespace && p.RulesFor(d) != nil && cs.namespacePolicies[p.Key()] && !isExternalPolicy(p) {
-			all = append(all, p.Subject)
+			all = append(all, p)
 		}
 	}
 	return all
 }
 
-// hasUncoveredPod reports whether none of the subjects matches one of the pods. A deleted workload does not count,
+// hasUncoveredPod reports whether none of the policies selects one of the pods. A deleted workload does not count,
 // because it may have had a policy of its own.
-func (cs *clusterSnapshot) hasUncoveredPod(pods []identity.Pod, subjects []labels.Selector) bool {
-	for _, subject := range subjects {
-		pods = nonMatchingPods(pods, subject)
+func (cs *clusterSnapshot) hasUncoveredPod(pods []identity.Pod, policies []policy.Policy) bool {
+	for _, p := range policies {
+		pods = nonMatchingPods(pods, p.Subject)
 	}
 	return slices.ContainsFunc(pods, func(p identity.Pod) bool { return cs.workloadByPod[p.Key()].isRunning })
 }
@@ -106,7 +110,8 @@ func (cs *clusterSnapshot) hasUncoveredPod(pods []identity.Pod, subjects []label
 // specificPolicies returns the policies that a rule for a whole namespace would undo in direction d.
 func (cs *clusterSnapshot) specificPolicies(namespace string, d policy.Direction) (all []policy.Policy) {
 	for _, p := range cs.Policies {
-		if p.RulesFor(d) == nil || p.Subject == nil || cs.namespacePolicies[p.Key()] {
+		isByNamespace := p.Tier == policy.NetworkPolicy && cs.namespacePolicies[p.Key()] || cs.isFloorDenial(p)
+		if p.RulesFor(d) == nil || p.Subject == nil || isByNamespace {
 			continue
 		}
 		if _, canMatch := p.Subject.Requirements(); canMatch && (p.Namespace == namespace || cs.isBaselineDenial(p, namespace, d)) {

@@ -82,10 +82,15 @@ func (l *peerList) add(peer endpoint, kind peerKind, t *trafficGroup) {
 	(*l)[n].addPort(t)
 }
 
-// neededTraffic returns the traffic of the workloads in direction d, except what existing policies already allow.
-func (r *Result) neededTraffic(workloads []*workload, d policy.Direction) []*trafficGroup {
+// neededTraffic returns the traffic of the workloads in direction d, except what existing policies or the given ingress
+// rules already allow. The workloads must share a namespace.
+func (r *Result) neededTraffic(workloads []*workload, d policy.Direction, given ...rule) []*trafficGroup {
+	with := *r.snapshot
+	if len(given) > 0 {
+		with.Policies = append(slices.Clip(with.Policies), policy.Policy{Namespace: workloads[0].namespace, Subject: labels.Everything(), Ingress: plainRules(given)})
+	}
 	return slices.DeleteFunc(slices.Clone(r.allowedTraffic), func(t *trafficGroup) bool {
-		return !slices.Contains(workloads, t.subject(d).workload) || !r.snapshot.needsRule(t, d)
+		return !slices.Contains(workloads, t.subject(d).workload) || !with.needsRule(t, d)
 	})
 }
 
@@ -254,7 +259,7 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 		// successor.
 		isPrivate := s.namespace != policy.DNSNamespace && (r.snapshot.byNamespace || r.snapshot.isTightened(s, d))
 		if d == policy.Ingress && !isPrivate {
-			return clusterDNSRule(first.ports)
+			return r.clusterDNSRule(first.ports)
 		}
 		built.widen("DNS over UDP and TCP, because a large answer needs TCP")
 	case publicClients:

@@ -182,10 +182,3 @@ func (s *scenario) suggest(t *testing.T, targets ...Target) Result {
 	}
 	return r
 }
-
-func (r Result) plainPolicies() (all []policy.Policy) {
-	for _, p := range r.Policies {
-		all = append(all, p.Policy)
-	}
-	return all
-}

@@ -184,7 +184,12 @@ func (r *Result) serviceClientsRule(s *workload, peerGroup []*peerPorts) policy.
 		limits = proxyAdvice
 	}
 	rule.Name = fmt.Sprintf("%s of Service %s, because any node forwards them from its own IP.\n%s", clients, services, limits)
-	if pods := r.snapshot.serviceLBPeers(peerGroup); len(pods) > 0 {
+	var frontends []frontend.Port
+	for _, p := range peerGroup {
+		frontends = append(frontends, p.frontends...)
+	}
+	isAdmittedByNamespace := r.snapshot.byNamespace && s.namespace == serviceLBNamespace
+	if pods := r.snapshot.serviceLBPeers(frontends...); len(pods) > 0 && !isAdmittedByNamespace {
 		rule.Peers = append(rule.Peers, pods...)
 		rule.Name += "\nThe pods are k3s's ServiceLB, which forwards the clients of the nodes' other addresses."
 	}

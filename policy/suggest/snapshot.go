@@ -35,13 +35,18 @@ type clusterSnapshot struct {
 	// mayWatchAPI has the pods with a connection to the API server whose end was not recorded.
 	mayWatchAPI       map[identity.PodKey]bool
 	hasSeveralNodes   bool
-	byNamespace       bool                 // see Request.ByNamespace
-	namespacePolicies map[policy.Name]bool // see Request.NamespacePolicies
-	templates         map[Target]Template  // see Request.Templates
-	wholeNamespaces   map[string]*workload // cache of wholeNamespace
-	estimatedPodRange []netip.Prefix       // the part of podRange that is a guess
-	separateSiblings  []Target             // the serviceNames whose StatefulSets cannot be one workload
-	onlyRepairs       bool                 // see limitToRepairs
+	byNamespace       bool                        // see Request.ByNamespace
+	namespacePolicies map[policy.Name]bool        // see Request.NamespacePolicies
+	templates         map[Target]Template         // see Request.Templates
+	wholeNamespaces   map[string]*workload        // cache of wholeNamespace
+	estimatedPodRange []netip.Prefix              // the part of podRange that is a guess
+	separateSiblings  []Target                    // the serviceNames whose StatefulSets cannot be one workload
+	onlyRepairs       bool                        // see limitToRepairs
+	accounts          map[identity.PodKey]Account // see Request.Accounts
+	// clients and clientCIDRs limit a repair; see Request.Clients. A workload's value is true if it was named itself,
+	// and false if its namespace was.
+	clients     map[*workload]bool
+	clientCIDRs []netip.Prefix
 	// labelsAtStart has the labels of the pods from which withoutRuntimeLabels has removed some.
 	labelsAtStart map[identity.PodKey]map[string]string
 	// current are the cluster's policies. Cluster.Policies lacks those in replaced; see hideNamespacePolicies.
@@ -59,6 +64,7 @@ func newClusterSnapshot(req Request) *clusterSnapshot {
 		frontends: req.Frontends, hasProxyOnNodes: req.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(req), mayWatchAPI: map[identity.PodKey]bool{},
 		byNamespace: req.ByNamespace, namespacePolicies: req.NamespacePolicies, templates: req.Templates, wholeNamespaces: map[string]*workload{},
 		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: req.IncludeDenied, current: req.Cluster.Policies, hasDNSCache: req.HasDNSCache,
+		accounts: req.Accounts,
 	}
 	for _, n := range req.Cluster.Nodes {
 		for _, a := range n.AllIPs() {

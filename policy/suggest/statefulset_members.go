@@ -31,7 +31,7 @@ func (r *Result) memberTraffic(s *workload) (all []*trafficGroup) {
 	var denied []policy.Port
 	for _, port := range cs.declaredPorts(s) {
 		t := cs.memberConnections(s, port)
-		switch isPermitted := isAllowedNow(t) || isRepair && cs.denialOf(t.samples) == ""; {
+		switch isPermitted := isAllowedNow(t) || isRepair && cs.denialOf(t, t.samples) == ""; {
 		case !isPermitted:
 			denied = append(denied, policy.Port{Protocol: port.Protocol, First: port.Number})
 		case !slices.ContainsFunc(recorded, func(o *trafficGroup) bool { return o.trafficKey == t.trafficKey }):

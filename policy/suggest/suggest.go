@@ -2,9 +2,9 @@
 // the rest.
 //
 // The input is a Request: a cluster snapshot, flow records and the target workloads. The Result has NetworkPolicies,
-// which may name the API server and domains, and the connections that were left out, each with a reason. A
-// rule's Name is a comment for the reader, such as which nodes its IPs belong to or how much more it allows than was
-// recorded.
+// which may name the API server and domains, the Baseline policies of the floor, and the connections that were left
+// out, each with a reason. A rule's Name is a comment for the reader, such as which nodes its IPs belong to or how much
+// more it allows than was recorded.
 //
 // Three peers of one namespace, or three IPs in a small network, are enough to share a rule. Clients count as public if
 // they are in more than eight networks (IPv4 /16 or IPv6 /32), or so many that the history merged them.
@@ -12,7 +12,8 @@
 // Invariants:
 //   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in
 //     Omissions.
-//   - Traffic that the current policies deny is not allowed by a new rule, unless Request.IncludeDenied is set.
+//   - Traffic that the current policies deny is not allowed by a new rule, unless Request.IncludeDenied is set or
+//     its client is a shared client, such as an operator.
 //   - A rule that may fail once pods move, run again or get new clients is listed in Result.OpenQuestions.
 //   - A rule that goes beyond the records has a comment with its reason, and counts in Result.WidenedCount.
 //   - A policy selects only the pods of its workloads. A policy by namespace selects no pod that has its own policy.
@@ -43,6 +44,12 @@ type Request struct {
 	Directions []policy.Direction
 	// ByNamespace asks for policies that allow everything inside each namespace. Targets must be whole namespaces.
 	ByNamespace bool
+	// WithFloor asks for the floor beside the policies by namespace for ingress. Targets must be all namespaces.
+	WithFloor bool
+	// Accounts has the ServiceAccount of each running pod, as far as its permissions are known.
+	Accounts map[identity.PodKey]Account
+	// LacksClusterPolicies means that the user may not read the ClusterNetworkPolicies.
+	LacksClusterPolicies bool
 	// NamespacePolicies names the policies in Cluster that an earlier result had with Policy.ByNamespace.
 	NamespacePolicies map[policy.Name]bool
 	// Templates has the pod template of each known controller, by namespace and kind/name.
@@ -51,6 +58,9 @@ type Request struct {
 	IncludeRare bool
 	// IncludeDenied makes the policies also allow the connections that are denied, as far as the targets' policies can.
 	IncludeDenied bool
+	// Clients and ClientCIDRs, if one is set, limit IncludeDenied to the connections of these workloads and IPs.
+	Clients     []Target
+	ClientCIDRs []netip.Prefix
 	// NodeCIDRs, if set, contain the IPs of all current and future nodes. Rules for nodes then use these CIDRs.
 	NodeCIDRs []netip.Prefix
 	// PodCIDRs contain the IPs of all current and future pods, which ipBlocks leave out. The range of an IP family
@@ -96,12 +106,17 @@ type Result struct {
 	Since        time.Time
 	// OpenQuestions lists what the records cannot decide. Wanted connections may be denied until the user has decided it.
 	OpenQuestions []string
+	// AdmitsOperators means that the policies depend on Request.Accounts.
+	AdmitsOperators bool
+	// HasFloor means that the floor covers the namespaces without a policy, once the policies are added.
+	HasFloor bool
 	// WidenedCount is the number of rules that go beyond the records.
 	WidenedCount int
 
 	usedNames                  map[policy.Name]bool // of the current and the suggested policies
 	isSubject                  map[*workload]bool   // the workloads of the targets
 	isolatedWorkloads          []*workload          // see noteIsolated
+	operators                  []*workload          // see findOperators
 	isNoted                    map[string]bool      // the set of Notes
 	omittedTraffic             []omittedGroup
 	snapshot                   *clusterSnapshot
@@ -112,7 +127,8 @@ type Result struct {
 type Policy struct {
 	policy.Policy
 	Description string
-	// ByNamespace marks a policy that policies by workload can replace later. See Request.NamespacePolicies.
+	// ByNamespace marks a policy of the floor, or one that policies by workload can replace later. See
+	// Request.NamespacePolicies.
 	ByNamespace bool
 }
 
@@ -132,9 +148,17 @@ func (l Omission) String() string {
 // Suggest generates policies for q. It returns an error if a target does not exist, or if the generated policies fail
 // [Result.Check].
 func Suggest(req Request) (Result, error) {
+	for _, t := range req.Targets {
+		if req.ByNamespace && t.Workload != "" {
+			return Result{}, fmt.Errorf("%s: a policy by namespace applies to all workloads, so name only the namespace %s", t, t.Namespace)
+		}
+	}
 	cs := newClusterSnapshot(req)
 	subjects, err := cs.resolveTargets(req.Targets)
 	if err != nil {
+		return Result{}, err
+	}
+	if err := cs.resolveClients(req); err != nil {
 		return Result{}, err
 	}
 	r := Result{snapshot: cs, usedNames: cs.namesInUse(), isSubject: map[*workload]bool{}, isNoted: map[string]bool{}}
@@ -151,6 +175,7 @@ func Suggest(req Request) (Result, error) {
 	}
 	r.allTraffic = cs.groupTraffic(flow.SplitByCIDR(req.Records))
 	cs.findPodRange(req, r.allTraffic)
+	r.assumeHiddenFloor(req)
 	r.limitToRepairs(req)
 	if req.ByNamespace {
 		r.suggestByNamespace(req, subjects)
@@ -160,15 +185,19 @@ func Suggest(req Request) (Result, error) {
 	r.noteIsolatedWorkloads(req)
 	r.noteAuditedPolicies(req)
 	r.noteExternalDestinations(req, subjects)
-	var all []policy.Policy
-	for _, p := range r.Policies {
-		all = append(all, p.Policy)
-	}
+	all := r.plainPolicies()
 	r.listOmissions(req.Directions, all)
 	if slices.Contains(req.Directions, policy.Ingress) {
 		r.noteNodeDependences(subjects, all)
 	}
 	return r, r.Check(all)
+}
+
+func (r Result) plainPolicies() (all []policy.Policy) {
+	for _, p := range r.Policies {
+		all = append(all, p.Policy)
+	}
+	return all
 }
 
 func (r *Result) suggestByNamespace(req Request, subjects []*workload) {
@@ -180,15 +209,32 @@ func (r *Result) suggestByNamespace(req Request, subjects []*workload) {
 		r.snapshot.permitDenied(scope.namespace, scope.subject, scope.direction)
 	}
 	r.classifyTraffic(req)
+	r.AdmitsOperators = slices.Contains(req.Directions, policy.Ingress) && !r.snapshot.onlyRepairs
+	if r.AdmitsOperators {
+		r.findOperators()
+	}
 	for _, scope := range scopes {
 		r.addNamespacePolicies(scope)
 	}
 	r.noteLargeNamespace(scopes)
+	if !r.AdmitsOperators {
+		return
+	}
+	for _, t := range slices.Compact(slices.Clone(req.Targets)) {
+		r.addLaterOperators(t.Namespace)
+	}
+	if req.WithFloor {
+		r.addFloor()
+	}
 }
 
 func (r *Result) suggestByWorkload(req Request, subjects []*workload) {
 	for _, s := range subjects {
-		r.snapshot.permitDenied(s.namespace, s.selector, req.Directions...)
+		for _, d := range req.Directions {
+			if d == policy.Egress || r.snapshot.canRepairIngress(s) {
+				r.snapshot.permitDenied(s.namespace, s.selector, d)
+			}
+		}
 	}
 	r.classifyTraffic(req)
 	if !req.IncludeDenied { // a repair must not narrow anything
@@ -214,16 +260,15 @@ func (r *Result) addPolicy(p Policy, name string) {
 
 // setRules sets the rules of p for direction d, and counts those that go beyond the records.
 func (r *Result) setRules(p *Policy, d policy.Direction, rules []rule) {
-	plain := policy.Rules{}
 	for _, one := range rules {
-		if plain = append(plain, one.Rule); one.isWidened {
+		if one.isWidened {
 			r.WidenedCount++
 		}
 	}
 	if d == policy.Egress {
-		p.Egress = &plain
+		p.Egress = plainRules(rules)
 	} else {
-		p.Ingress = &plain
+		p.Ingress = plainRules(rules)
 	}
 }
 

@@ -66,6 +66,9 @@ func (cs *clusterSnapshot) inheritedRules(w *workload) (rules []rule) {
 			}
 		}
 	}
+	if len(rules) > 0 {
+		rules = append(rules, cs.serviceLBRules(w)...)
+	}
 	return rules
 }
 

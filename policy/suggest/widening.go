@@ -19,6 +19,14 @@ func widenedRule(plain policy.Rule, reason string) rule {
 	return rule{plain, true}
 }
 
+func plainRules(rules []rule) *policy.Rules {
+	plain := policy.Rules{}
+	for _, r := range rules {
+		plain = append(plain, r.Rule)
+	}
+	return &plain
+}
+
 // widen adds each reason that is neither empty nor in the rule's comment yet, as a line of that comment.
 func (r *rule) widen(reasons ...string) {
 	for _, reason := range reasons {

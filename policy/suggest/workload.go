@@ -252,6 +252,9 @@ func jobSelector(pods, others []identity.Pod) labels.Selector {
 	return selector
 }
 
+// uidValue matches a label's value that contains an object's UID, which changes if that object is created again.
+var uidValue = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
+
 // commonStableLabels returns the labels that all pods share, except those that change during a workload's lifetime.
 func commonStableLabels(pods []identity.Pod) map[string]string {
 	const volatile = podlabels.Version | podlabels.Tooling | podlabels.Location
@@ -260,7 +263,7 @@ func commonStableLabels(pods []identity.Pod) map[string]string {
 		if shared == nil {
 			shared = identity.WorkloadLabels(p.Labels)
 			maps.DeleteFunc(shared, func(k, v string) bool { return podlabels.IsVolatile(k, volatile) || isRolloutLabel(k, v) })
-			maps.DeleteFunc(shared, func(k, _ string) bool { return isServiceLBInstanceLabel(p.Labels, k) })
+			maps.DeleteFunc(shared, func(k, v string) bool { return uidValue.MatchString(v) || isServiceLBInstanceLabel(p.Labels, k) })
 		}
 		maps.DeleteFunc(shared, func(k, v string) bool { return p.Labels[k] != v })
 	}
@@ -297,9 +300,6 @@ func compareLabelKeys(a, b string) int {
 func (cs *clusterSnapshot) resolveTargets(wanted []Target) ([]*workload, error) {
 	var all []*workload
 	for _, t := range wanted {
-		if cs.byNamespace && t.Workload != "" {
-			return nil, fmt.Errorf("%s: a policy by namespace applies to all workloads, so name only the namespace %s", t, t.Namespace)
-		}
 		matches, before, here := flow.Glob(t.Workload), len(all), []string{}
 		for _, wl := range cs.workloads {
 			if wl.namespace != t.Namespace {

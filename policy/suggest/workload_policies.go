@@ -39,6 +39,10 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 	}
 	for _, d := range directions {
 		isIsolated := len(cs.isolatingPolicies(s, d)) > 0
+		if !isIsolated && cs.allowsDenied && d == policy.Ingress && cs.hasFloor(s.namespace) {
+			r.repairUnderFloor(&p, s)
+			continue
+		}
 		if !isIsolated && cs.onlyRepairs {
 			continue
 		}
@@ -63,6 +67,17 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 	if p.Ingress != nil || p.Egress != nil {
 		r.addPolicy(p, s.policyName())
 	}
+}
+
+// repairUnderFloor sets the ingress rules of p, if the floor denies a wanted client of s. The policy replaces the floor
+// for s, so it also admits everything that the floor does.
+func (r *Result) repairUnderFloor(p *Policy, s *workload) {
+	cs := r.snapshot
+	if !slices.ContainsFunc(r.neededTraffic([]*workload{s}, policy.Ingress), cs.isDeniedAtIngress) {
+		return
+	}
+	standing := slices.Concat([]rule{sameNamespaceRule()}, cs.baselineRules(s), r.nonPodRule())
+	r.setRules(p, policy.Ingress, append(standing, r.rulesFor(s, policy.Ingress, r.neededTraffic([]*workload{s}, policy.Ingress, standing...))...))
 }
 
 // noteIsolated remembers a workload for noteIsolatedWorkloads, if a current policy isolates it in direction d.

@@ -35,7 +35,7 @@ func (t Traffic) WithPeerNamespaces(s Snapshot, known []identity.Namespace) []id
 // Unchecked names what an evaluation of t must leave out because the user may not read it. The records themselves
 // describe the peers, so pods, nodes and the API server's endpoints are not needed.
 func (t Traffic) Unchecked(s Snapshot) (texts []string) {
-	if s.lacks(ClusterNetworkPolicies("")) {
+	if s.LacksClusterPolicies() {
 		texts = append(texts, "ClusterNetworkPolicies, which can override any verdict")
 	}
 	if s.lacks(NetworkPolicies) {
@@ -51,6 +51,9 @@ func (t Traffic) Unchecked(s Snapshot) (texts []string) {
 
 // HasAllPods reports whether the snapshot has the pods of every namespace.
 func (s Snapshot) HasAllPods() bool { return !s.lacks(Pods) }
+
+// LacksClusterPolicies reports whether the user may not read the ClusterNetworkPolicies.
+func (s Snapshot) LacksClusterPolicies() bool { return s.lacks(ClusterNetworkPolicies("")) }
 
 // LacksMoreThanPolicies reports whether the user may not read a resource other than the two kinds of network policy.
 func (s Snapshot) LacksMoreThanPolicies() bool {

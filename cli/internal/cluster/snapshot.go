@@ -21,6 +21,8 @@ type Snapshot struct {
 	Namespaces, Nodes, Pods                 []byte
 	NetworkPolicies, ClusterNetworkPolicies []byte
 	Services, EndpointSlices, ServiceCIDRs  []byte
+	// ClusterPolicyVersion is the API version in which the cluster serves ClusterNetworkPolicies, or "" if it does not.
+	ClusterPolicyVersion string
 	// APIServerSlice is the result of Client.APIServerSlice.
 	APIServerSlice []byte
 	// MissingPermissions describes each resource that the user may not read, with the missing permission.
@@ -89,6 +91,7 @@ func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 		return err
 	}
 	if served {
+		s.ClusterPolicyVersion = r.Version
 		parts = slices.Insert(parts, 0, snapshotList{r, &s.ClusterNetworkPolicies, "ClusterNetworkPolicies, which can override any verdict", nil})
 	}
 	notes, errs := make([]string, len(parts)), make([]error, len(parts))

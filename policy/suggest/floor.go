@@ -1,0 +1,182 @@
+package suggest
+
+import (
+	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// The floor is a set of Baseline policies that isolates every pod without a NetworkPolicy from the pods of other
+// namespaces. It therefore covers the namespaces that are created later.
+
+const (
+	floorDenialName = "isolate-namespaces"
+	// The floor has the last priorities of the tier, so that other Baseline policies come first.
+	floorClientsPriority, floorDNSPriority, floorDenialPriority = 980, 990, 1000
+	// maxClusterPolicyItems is the API's limit on the rules of a ClusterNetworkPolicy, and on the peers of a rule.
+	maxClusterPolicyItems = 25
+)
+
+// floorPolicy returns a policy of the floor for all pods. A rule's Name is the name in the API, a colon and a comment.
+func floorPolicy(priority int32, description string, rules ...policy.Rule) Policy {
+	p := policy.Policy{Tier: policy.Baseline, Priority: priority, Namespaces: labels.Everything(), Subject: labels.Everything()}
+	p.Ingress = new(policy.Rules(rules))
+	return Policy{Policy: p, Description: description, ByNamespace: true}
+}
+
+func floorDenial() Policy {
+	return floorPolicy(floorDenialPriority, "the floor, for every pod without a NetworkPolicy, including those of later namespaces",
+		policy.Rule{Name: "same-namespace: everything inside the namespace", AllPorts: true, Peers: []policy.Peer{ownNamespacePeer()}},
+		policy.Rule{Name: "other-namespaces: all other pods; nodes and outside clients pass", Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{everyPodPeer()}})
+}
+
+func ownNamespacePeer() policy.Peer {
+	return policy.Peer{OwnNamespace: true, Pods: labels.Everything()}
+}
+
+func everyPodPeer() policy.Peer {
+	return policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
+}
+
+// addFloor adds the floor, or the shared clients that the current floor lacks. The denial comes last, because kubectl
+// applies in order.
+func (r *Result) addFloor() {
+	cs := r.snapshot
+	for _, p := range cs.Policies {
+		if p.Tier == policy.Baseline && p.Ingress != nil && p.Priority >= floorClientsPriority && !cs.namespacePolicies[p.Key()] {
+			r.addUndecided("there is no floor for later namespaces, because it would override the Baseline policy %s; give that policy a priority below %d", p.Name, floorClientsPriority)
+			return
+		}
+	}
+	r.HasFloor = true
+	var clients policy.Rules
+	for _, group := range r.sharedClients() {
+		missing := cs.withoutAdmitted(group.workloads, cs.floorClientRules())
+		for part := range slices.Chunk(missing, maxClusterPolicyItems) {
+			clients = append(clients, policy.Rule{Name: group.comment, AllPorts: true, Peers: peersInNamespaces(part)})
+		}
+	}
+	for rules := range slices.Chunk(clients, maxClusterPolicyItems) {
+		r.addFloorPolicy(floorPolicy(floorClientsPriority, "the clients that the floor admits to every namespace", rules...), "cluster-clients")
+	}
+	if slices.ContainsFunc(cs.Policies, cs.isFloorDenial) {
+		return
+	}
+	dns := floorPolicy(floorDNSPriority, "the floor's exception for the cluster's DNS servers",
+		policy.Rule{Name: "dns: any pod may resolve a name", Ports: dnsPorts(), Peers: []policy.Peer{everyPodPeer()}})
+	servers := cs.dnsServers()
+	dns.Namespaces, dns.Subject = servers.Namespaces, servers.Pods
+	r.addFloorPolicy(dns, "cluster-dns")
+	r.addFloorPolicy(floorDenial(), floorDenialName)
+	r.exemptUndecidedNamespaces(&r.Policies[len(r.Policies)-1])
+}
+
+func (r *Result) addFloorPolicy(p Policy, name string) {
+	r.WidenedCount += len(*p.Ingress)
+	r.addPolicy(p, name)
+}
+
+// exemptUndecidedNamespaces takes the namespaces out of the floor's denial in which it would cut a recorded connection.
+// That happens only where a pod could get no policy by namespace.
+func (r *Result) exemptUndecidedNamespaces(denial *Policy) {
+	with := slices.Concat(r.snapshot.Policies, r.plainPolicies())
+	var exempt []string
+	for _, t := range r.allowedTraffic {
+		for _, s := range t.samples {
+			if v := r.snapshot.decide(s, with); !v.Ingress.Allowed && v.Ingress.Policy == denial.Key() {
+				exempt = append(exempt, t.to.namespace)
+			}
+		}
+	}
+	exempt = slices.Compact(slices.Sorted(slices.Values(exempt)))
+	if others, err := labels.NewRequirement(identity.NameLabel, selection.NotIn, exempt); err == nil { // NotIn needs a value
+		denial.Namespaces = labels.NewSelector().Add(*others)
+		reason := fmt.Sprintf("the floor leaves out %s, where it would deny the recorded clients of pods that get no policy", joinNames(exempt))
+		denial.Description += "\n" + reason
+		r.addUndecided("%s; once those pods have policies, remove the exception from %s", reason, denial.Name)
+	}
+}
+
+// isForAllPods reports whether p is a Baseline policy for the ingress of all pods in the namespaces that it selects.
+func isForAllPods(p policy.Policy) bool {
+	return p.Tier == policy.Baseline && p.Ingress != nil && p.Namespaces != nil && p.Subject != nil && p.Subject.Empty()
+}
+
+// isFloorDenial reports whether p is the policy with which the floor denies other namespaces. It does not count once
+// the user has changed what it denies, because a NetworkPolicy in its place would not deny the same.
+func (cs *clusterSnapshot) isFloorDenial(p policy.Policy) bool {
+	if !cs.namespacePolicies[p.Key()] || !isForAllPods(p) {
+		return false
+	}
+	rules := *p.Ingress
+	first := slices.IndexFunc(rules, func(r policy.Rule) bool { return r.Action == policy.Deny })
+	isEveryPod := func(peer policy.Peer) bool { return peer.Namespaces != nil && peer.Namespaces.Empty() && peer.Pods.Empty() }
+	return first > 0 && rules[first].AllPorts && slices.ContainsFunc(rules[first].Peers, isEveryPod) && slices.ContainsFunc(rules[:first], isSameNamespaceRule)
+}
+
+// hasFloor reports whether the current floor isolates a namespace, and no other Baseline policy restricts it further.
+func (cs *clusterSnapshot) hasFloor(namespace string) (found bool) {
+	for _, p := range cs.Policies {
+		switch {
+		case cs.isFloorDenial(p):
+			found = found || p.Namespaces.Matches(cs.namespaceLabels(namespace))
+		case p.Ingress != nil && p.Subject != nil && cs.isBaselineDenial(p, namespace, policy.Ingress):
+			return false
+		}
+	}
+	return found
+}
+
+// floorClientRules returns the rules with which the current floor admits clients to all pods.
+func (cs *clusterSnapshot) floorClientRules() (rules []rule) {
+	for _, p := range cs.Policies {
+		if cs.namespacePolicies[p.Key()] && isForAllPods(p) {
+			rules = append(rules, repeatedRules(p)...)
+		}
+	}
+	return rules
+}
+
+// baselineRules returns the rules with which the Baseline policies admit other namespaces to all of the workloads. A
+// NetworkPolicy replaces the Baseline tier for its pods, so the first one must repeat these rules.
+func (cs *clusterSnapshot) baselineRules(workloads ...*workload) (rules []rule) {
+	namespace, pods := cs.namespaceLabels(workloads[0].namespace), cs.withAllLabels(podsExcept(workloads))
+	for _, p := range cs.Policies {
+		isUnselected := func(pod identity.Pod) bool { return !p.Selects(pod.Namespace, namespace, labels.Set(pod.Labels)) }
+		if p.Tier == policy.Baseline && p.Ingress != nil && !slices.ContainsFunc(pods, isUnselected) {
+			rules = append(rules, repeatedRules(p)...)
+		}
+	}
+	return rules
+}
+
+// repeatedRules returns the ingress rules of p before its first denial, except the one for the subject's namespace. A
+// Pass rule of the Baseline tier admits its peers too.
+func repeatedRules(p policy.Policy) (rules []rule) {
+	for _, r := range *p.Ingress {
+		switch {
+		case r.Action == policy.Deny:
+			return rules
+		case len(r.Peers) > 1 || len(r.Peers) == 1 && !isSameNamespaceRule(r):
+			r.Action = policy.Accept
+			rules = append(rules, widenedRule(r, "as in the Baseline policy "+p.Name+", which no longer applies to these pods"))
+		}
+	}
+	return rules
+}
+
+// nonPodRule returns a rule for the nodes and outside hosts, which the floor does not stop.
+func (r *Result) nonPodRule() (rules []rule) {
+	peers := r.snapshot.blocksOutsidePods()
+	if len(peers) == 0 {
+		return nil
+	}
+	all := widenedRule(policy.Rule{AllPorts: true, Peers: peers}, "nodes and outside clients, which the floor admits too, because a repair must cut nothing")
+	r.explainPodRange(&all)
+	return []rule{all}
+}
