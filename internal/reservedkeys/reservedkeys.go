@@ -1,5 +1,6 @@
-// Package reservedkeys defines the reserved selector keys with which a NetworkPolicy names the API server or a domain, and
-// builds the selectors that use them. Each selector is the podSelector of a NetworkPolicyPeer that has no other field:
+// Package reservedkeys defines the reserved selector keys with which a NetworkPolicy names the API server or a domain,
+// and a ClusterNetworkPolicy the subject's namespace. It builds the selectors that use the keys. In a NetworkPolicy,
+// such a selector is the podSelector of a peer that has no other field:
 //
 //	networkingv1.NetworkPolicyPeer{PodSelector: reservedkeys.APIServerSelector()}
 //
@@ -17,7 +18,7 @@ import (
 
 // The reserved selector keys. They never match a label of a pod or a namespace.
 const (
-	// Peer names a part of the cluster. Its values are APIServer and SameNamespace.
+	// Peer names a part of the cluster: APIServer in a NetworkPolicy, or SameNamespace in a ClusterNetworkPolicy.
 	Peer = "kith.network/peer"
 	// Domain names a domain, without its subdomains. It is valid only in egress rules.
 	Domain = "kith.network/domain"

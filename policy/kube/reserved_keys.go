@@ -38,9 +38,43 @@ func findReservedKey(s *metav1.LabelSelector) (r reservedRequirement, found bool
 	return r, false
 }
 
-// isSameNamespace reports whether a ClusterNetworkPolicy's selector of peer namespaces names the subject's namespace.
-func isSameNamespace(s *metav1.LabelSelector) bool {
-	return s != nil && len(s.MatchExpressions) == 0 && maps.Equal(s.MatchLabels, map[string]string{reservedkeys.Peer: reservedkeys.SameNamespace})
+// hasSameNamespaceValue reports whether r mentions the subject's namespace, in a valid way or not.
+func (r reservedRequirement) hasSameNamespaceValue() bool {
+	return r.Key == reservedkeys.Peer && slices.Contains(r.Values, reservedkeys.SameNamespace)
+}
+
+// sameNamespaceFix is the fix for reservedkeys.SameNamespace in a selector other than a peer's namespace selector, or in
+// a NetworkPolicy.
+func (t *translator) sameNamespaceFix() string {
+	if t.policyName.Namespace == "" {
+		return "use it alone in the namespaces or pods.namespaceSelector of a rule's peer"
+	}
+	return "remove it, and use a peer with only a podSelector for the policy's namespace"
+}
+
+// translateClusterPeerNamespaces converts the namespace selector of a ClusterNetworkPolicy's peer. The result has no pod
+// selector.
+func (t *translator) translateClusterPeerNamespaces(field string, s *metav1.LabelSelector) policy.Peer {
+	r, found := findReservedKey(s)
+	if !found || r.Key != reservedkeys.Peer {
+		return policy.Peer{Namespaces: t.peerSelector(field, s)}
+	}
+	keyField := field + r.path
+	otherValue := slices.IndexFunc(r.Values, func(value string) bool { return value != reservedkeys.SameNamespace })
+	switch {
+	case r.Operator != metav1.LabelSelectorOpIn:
+		t.addProblem(keyField+".operator", "use In or matchLabels, and a later rule for the other namespaces", "%s does not support the operator %q", r.Key, r.Operator)
+	case len(r.Values) == 0:
+		t.addProblem(keyField+".values", "add the value "+reservedkeys.SameNamespace, "%s has no value", r.Key)
+	case otherValue >= 0:
+		t.addProblem(keyField, "use "+reservedkeys.SameNamespace+", or a nodes, networks or domainNames peer",
+			"%q is not a value of %s in a ClusterNetworkPolicy", r.Values[otherValue], r.Key)
+	case len(s.MatchLabels)+len(s.MatchExpressions) > 1:
+		t.addProblem(keyField, "move the other keys to the subject, or to their own entries", "%s must be alone in its selector", r.Key)
+	default:
+		return policy.Peer{OwnNamespace: true}
+	}
+	return policy.Peer{}
 }
 
 // rejectReservedKey records a problem and returns true if s has a reserved key. It is used for every selector that is
@@ -51,7 +85,10 @@ func (t *translator) rejectReservedKey(field string, s *metav1.LabelSelector) bo
 		return false
 	}
 	fix := "use it alone in the podSelector of a rule's peer"
-	if t.policyName.Namespace == "" {
+	switch {
+	case r.hasSameNamespaceValue():
+		fix = t.sameNamespaceFix()
+	case t.policyName.Namespace == "":
 		fix = "use it in a NetworkPolicy, or use a nodes, networks or domainNames peer here"
 	}
 	t.addProblem(field+r.path, fix, "the key %s is reserved, and never matches a label", r.Key)
@@ -62,6 +99,8 @@ func (t *translator) rejectReservedKey(field string, s *metav1.LabelSelector) bo
 func (t *translator) translateReservedPeer(field string, d policy.Direction, p networkingv1.NetworkPolicyPeer, r reservedRequirement) policy.Peer {
 	keyField := field + ".podSelector" + r.path
 	switch {
+	case r.hasSameNamespaceValue():
+		t.addProblem(keyField, t.sameNamespaceFix(), "%s is valid only in a ClusterNetworkPolicy", reservedkeys.SameNamespace)
 	case p.NamespaceSelector != nil:
 		t.addProblem(field+".namespaceSelector", "remove the namespaceSelector, or move it to its own entry", "%s must be alone in its peer", r.Key)
 	case len(p.PodSelector.MatchLabels)+len(p.PodSelector.MatchExpressions) > 1:

@@ -64,6 +64,9 @@ func TestMisusedReservedKeyAllowsNothingAndNamesFieldAndFix(t *testing.T) {
 		{"ingress: [{from: [{podSelector: {" + domain + "}}]}]", "spec.ingress[0].from[0].podSelector.matchLabels.kith.network/domain", "ipBlock"},
 		{"egress: [{to: [{podSelector: {" + apiServer + "}}], ports: [{port: https}, {port: 443, protocol: UDP}]}]", "spec.egress[0].ports", "443"},
 		{"egress: [{to: [{podSelector: {" + domain + "}}], ports: [{port: https}]}]", "spec.egress[0].ports", "number"},
+		{expression("peer", "In, values: [same-namespace]"), first, "only a podSelector"},
+		{"egress: [{to: [{namespaceSelector: {" + sameNamespace + "}}]}]", "spec.egress[0].to[0].namespaceSelector.matchLabels.kith.network/peer", "only a podSelector"},
+		{"podSelector: {" + sameNamespace + "}, ingress: [{}]", "spec.podSelector.matchLabels.kith.network/peer", "remove it"},
 		{"podSelector: {" + apiServer + "}, ingress: [{}]", "spec.podSelector.matchLabels.kith.network/peer", "rule's peer"},
 	} {
 		p, problems := translateSpecText(t, tc.spec)
@@ -90,13 +93,80 @@ func TestReservedKeyInClusterPolicyFailsClosed(t *testing.T) {
 		"subject: {namespaces: {}}, egress: [{action: Pass, to: [{namespaces: {matchLabels: {kith.network/domain: a.b}}}]}]": denyAll,
 		"subject: " + pods + ", egress: [{action: Accept, to: [{namespaces: {}}]}]":                                          {},
 	} {
-		var cnp policyv1alpha2.ClusterNetworkPolicy
-		if err := yaml.UnmarshalStrict([]byte("{metadata: {name: p}, spec: {tier: Admin, "+spec+"}}"), &cnp); err != nil {
-			t.Fatal(err)
-		}
-		p, problems := TranslateCluster(&cnp)
+		p, problems := translateClusterSpecText(t, "tier: Admin, "+spec)
 		if len(problems) != 1 || !strings.Contains(problems[0].Fix, "domainNames") || !reflect.DeepEqual((*p.Egress)[0], want) {
 			t.Errorf("%s: got %+v and %v, want %+v and one problem", spec, (*p.Egress)[0], problems, want)
+		}
+	}
+}
+
+const sameNamespace = "matchLabels: {kith.network/peer: same-namespace}"
+
+func translateClusterSpecText(t *testing.T, spec string) (policy.Policy, []Problem) {
+	t.Helper()
+	var cnp policyv1alpha2.ClusterNetworkPolicy
+	if err := yaml.UnmarshalStrict([]byte("{metadata: {name: p}, spec: {"+spec+"}}"), &cnp); err != nil {
+		t.Fatal(err)
+	}
+	return TranslateCluster(&cnp)
+}
+
+func TestSameNamespacePeerTranslatesInEveryTierDirectionAndForm(t *testing.T) {
+	const expression = "matchExpressions: [{key: kith.network/peer, operator: In, values: [same-namespace]}]"
+	for _, tier := range []string{"Admin", "Baseline"} {
+		for _, selector := range []string{sameNamespace, expression} {
+			peers := fmt.Sprintf("[{namespaces: {%s}}, {pods: {namespaceSelector: {%[1]s}, podSelector: {matchLabels: {app: a}}}}]", selector)
+			spec := fmt.Sprintf("tier: %s, subject: {namespaces: {}}, ingress: [{action: Pass, from: %s}], egress: [{action: Deny, to: %[2]s}]", tier, peers)
+			p, problems := translateClusterSpecText(t, spec)
+			var got []string
+			for _, peer := range p.AllPeers() {
+				got = append(got, fmt.Sprintf("%t {%s}", peer.OwnNamespace, peer.Pods))
+			}
+			want := []string{"true {}", "true {app=a}", "true {}", "true {app=a}"}
+			if len(problems) > 0 || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: got the peers %q and the problems %v, want %q and none", spec, got, problems, want)
+			}
+		}
+	}
+}
+
+func TestMisusedSameNamespacePeerFailsClosedAndNamesFieldAndFix(t *testing.T) {
+	const key = ".matchLabels.kith.network/peer"
+	expression := func(rest string) string {
+		return "namespaces: {matchExpressions: [{key: kith.network/peer, operator: " + rest + "}]}"
+	}
+	denyAll := policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}
+	for _, tc := range []struct{ peer, field, fix string }{
+		{"namespaces: {matchLabels: {team: a, kith.network/peer: same-namespace}}", "namespaces" + key, "move the other keys"},
+		{"namespaces: {" + sameNamespace + ", matchExpressions: [{key: team, operator: Exists}]}", "namespaces" + key, "move the other keys"},
+		{"namespaces: {matchLabels: {kith.network/peer: same}}", "namespaces" + key, "use same-namespace"},
+		{expression("In, values: [same-namespace, api-server]"), "namespaces.matchExpressions[0]", "use same-namespace"},
+		{expression("In"), "namespaces.matchExpressions[0].values", "add the value"},
+		{expression("NotIn, values: [same-namespace]"), "namespaces.matchExpressions[0].operator", "a later rule"},
+		{expression("Exists"), "namespaces.matchExpressions[0].operator", "use In"},
+		{"pods: {namespaceSelector: {}, podSelector: {" + sameNamespace + "}}", "pods.podSelector" + key, "pods.namespaceSelector"},
+		{"nodes: {" + sameNamespace + "}", "nodes" + key, "pods.namespaceSelector"},
+	} {
+		for action, want := range map[string]policy.Rule{"Accept": {}, "Deny": denyAll, "Pass": denyAll} {
+			p, problems := translateClusterSpecText(t, fmt.Sprintf("tier: Admin, subject: {namespaces: {}}, egress: [{action: %s, to: [{%s}]}]", action, tc.peer))
+			if field := "spec.egress[0].to[0]." + tc.field; len(problems) != 1 || problems[0].Field != field || !strings.Contains(problems[0].Fix, tc.fix) {
+				t.Errorf("%s: got %v, want one problem at %s whose fix has %q", tc.peer, problems, field, tc.fix)
+			}
+			if got := (*p.Egress)[0]; !reflect.DeepEqual(got, want) {
+				t.Errorf("%s to %s: got the rule %+v, want %+v", action, tc.peer, got, want)
+			}
+		}
+	}
+}
+
+func TestSameNamespaceInSubjectAcceptsNothing(t *testing.T) {
+	for _, subject := range []string{"namespaces: {" + sameNamespace + "}", "pods: {podSelector: {}, namespaceSelector: {" + sameNamespace + "}}"} {
+		p, problems := translateClusterSpecText(t, "tier: Admin, subject: {"+subject+"}, egress: [{action: Accept, to: [{namespaces: {}}]}]")
+		if len(problems) != 1 || !strings.Contains(problems[0].Fix, "of a rule's peer") {
+			t.Errorf("%s: got %v, want one problem whose fix names a rule's peer", subject, problems)
+		}
+		if got := (*p.Egress)[0]; !reflect.DeepEqual(got, policy.Rule{}) {
+			t.Errorf("%s: got the rule %+v, want one that allows nothing", subject, got)
 		}
 	}
 }

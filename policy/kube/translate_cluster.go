@@ -92,19 +92,14 @@ func (t *translator) clusterSubject(s policyv1alpha2.ClusterNetworkPolicySubject
 		namespaces, _ = t.parseSelector("spec.subject.namespaces", s.Namespaces)
 		pods = labels.Everything()
 	case s.Pods != nil:
-		namespaces, pods = t.namespacedPodSelectors("spec.subject.pods", s.Pods)
+		namespaces, _ = t.parseSelector("spec.subject.pods.namespaceSelector", &s.Pods.NamespaceSelector)
+		pods, _ = t.parseSelector("spec.subject.pods.podSelector", &s.Pods.PodSelector)
 	default:
 		t.addProblem("spec.subject", "set namespaces or pods", "the subject is empty, or uses an unsupported field")
 	}
 	if len(t.problems) > before {
 		return labels.Everything(), labels.Everything()
 	}
-	return namespaces, pods
-}
-
-func (t *translator) namespacedPodSelectors(field string, p *policyv1alpha2.NamespacedPod) (namespaces, pods labels.Selector) {
-	namespaces, _ = t.parseSelector(field+".namespaceSelector", &p.NamespaceSelector)
-	pods, _ = t.parseSelector(field+".podSelector", &p.PodSelector)
 	return namespaces, pods
 }
 
@@ -180,15 +175,14 @@ func (t *translator) translateClusterPeer(field string, p policyv1alpha2.Cluster
 		t.addProblem(field, "set one field", "the entry is empty, or uses an unsupported field")
 	case set > 1:
 		t.addProblem(field, "split it into several entries", "one entry sets several fields")
-	case isSameNamespace(p.Namespaces):
-		return []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}
-	case p.Pods != nil && isSameNamespace(&p.Pods.NamespaceSelector):
-		return []policy.Peer{{OwnNamespace: true, Pods: t.peerSelector(field+".pods.podSelector", &p.Pods.PodSelector)}}
 	case p.Namespaces != nil:
-		return []policy.Peer{{Namespaces: t.peerSelector(field+".namespaces", p.Namespaces), Pods: labels.Everything()}}
+		peer := t.translateClusterPeerNamespaces(field+".namespaces", p.Namespaces)
+		peer.Pods = labels.Everything()
+		return []policy.Peer{peer}
 	case p.Pods != nil:
-		namespaces, pods := t.namespacedPodSelectors(field+".pods", p.Pods)
-		return []policy.Peer{{Namespaces: namespaces, Pods: pods}}
+		peer := t.translateClusterPeerNamespaces(field+".pods.namespaceSelector", &p.Pods.NamespaceSelector)
+		peer.Pods = t.peerSelector(field+".pods.podSelector", &p.Pods.PodSelector)
+		return []policy.Peer{peer}
 	case p.Nodes != nil:
 		return []policy.Peer{{Nodes: t.peerSelector(field+".nodes", p.Nodes)}}
 	case len(p.DomainNames) > 0:
