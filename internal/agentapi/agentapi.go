@@ -69,6 +69,9 @@ type Report struct {
 	EncryptPodsToNodes bool `json:"encryptPodsToNodes,omitempty"`
 	// IgnoresTenantAudit is true if policy.tenantAudit is false in the agent's configuration.
 	IgnoresTenantAudit bool `json:"ignoresTenantAudit,omitempty"`
+	// SupportsSameNamespace is always true. An agent of 0.8.0 omits it, and treats a rule with the peer same-namespace
+	// as invalid.
+	SupportsSameNamespace bool `json:"supportsSameNamespace,omitempty"`
 
 	// Identities counts the distinct combinations of namespace and labels among all pods in the cluster. The related
 	// field Subjects counts the local pods that a policy isolates.

@@ -39,6 +39,7 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 			s.rolloutKeepingNodesReady(t, "upgrade", func() {
 				if primary {
 					s.runMixedVersions(t, release)
+					s.checkSameNamespacePeerRefused(t, cli)
 				}
 				steps.upgrade()
 			})
