@@ -43,6 +43,30 @@ func TestNearMissIsReportedOnlyForDeniedFlows(t *testing.T) {
 	}
 }
 
+func TestNearMissOfSameNamespacePeerComparesWithTheSubject(t *testing.T) {
+	all := labels.Everything()
+	rules := policy.Rules{
+		{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Set{"app": "web"}.AsSelector()}}},
+		{Action: policy.Deny, AllPorts: true, AllPeers: true},
+	}
+	f := policy.Flow{Source: netip.MustParseAddr("10.244.0.2"), Destination: netip.MustParseAddr("10.244.0.3"), Protocol: identity.TCP, Port: 80}
+	for want, client := range map[string]identity.Pod{
+		"the namespace is blog, but the rule selects only the same namespace as shop/db": {Namespace: "blog", Name: "web", Labels: map[string]string{"app": "web"}},
+		`pod shop/job has no label app, but the rule requires "web"`:                     {Namespace: "shop", Name: "job"},
+	} {
+		client.Addresses = []netip.Addr{f.Source}
+		c := policy.Cluster{
+			Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "blog"}},
+			Pods:       []identity.Pod{client, {Namespace: "shop", Name: "db", Addresses: []netip.Addr{f.Destination}}},
+			Policies:   []policy.Policy{{Name: "floor", Tier: policy.Baseline, Namespaces: all, Subject: all, Ingress: &rules}},
+		}
+		m, _ := policy.FindNearMiss(c, f, policy.Decide(c, f).Ingress)
+		if got := strings.Join(m.Mismatches, "; "); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestNearMissComparesClientWithCIDRsOfItsFamily(t *testing.T) {
 	rule := func(cidrs ...string) policy.Rule {
 		r := policy.Rule{AllPorts: true}

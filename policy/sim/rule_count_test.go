@@ -146,6 +146,9 @@ var featureBudgets = []struct {
 		c.Policies[0].Tier, c.Policies[0].Namespace, c.Policies[0].Namespaces = policy.Admin, "", labels.Everything()
 		(*c.Policies[0].Egress)[0].Peers[0] = policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
 	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	{"same-namespace peer", func(c *budgetCluster) {
+		c.Policies[0].Tier, c.Policies[0].Namespace, c.Policies[0].Namespaces = policy.Baseline, "", labels.Everything()
+	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
 	{"policy in audit mode", func(c *budgetCluster) {
 		c.Policies = append(c.Policies, policy.Policy{Namespace: "a", Name: "draft", Subject: labels.Everything(), Ingress: &policy.Rules{}, Mode: policy.Audit})
 	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},

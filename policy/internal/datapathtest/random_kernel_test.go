@@ -87,6 +87,26 @@ func (r randomGenerator) policy(name string) policy.Policy {
 	return p
 }
 
+// sameNamespacePolicy returns a ClusterNetworkPolicy that comes first in its tier, and whose first rule selects the
+// subject's namespace. Other random policies rarely have subjects and such peers in both namespaces.
+func (r randomGenerator) sameNamespacePolicy() policy.Policy {
+	all := labels.Everything()
+	rules := policy.Rules{
+		{Action: pickRandom(r, policy.Accept, policy.Pass), AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: all}}},
+		{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{{Namespaces: all, Pods: all}}},
+	}
+	if r.withPercentChance(30) {
+		rules[0].Action, rules[1].Action = policy.Deny, policy.Accept
+	}
+	p := policy.Policy{Name: "isolate", Tier: pickRandom(r, policy.Admin, policy.Baseline), Namespaces: all, Subject: all}
+	if r.withPercentChance(50) {
+		p.Ingress = &rules
+	} else {
+		p.Egress = &rules
+	}
+	return p
+}
+
 func (r randomGenerator) rules(t policy.Tier, d policy.Direction) *policy.Rules {
 	var rules policy.Rules
 	for range r.IntN(4) {
@@ -178,6 +198,10 @@ func (r randomGenerator) peer(t policy.Tier) policy.Peer {
 		return policy.Peer{Namespaces: r.selector("team", "even", "odd"), Pods: labels.Everything()}
 	case 2:
 		return policy.Peer{Namespaces: r.selector("team", "even", "odd"), Pods: r.selector("app", "a", "b", "c")}
+	case 3:
+		if t != policy.NetworkPolicy && r.withPercentChance(50) {
+			return policy.Peer{OwnNamespace: true, Pods: r.selector("role", "x", "y")}
+		}
 	}
 	return policy.Peer{Block: r.ipBlock()}
 }

@@ -35,6 +35,9 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 		if (seed+i)%4 == 0 {
 			c = r.withNamedPeersFor(c, flows)
 		}
+		if (seed+i)%4 == 1 {
+			c.Policies = append(c.Policies, r.sameNamespacePolicy())
+		}
 		if (seed+i)%3 == 0 {
 			for p := range c.Pods {
 				c.Pods[p].PendingLabels = new(identity.MakeLabels(pickRandom(r, c.Pods...).Labels))
