@@ -66,3 +66,29 @@ func TestDistantRestartsStayApartAmongManyOtherGaps(t *testing.T) {
 		t.Errorf("got the restarts %+v, want %+v", got, want)
 	}
 }
+
+func TestOnlyGapsOfTheRolloutMoveTheStartOfTheCoverage(t *testing.T) {
+	since := testTime().Add(-day)
+	gap := func(cause Cause, from, until time.Duration) Gap {
+		return Gap{Node: "node-1", Cause: cause, From: since.Add(from), Until: since.Add(until)}
+	}
+	for name, tt := range map[string]struct {
+		gaps      []Gap
+		verified  time.Duration
+		wantStart time.Duration
+		wantGaps  int
+	}{
+		"late agent":               {[]Gap{gap(CauseAgentDown, -day, time.Hour)}, day, time.Hour, 0},
+		"pod of the rollout":       {[]Gap{gap(CauseStopped, 0, time.Hour), gap(CauseAgentDown, time.Minute, 2*time.Hour)}, day, 2 * time.Hour, 0},
+		"outage after the rollout": {[]Gap{gap(CauseAgentDown, -day, time.Minute), gap(CauseAgentDown, time.Hour, 2*time.Hour)}, day, time.Minute, 1},
+		"node that still lacks it": {[]Gap{gap(CauseNotReporting, 0, time.Hour)}, time.Hour, 0, 1},
+		"longer than a rollout":    {[]Gap{gap(CauseAgentDown, -day, maxRolloutTime+time.Second)}, day, 0, 1},
+		"crash":                    {[]Gap{gap(CauseAgentCrashed, 0, time.Minute)}, day, 0, 1},
+		"lost events":              {[]Gap{gap(CauseEventsLost, 0, time.Minute)}, day, 0, 1},
+	} {
+		got := History{Since: since, CompleteUntil: since.Add(tt.verified), NextCheck: testTime(), Gaps: tt.gaps}.Coverage(testTime())
+		if start := got.Since.Sub(since); start != tt.wantStart || len(got.Gaps) != tt.wantGaps {
+			t.Errorf("%s: got a start after %v and %d gaps, want %v and %d", name, start, len(got.Gaps), tt.wantStart, tt.wantGaps)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,6 +78,20 @@ func TestHistoryCoversAgentRestartOnlyIfVerified(t *testing.T) {
 	stored.Gaps = []Gap{{Namespace: "shop", unverified: true}}
 	if got := f.mergeCoverage(stored, recent); len(got.Gaps) != 2 || got.Gaps[1].Minor || !got.Since.Equal(recent.Since) {
 		t.Errorf("not verified: got %+v, want the agents' period and gap", got)
+	}
+}
+
+func TestNewNamespaceDoesNotReviveTheGapOfAnAgentsStart(t *testing.T) {
+	now := time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC)
+	started := now.Add(-time.Hour)
+	recent := Coverage{Since: started, Until: now, Gaps: []Gap{{Node: "n1", Until: started, lateStart: true}}}
+	stored := Coverage{Since: started, Until: now.Add(-time.Minute), Gaps: []Gap{{Namespace: "new", unverified: true}}}
+	for created, want := range map[time.Time]bool{now: false, started.Add(-time.Second): true} {
+		f := FlowSource{Pods: []identity.Pod{{Namespace: "shop", Node: "n1", Created: started.Add(-time.Hour)}, {Namespace: "new", Node: "n1", Created: created}}}
+		gaps := f.mergeCoverage(stored, recent).Gaps
+		if got := slices.ContainsFunc(gaps, func(g Gap) bool { return !g.Minor }); got != want {
+			t.Errorf("pod created at %v: got a significant gap: %t, want %t: %+v", created, got, want, gaps)
+		}
 	}
 }
 

@@ -126,7 +126,11 @@ func (f FlowSource) mergeCoverage(stored, recent Coverage) Coverage {
 		}
 	}
 	for _, g := range recent.Gaps {
-		hasUnverifiedPod := slices.ContainsFunc(f.Pods, func(p identity.Pod) bool { return p.Node == g.Node && unverified[p.Namespace] })
+		hasUnverifiedPod := slices.ContainsFunc(f.Pods, func(p identity.Pod) bool {
+			// The pods of a new namespace are younger than the agent, which therefore has all their records.
+			isFullyRecorded := g.lateStart && !p.Created.Before(g.Until)
+			return p.Node == g.Node && unverified[p.Namespace] && !isFullyRecorded
+		})
 		switch {
 		case hasUnverifiedPod || !g.lateStart && (g.Until.IsZero() || g.Until.After(stored.Until)):
 			c.Gaps = append(c.Gaps, g)

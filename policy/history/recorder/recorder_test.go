@@ -318,3 +318,34 @@ func FuzzReceivedMessagesAreHarmless(f *testing.F) {
 		c.checkGaps("b NotReporting ongoing")
 	})
 }
+
+func TestRolloutThatTurnsOnTheHistoryLeavesNoGap(t *testing.T) {
+	for _, order := range []string{"abcd", "dcba"} { // d is no candidate for the coordinator
+		for _, pause := range []time.Duration{ReportInterval, time.Minute, 10 * time.Minute} {
+			t.Run(fmt.Sprint(order, " ", pause), func(t *testing.T) {
+				c := &testCluster{t: t, now: time.Date(2026, 3, 1, 8, 0, 0, 0, time.UTC), nodes: map[string]*testNode{}, pods: map[string]identity.Pod{}}
+				for node := range strings.SplitSeq(order, "") {
+					c.nodes[node] = &testNode{alive: true}
+					c.addPod("web-"+node, node)
+				}
+				for node := range strings.SplitSeq(order, "") {
+					c.run(pause)
+					c.start(node)
+				}
+				finished := c.now
+				c.run(10 * time.Minute)
+				c.checkGaps()
+				if got := c.history().Coverage(c.now).Since; !got.Equal(finished) {
+					t.Errorf("got a period from %v, want from the last agent's start at %v", got, finished)
+				}
+				c.stop("d")
+				c.now = c.now.Add(3 * time.Minute)
+				c.start("d")
+				c.run(ReportInterval)
+				if !slices.ContainsFunc(c.history().Coverage(c.now).Gaps, func(g history.Gap) bool { return g.Node == "d" && !g.IsBrief() }) {
+					t.Errorf("a later outage is no gap: %+v", c.history().Gaps)
+				}
+			})
+		}
+	}
+}
