@@ -199,6 +199,28 @@ func TestDryRunEvaluatesSummarizedConnections(t *testing.T) {
 	}
 }
 
+func TestDryRunListsNoUnusedRuleOfAPolicyByNamespace(t *testing.T) {
+	const (
+		spec     = `"spec": {"podSelector": {}, "ingress": [{}, {"from": [{"podSelector": {"matchLabels": {"app": "operator"}}}]}]}`
+		marked   = `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"namespace": "shop", "name": "all", "labels": {"kith.network/suggested-by": "namespace"}}, ` + spec + "}"
+		unmarked = `{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"namespace": "shop", "name": "all"}, ` + spec + "}"
+		unused   = "ingress rule 1 of shop/all"
+	)
+	for _, tt := range []struct{ name, live, applied, want string }{
+		{"new", "", marked, "!" + unused},
+		{"in the cluster", marked, "", "!" + unused},
+		{"gains the label", unmarked, marked, "!" + unused},
+		{"loses the label", marked, unmarked, unused},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			responses := tenantResponses(t, new(shopHistory()), time.Now())
+			responses["/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies"] = json.RawMessage(`{"kind": "NetworkPolicyList", "apiVersion": "networking.k8s.io/v1", "items": [` + tt.live + "]}")
+			file := writeShopPolicies(t, tt.applied, "{podSelector: {}, ingress: [{from: [{podSelector: {matchLabels: {app: old}}}]}]}")
+			checkOutput(t, "policy dry-run -f "+file+" --kubeconfig "+fakeAPIServer(t, http.StatusForbidden, responses), exitReady, tt.want, "ingress rule 0 of shop/p0")
+		})
+	}
+}
+
 // TestGapsInHistoryDecideExitCodes checks that only a history without significant gaps gives exit code 0.
 func TestGapsInHistoryDecideExitCodes(t *testing.T) {
 	allowAll := writeShopPolicies(t, "", "{podSelector: {}, ingress: [{}]}")
@@ -214,13 +236,16 @@ func TestGapsInHistoryDecideExitCodes(t *testing.T) {
 		complete bool
 		want     string
 	}{
-		{"restart", withGap(history.CauseAgentDown, 9*time.Second), "", true, "Minor gap: shop on n1, for 9 s from"},
+		{"restart", withGap(history.CauseAgentDown, 9*time.Second), "", true, "Minor gaps:\n  shop on n1, for 9 s from"},
 		{"many restarts", func(h *history.History) {
 			for i := range 2 * history.MaxGaps {
 				from := h.Since.Add(time.Duration(i) * time.Hour)
 				h.Gaps = history.MergeGaps(h.Gaps, []history.Gap{{Node: "n1", Cause: history.CauseAgentDown, From: from, Until: from.Add(9 * time.Second)}})
 			}
 		}, "", true, "!incomplete"},
+		{"slow rollout", func(h *history.History) {
+			h.Gaps = []history.Gap{{Node: "n1", Cause: history.CauseAgentDown, From: h.Since.Add(-time.Hour), Until: h.Since.Add(5 * time.Minute)}}
+		}, "", true, "!on n1"},
 		{"reboot", withGap(history.CauseAgentCrashed, 35*time.Second), "", false, "Flow records are incomplete: shop on n1, for 35 s"},
 		{"long downtime", withGap(history.CauseAgentDown, 3*time.Hour), "", false, "Flow records are incomplete: shop on n1, for 3 hours"},
 		{"sampling", withGap(history.CauseEventsLost, time.Second), "", false, "sampled or lost"},

@@ -77,7 +77,7 @@ func DryRun(ctx context.Context, client *cluster.Client, p PolicyChange, flows c
 	before.Namespaces = traffic.WithPeerNamespaces(snapshot, before.Namespaces)
 	after.Namespaces = before.Namespaces
 	e := evaluation{before: before, after: after, traffic: traffic, changedPolicies: changed, missingPermissions: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
-	e.hasDNSCache = found.HasDNSCache()
+	e.hasDNSCache, e.namespacePolicies = found.HasDNSCache(), namespacePoliciesAfter(found, applied)
 	r := e.report()
 	if !traffic.Uses(cluster.FromHistory) { // a history marks the API server, so its real endpoints are not needed
 		notes = append(notes, manifest.APIServerNotes(after)...)
@@ -119,6 +119,17 @@ func (p PolicyChange) changedPolicies(applied manifest.Manifests) (names []polic
 		names = append(names, name)
 	}
 	return names
+}
+
+// namespacePoliciesAfter returns which policies are policies by namespace once the applied ones have replaced those found.
+func namespacePoliciesAfter(found, applied manifest.Manifests) map[policy.Name]bool {
+	after := map[policy.Name]bool{}
+	for _, m := range []manifest.Manifests{found, applied} {
+		for _, p := range m.Cluster.AllEnforced().Policies {
+			after[p.Key()] = m.Suggest.NamespacePolicies[p.Key()]
+		}
+	}
+	return after
 }
 
 // namespacesOf returns the namespaces that policies apply to, or nil if one is a ClusterNetworkPolicy.

@@ -20,6 +20,7 @@ import (
 type evaluation struct {
 	before, after      policy.Cluster
 	changedPolicies    []policy.Name
+	namespacePolicies  map[policy.Name]bool // the policies in after that `suggest --by namespace` wrote
 	traffic            cluster.Traffic
 	missingPermissions []string                // what the user may not read
 	nodeIPs            map[string][]netip.Addr // IPs of the nodes that run a namespace's pods
@@ -130,7 +131,8 @@ func mergeConnection(all []Connection, s *diff.RecordedFlow) []Connection {
 }
 
 // unusedRules returns the rules that match no recorded connection after the change. It examines the changed policies
-// and the other NetworkPolicies of their namespaces, including those in audit mode.
+// and the other NetworkPolicies of their namespaces, including those in audit mode. It skips the policies by namespace,
+// whose rules for failovers and new pods are meant to be unused.
 func (e evaluation) unusedRules(flows []*diff.RecordedFlow) (unused []UnusedRule) {
 	c := e.after.AllEnforced()
 	c.Policies = slices.DeleteFunc(c.Policies, func(p policy.Policy) bool {
@@ -140,7 +142,7 @@ func (e evaluation) unusedRules(flows []*diff.RecordedFlow) (unused []UnusedRule
 	used, dns := diff.UsedRules(c, flows), c.ClusterDNS()
 	for _, p := range c.Policies {
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			if p.RulesFor(d) == nil {
+			if p.RulesFor(d) == nil || e.namespacePolicies[p.Key()] {
 				continue
 			}
 			for i, rule := range *p.RulesFor(d) {

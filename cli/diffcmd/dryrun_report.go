@@ -86,7 +86,7 @@ func (r DryRunReport) PrintDetails(w io.Writer) {
 	}
 	fmt.Fprintln(w, r.Summary())
 	fmt.Fprint(w, kinds.OmittedLine("", r.OmittedKinds))
-	printLines(w, r.Coverage.Lines(len(r.Coverage.Gaps)))
+	printLines(w, r.Coverage.Lines(cluster.AllGaps))
 	printLines(w, cluster.UncheckedLines(r.MissingPermissions))
 }
 

@@ -10,6 +10,7 @@ import (
 const (
 	PodTemplateHash        = "pod-template-hash"
 	ControllerRevisionHash = "controller-revision-hash" // on the pods of both DaemonSets and StatefulSets
+	PodTemplateGeneration  = "pod-template-generation"  // on the pods of DaemonSets
 	StatefulSetPodName     = "statefulset.kubernetes.io/pod-name"
 	JobName                = "batch.kubernetes.io/job-name"
 	UnprefixedJobName      = "job-name"
@@ -18,7 +19,7 @@ const (
 // IsAddedByController reports whether a built-in controller adds the key to distinguish replicas, runs or revisions.
 func IsAddedByController(key string) bool {
 	return slices.Contains([]string{
-		PodTemplateHash, ControllerRevisionHash, "pod-template-generation", StatefulSetPodName, "apps.kubernetes.io/pod-index",
+		PodTemplateHash, ControllerRevisionHash, PodTemplateGeneration, StatefulSetPodName, "apps.kubernetes.io/pod-index",
 		JobName, UnprefixedJobName, "batch.kubernetes.io/controller-uid", "controller-uid", "batch.kubernetes.io/job-completion-index",
 	}, key)
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -58,6 +59,9 @@ type Gap struct {
 	unverified    bool // the namespace's history is missing, new or no longer maintained
 	onlyInHistory bool // the agents' records include what is missing
 	lateStart     bool // the agent's records begin at Until
+	// sharedReason, if set, is Reason without what differs between namespaces, such as the names in workloads.
+	sharedReason string
+	workloads    []string // as KIND/NAME
 }
 
 // String describes the gap in one line.
@@ -96,27 +100,75 @@ func (c Coverage) String() string {
 	return fmt.Sprintf("%s, covering %s from %s to %s", text, formatDuration(c.Until.Sub(c.Since)), formatTime(c.Since), formatTime(c.Until))
 }
 
-// MaxListedGaps is the number of gaps of each severity that commands list by default.
-const MaxListedGaps = 5
+// Limits for Coverage.Lines.
+const (
+	MaxListedGaps = 5           // the lines for each severity that commands print by default
+	AllGaps       = math.MaxInt // a line for each gap, with its period
+)
 
-// Lines describes the sources, the period, and up to limit gaps of each severity.
+// Lines describes the sources, the period, and the gaps in up to limit lines for each severity.
 func (c Coverage) Lines(limit int) []string {
-	lines := []string{"Source: " + c.String()}
-	for _, severity := range []struct {
-		minor  bool
-		prefix string
-	}{{false, "Flow records are incomplete: "}, {true, "Minor gap: "}} {
-		gaps := slices.DeleteFunc(slices.Clone(c.Gaps), func(g Gap) bool { return g.Minor != severity.minor })
-		// List the newest gaps, because the user needs their end times to choose a --since that avoids all gaps.
-		slices.SortStableFunc(gaps, func(a, b Gap) int { return cmp.Or(a.Until, c.Until).Compare(cmp.Or(b.Until, c.Until)) })
-		for _, g := range gaps[max(0, len(gaps)-limit):] {
-			lines = append(lines, severity.prefix+g.String())
-		}
-		if len(gaps) > limit {
-			lines = append(lines, fmt.Sprintf("%s%d more", severity.prefix, len(gaps)-limit))
+	// List the newest gaps, because the user needs their end times to choose a --since that avoids all gaps.
+	gaps := slices.SortedStableFunc(slices.Values(c.Gaps), func(a, b Gap) int { return cmp.Or(a.Until, c.Until).Compare(cmp.Or(b.Until, c.Until)) })
+	var significant, minor []string
+	for _, g := range gaps {
+		if g.Minor {
+			minor = append(minor, g.String())
+		} else {
+			significant = append(significant, g.String())
 		}
 	}
+	if limit != AllGaps {
+		minor = describeByReason(slices.DeleteFunc(gaps, func(g Gap) bool { return !g.Minor }))
+	}
+	lines := append([]string{"Source: " + c.String()}, lastLines("Flow records are incomplete: ", significant, limit)...)
+	if len(minor) > 0 {
+		lines = append(lines, "Minor gaps:")
+	}
+	return append(lines, lastLines("  ", minor, limit)...)
+}
+
+// lastLines returns the last limit texts and the number of the others, each after prefix.
+func lastLines(prefix string, texts []string, limit int) (lines []string) {
+	omitted := max(0, len(texts)-limit)
+	for _, text := range texts[omitted:] {
+		lines = append(lines, prefix+text)
+	}
+	if omitted > 0 {
+		lines = append(lines, fmt.Sprintf("%s%d more", prefix, omitted))
+	}
 	return lines
+}
+
+// describeByReason returns one text for each reason, with the workloads, nodes or namespaces that it concerns.
+func describeByReason(gaps []Gap) (texts []string) {
+	var reasons []string
+	gapsByReason := map[string][]Gap{}
+	for _, g := range gaps {
+		reason := cmp.Or(g.sharedReason, g.Reason)
+		if gapsByReason[reason] = append(gapsByReason[reason], g); len(gapsByReason[reason]) == 1 {
+			reasons = append(reasons, reason)
+		}
+	}
+	for _, reason := range reasons {
+		group := gapsByReason[reason]
+		if len(group) == 1 {
+			texts = append(texts, group[0].String())
+			continue
+		}
+		var places []string
+		for _, g := range group {
+			for _, name := range g.workloads {
+				places = append(places, g.Namespace+"/"+name)
+			}
+			if len(g.workloads) == 0 {
+				places = append(places, cmp.Or(g.Node, g.Namespace, "any node"))
+			}
+		}
+		slices.Sort(places)
+		texts = append(texts, phrase.OneLine(output.Abbreviate(slices.Compact(places))+": "+reason))
+	}
+	return texts
 }
 
 // UncheckedLines describes the result of Traffic.Unchecked.

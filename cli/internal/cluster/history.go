@@ -105,20 +105,15 @@ func (q HistoryQuery) traffic(histories map[string]history.History, now time.Tim
 		covered := h.Coverage(now)
 		t.addHistoryCoverage(namespace, covered, q.Since)
 		if !covered.Stale && !covered.Until.After(latest(covered.Since, q.Since)) {
-			reason := "no agent has verified the history for this period yet; the next check is due by " + formatTime(h.NextCheck)
-			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, unverified: true})
+			const problem = "no agent has verified the history for this period yet"
+			reason := problem + "; the next check is due by " + formatTime(h.NextCheck)
+			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, sharedReason: problem, unverified: true})
 		}
 		if names := q.newWorkloads(namespace, h); names != "" {
 			reason := fmt.Sprintf("%s started after the last check of the history, and no connection is stored yet; the next check is due by %s", names, formatTime(h.NextCheck))
 			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, onlyInHistory: true})
 		}
-		if names := q.workloadsStartedBefore(namespace, covered.Since); names != "" {
-			reason := "no pod of " + names + " has started since recording began, so connections made only at startup are missing; restart those workloads once"
-			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, OnlyStartup: true, Minor: len(q.Namespaces) == 0})
-		} else if names := q.workloadsStartedBefore(namespace, q.Since); names != "" && q.Since.After(covered.Since) {
-			reason := "no pod of " + names + " has started in this period, so connections made only at startup or in a rejoin are missing; use a longer period"
-			t.Gaps = append(t.Gaps, Gap{Namespace: namespace, Reason: reason, OnlyStartup: true, Minor: true})
-		}
+		t.Gaps = append(t.Gaps, q.startupGaps(namespace, covered.Since)...)
 		for name, n := range h.Namespaces {
 			t.NamespaceLabels[name] = n.Labels
 		}
@@ -157,19 +152,64 @@ func (q HistoryQuery) newWorkloads(namespace string, h history.History) string {
 	return output.Abbreviate(slices.Sorted(maps.Keys(isNew)))
 }
 
-// workloadsStartedBefore lists the workloads of q.Pods in a namespace whose pods are all older than its history.
-func (q HistoryQuery) workloadsStartedBefore(namespace string, since time.Time) string {
+// startupGaps returns the gaps for a namespace's workloads whose pods are all older than its history, or else than the
+// requested period.
+func (q HistoryQuery) startupGaps(namespace string, recordedSince time.Time) (gaps []Gap) {
+	add := func(workloads []string, problem string, template Gap) {
+		if g := template; len(workloads) > 0 {
+			g.Namespace, g.workloads = namespace, workloads
+			g.Reason, g.sharedReason = "no pod of "+output.Abbreviate(workloads)+" "+problem, "no pod "+problem
+			gaps = append(gaps, g)
+		}
+	}
+	const beforeHistory = "has started since recording began, so connections made only at startup are missing"
+	template := Gap{OnlyStartup: true, Minor: len(q.Namespaces) == 0}
+	restartable, others := q.workloadsStartedBefore(namespace, recordedSince)
+	add(restartable, beforeHistory+"; restart those workloads once", template)
+	add(others, beforeHistory, template)
+	if len(gaps) == 0 && q.Since.After(recordedSince) {
+		const beforePeriod = "has started in this period, so connections made only at startup or in a rejoin are missing; use a longer period"
+		add(slices.Concat(q.workloadsStartedBefore(namespace, q.Since)), beforePeriod, Gap{OnlyStartup: true, Minor: true})
+	}
+	return gaps
+}
+
+// workloadsStartedBefore returns the workloads of q.Pods in a namespace whose pods are all older than since.
+func (q HistoryQuery) workloadsStartedBefore(namespace string, since time.Time) (restartable, others []string) {
 	const maxSchedulingDelay = time.Minute // a history starts when its first pod gets a node
-	isOld := map[string]bool{}
+	newest := map[string]identity.Pod{}
 	for _, p := range q.Pods {
 		if p.Namespace == namespace && p.Node != "" && !p.Created.IsZero() {
 			name := history.WorkloadName(p.Name, flow.InferWorkload(p.Name, p.Labels))
-			wasOld, isKnown := isOld[name]
-			isOld[name] = (wasOld || !isKnown) && since.Sub(p.Created) > maxSchedulingDelay
+			if p.Created.After(newest[name].Created) {
+				newest[name] = p
+			}
 		}
 	}
-	maps.DeleteFunc(isOld, func(_ string, isOld bool) bool { return !isOld })
-	return output.Abbreviate(slices.Sorted(maps.Keys(isOld)))
+	for _, name := range slices.Sorted(maps.Keys(newest)) {
+		switch {
+		case since.Sub(newest[name].Created) <= maxSchedulingDelay:
+		case supportsRolloutRestart(name, newest[name].Labels):
+			restartable = append(restartable, name)
+		default:
+			others = append(others, name)
+		}
+	}
+	return restartable, others
+}
+
+// supportsRolloutRestart reports whether kubectl rollout restart applies to the workload of a pod. An operator may copy
+// the label from which flow.InferWorkload derives a StatefulSet or a DaemonSet, so a second label must confirm those.
+func supportsRolloutRestart(workload string, podLabels map[string]string) bool {
+	switch kind, _, _ := strings.Cut(workload, "/"); kind {
+	case "Deployment":
+		return true
+	case "StatefulSet":
+		return podLabels[podlabels.ControllerRevisionHash] != ""
+	case "DaemonSet":
+		return podLabels[podlabels.PodTemplateGeneration] != ""
+	}
+	return false
 }
 
 // expectedNamespaces returns the selected namespaces that have pods.

@@ -117,7 +117,7 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 	}
 	denyOnly := namespaceUser(t, "orders", "view").cli(t).RunKith(1, "policy", "dry-run", "-f", filepath.Join(tu.dir, "policies", "default-deny.yaml"))
 	fixture.CheckContains(t, denyOnly, "Would be denied:", "orders/web → orders-data/db 5432/TCP", "orders/web → pay.example.com 8080/TCP")
-	fixture.CheckContains(t, tu.run(t, 3), "No recorded connection is affected.", "Minor gap: orders on", "Not checked, for lack of permission")
+	fixture.CheckContains(t, tu.run(t, 3), "No recorded connection is affected.", "Minor gaps:", "the agent was restarting", "Not checked, for lack of permission")
 
 	tu.run(t, 4)
 	awaitTutorialDenial(t, "orders", "web", "http://tracker.example.com.:8080/")
