@@ -38,6 +38,7 @@ import (
 	"github.com/kithnet/kith/internal/task"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/nft"
 )
 
@@ -190,7 +191,8 @@ func (a *agent) wireComponents() {
 	a.metrics = metrics.New(metrics.Options{
 		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report, AwaitStartup: a.awaitStartup,
 		PodIPUsage: a.pods.ipam.Usage, ConntrackUsage: conntrack.Usage, ReadDropCounters: nft.NewCounterReader().Read, FlowOutputs: a.policy.flowOutputs.counts,
-		ResetCounts: func() map[string]uint64 { return a.policy.resets.Counts() },
+		ResetCounts:  func() map[string]uint64 { return a.policy.resets.Counts() },
+		DenialCounts: func() map[string]flow.DenialCount { return a.policy.flowObserver.DenialCounts() },
 	})
 	a.policy.wire(policyDeps{
 		metrics:         a.metrics,

@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/policy/conntrack"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // Descriptors of the metrics that are computed from the agent's status on each scrape.
@@ -94,6 +95,7 @@ type agentSnapshot struct {
 	podIPUsage       []cni.Usage
 	conntrackEntries int
 	conntrackLimit   int
+	denials          map[string]flow.DenialCount
 }
 
 const (
@@ -146,6 +148,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		s.emitPerPeer(c.snapshot.report)
 	}
 	c.drops.collect(s)
+	s.emitDenialCounts(c.snapshot.denials)
 	if c.options.FlowOutputs != nil {
 		s.emitFlowOutputs(c.options.FlowOutputs())
 	}
@@ -199,6 +202,9 @@ func (c *collector) readSnapshot() agentSnapshot {
 	var err error
 	if v.conntrackEntries, v.conntrackLimit, err = c.options.ConntrackUsage(); err != nil && !errors.Is(err, conntrack.ErrUnavailable) {
 		c.options.Log.Warn("failed to read conntrack usage for metrics", "error", err)
+	}
+	if c.options.DenialCounts != nil {
+		v.denials = c.options.DenialCounts()
 	}
 	c.updateDropCounts()
 	return v

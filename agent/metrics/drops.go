@@ -3,6 +3,7 @@ package metrics
 import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -10,6 +11,11 @@ var (
 	builtinRuleDropsDesc  = newDesc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
 	policyDroppedDesc     = newDesc("kith_policy_dropped_packets_total", "Packets that policies denied.", "tier", "direction")
 	cleartextReceivedDesc = newDesc("kith_cleartext_received_packets_total", "Packets received outside the tunnel from nodes that should encrypt them.")
+
+	// The label is not "namespace", because the Prometheus Operator sets that to the agent's own namespace.
+	namespaceDeniedDesc = newDesc("kith_namespace_denied_packets_total",
+		"Packets that policies denied, by the local pod's namespace. A lower bound above 100 per second for one set of policies and direction.",
+		"pod_namespace", "direction")
 )
 
 // dropCounts accumulates the packets that Kith's nftables table has dropped since the agent started.
@@ -59,5 +65,12 @@ func (d *dropCounts) collect(s metricSink) {
 	}
 	for by, n := range d.byPolicyTier {
 		s.counter(policyDroppedDesc, float64(n), by.tier.String(), by.direction.String())
+	}
+}
+
+func (s metricSink) emitDenialCounts(byNamespace map[string]flow.DenialCount) {
+	for namespace, count := range byNamespace {
+		s.counter(namespaceDeniedDesc, float64(count.Ingress), namespace, policy.Ingress.String())
+		s.counter(namespaceDeniedDesc, float64(count.Egress), namespace, policy.Egress.String())
 	}
 }

@@ -5,8 +5,8 @@
 //
 // Invariants:
 //   - Nothing is polled between scrapes, and scrapes within one second share a snapshot.
-//   - The number of series is bounded. No label value is chosen by a tenant, and per-peer series are omitted above
-//     maxPeersWithSeries peers.
+//   - The number of series is bounded. Per-peer series are omitted above maxPeersWithSeries peers. A tenant chooses no
+//     label value except a namespace's name, which has series only while the namespace has a pod on this node.
 //   - Every series that an alert depends on exists from the start, with value zero.
 //   - A counter only increases, or resets to zero.
 //   - Unless a listen address is configured, only processes on this node can scrape.
@@ -26,6 +26,7 @@ import (
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -46,6 +47,8 @@ type Options struct {
 	ReadDropCounters func() ([]ruleset.RuleCounter, error)
 	// FlowOutputs, if set, returns the totals of Events and of the flow export.
 	FlowOutputs func() FlowOutputs
+	// DenialCounts, if set, returns the denied packets of each namespace that has a pod on this node.
+	DenialCounts func() map[string]flow.DenialCount
 	// ResetCounts, if set, returns the number of TCP connection ends that the agent has reset, by cause.
 	ResetCounts func() map[string]uint64
 }

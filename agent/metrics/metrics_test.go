@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/conntrack"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -64,6 +65,7 @@ func testOptions(report func() agentapi.Report, counted ...ruleset.RuleCounter) 
 		FlowOutputs: func() FlowOutputs {
 			return FlowOutputs{EventsCreated: 4, EventsLimited: 3, EventsFailed: 2, Exported: 90, ExportLost: 1}
 		},
+		DenialCounts:   func() map[string]flow.DenialCount { return map[string]flow.DenialCount{"shop": {Ingress: 7}} },
 		ResetCounts:    func() map[string]uint64 { return map[string]uint64{"denied": 2, "pod-deleted": 5} },
 		ConntrackUsage: func() (int, int, error) { return 100, 262144, nil },
 		ReadDropCounters: func() ([]ruleset.RuleCounter, error) {

@@ -29,6 +29,9 @@ func (t Total) ProtocolText() string {
 	return t.Protocol
 }
 
+// DenialCount is a number of denied packets in each direction.
+type DenialCount struct{ Ingress, Egress uint64 }
+
 // Totals aggregates records by workload. The zero value is ready to use.
 type Totals struct {
 	Lost        uint64           // number of missing records

@@ -33,13 +33,14 @@ const (
 	minProbeRate = 1.0 / 60
 )
 
-// localPods caches Options.LocalPods, and tells the kubelet's probes from the node's other clients. Observer.mu must be
-// held for all methods.
+// localPods caches Options.LocalPods, counts their denials, and tells the kubelet's probes from the node's other
+// clients. Observer.mu must be held for all methods.
 type localPods struct {
 	list       func() map[netip.Addr]LocalPod // may be nil
 	byIP       map[netip.Addr]LocalPod
 	listedAt   time.Time
 	allowances map[netip.AddrPort]*probeAllowance
+	denials    map[string]flow.DenialCount // for each namespace in byIP
 }
 
 // probeAllowance tracks how many connections to one port still count as probes.
@@ -60,11 +61,24 @@ func (a *probeAllowance) take(at time.Time) bool {
 
 func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
 	_, known := l.byIP[ip]
-	if age := now.Sub(l.listedAt).Abs(); l.list != nil && (age > maxPodListAge || !known && age > minPodListAge) {
-		l.byIP, l.listedAt = l.list(), now
-		maps.DeleteFunc(l.allowances, func(port netip.AddrPort, _ *probeAllowance) bool { return !l.byIP[port.Addr()].Ready })
+	if age := now.Sub(l.listedAt).Abs(); age > maxPodListAge || !known && age > minPodListAge {
+		l.refresh(now)
 	}
 	return l.byIP[ip]
+}
+
+// refresh lists the pods again, and forgets the state of those that are gone.
+func (l *localPods) refresh(now time.Time) {
+	if l.list == nil {
+		return
+	}
+	l.byIP, l.listedAt = l.list(), now
+	maps.DeleteFunc(l.allowances, func(port netip.AddrPort, _ *probeAllowance) bool { return !l.byIP[port.Addr()].Ready })
+	denials := map[string]flow.DenialCount{}
+	for _, p := range l.byIP {
+		denials[p.Namespace] = l.denials[p.Namespace]
+	}
+	l.denials = denials
 }
 
 // namespaceOf returns the namespace of the local pod of e, or "" if it is unknown.

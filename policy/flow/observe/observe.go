@@ -281,6 +281,7 @@ func (o *Observer) enqueueDenied(all []flow.KernelEvent, lost uint64) {
 	defer o.mu.Unlock()
 	for _, e := range all {
 		if !o.isLookup(e.Connection) {
+			o.localPods.countDenial(e)
 			o.denied.add(e)
 		}
 	}
