@@ -129,6 +129,9 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if f.allNamespaces && q.ByNamespace {
 		result.Notes = append(result.Notes, in.EmptyNamespaceNotes(q.Targets, result)...)
 	}
+	if !slices.Contains(q.Directions, policy.Egress) {
+		in.Traffic.IgnoreStartupGaps()
+	}
 	in.PrintSummary(c.err, "", result)
 	if _, err := c.out.Write(text); err != nil {
 		return fmt.Errorf("write policies: %w", err)

@@ -79,8 +79,11 @@ type changeKinds struct{ widensAccess, narrowsEgress bool }
 // classifyGaps marks the gaps that do not matter as minor, and lists the others as missing. A missing denial matters
 // only if the change could turn it into an allowed connection, and a pod's startup only if the change restricts egress.
 func (r *DryRunReport) classifyGaps(change changeKinds) {
+	if !change.narrowsEgress {
+		r.Coverage.IgnoreStartupGaps()
+	}
 	for i, g := range r.Coverage.Gaps {
-		r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !change.widensAccess || g.OnlyStartup && !change.narrowsEgress
+		r.Coverage.Gaps[i].Minor = g.Minor || g.OnlyDenials && !change.widensAccess
 		if !r.Coverage.Gaps[i].Minor {
 			r.Missing = append(r.Missing, g.String())
 		}

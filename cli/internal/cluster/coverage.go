@@ -179,6 +179,13 @@ func UncheckedLines(unchecked []string) []string {
 	return []string{"Not checked, for lack of permission: " + strings.Join(unchecked, "; ")}
 }
 
+// IgnoreStartupGaps marks the gaps with OnlyStartup as minor. They do not matter to policies that restrict no egress.
+func (c *Coverage) IgnoreStartupGaps() {
+	for i, g := range c.Gaps {
+		c.Gaps[i].Minor = g.Minor || g.OnlyStartup
+	}
+}
+
 // Uses reports whether connections were read from the source.
 func (c Coverage) Uses(s Source) bool { return slices.Contains(c.Sources, s) }
 
