@@ -125,6 +125,7 @@ func TestTutorialEnforcesDefaultDenyWithoutBreakingConnections(t *testing.T) {
 	awaitTutorialDenial(t, "orders-data", "db", "http://web.orders/hostname")
 	tu.admin.awaitTop(t, nil, "tracker.example.com:8080", "orders-data/Deployment/db")
 	fixture.CheckContains(t, tu.run(t, 5), "PolicyDenied", "denied at ingress")
+	checkDenialsAreCounted(t)
 	if failures := awaitTutorialRequests(t); failures != failuresAtStart {
 		t.Errorf("%d wanted requests failed:\n%s", failures-failuresAtStart, tutorialLogs(t))
 	}
@@ -215,4 +216,21 @@ func awaitTutorialDenial(t *testing.T, namespace, deployment, url string) {
 		}
 		return nil
 	})
+}
+
+// checkDenialsAreCounted checks that the agents' metrics attribute the tutorial's denials to its namespace.
+func checkDenialsAreCounted(t *testing.T) {
+	t.Helper()
+	var metrics string
+	for _, n := range shared.Members {
+		text, err := shared.ExecOutput(n.Name, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
+		fixture.Must(t, err)
+		metrics += text
+	}
+	for _, direction := range []string{"ingress", "egress"} {
+		series := fmt.Sprintf(`kith_namespace_denied_packets_total{direction=%q,pod_namespace="orders"} `, direction)
+		if strings.Count(metrics, series) == strings.Count(metrics, series+"0\n") {
+			t.Errorf("no agent has counted a packet in %s", series)
+		}
+	}
 }
