@@ -58,7 +58,8 @@ func TestWorkloadThatIsOlderThanItsHistoryIsAGapForEgress(t *testing.T) {
 	user := " --kubeconfig " + startTenantClusterWithPodFrom(t, &h, h.Since.Add(-time.Hour))
 	const gap = "no pod of Deployment/web has started since recording began"
 	suggested := checkOutput(t, "policy suggest shop"+user, exitDifferent, gap)
-	checkOutput(t, "policy suggest shop --ingress"+user, exitReady, "Minor gaps:\n  shop: "+gap)
+	checkOutput(t, "policy suggest shop --ingress"+user, exitDifferent, gap)
+	checkOutput(t, "policy suggest shop --by namespace --ingress"+user, exitReady, "Minor gaps:\n  shop: "+gap)
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, suggested, defaultDenySpec)+user, exitUsage, "incomplete: shop: "+gap)
 	checkOutput(t, "policy dry-run -f "+writeShopPolicies(t, "", "{podSelector: {}, ingress: [{}]}")+user, exitReady, "Minor gaps:\n  shop: "+gap)
 }

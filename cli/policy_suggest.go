@@ -129,7 +129,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if f.allNamespaces && q.ByNamespace {
 		result.Notes = append(result.Notes, in.EmptyNamespaceNotes(q.Targets, result)...)
 	}
-	if !slices.Contains(q.Directions, policy.Egress) {
+	if q.ByNamespace && !slices.Contains(q.Directions, policy.Egress) { // the namespace admits its own pods anyway
 		in.Traffic.IgnoreStartupGaps()
 	}
 	in.PrintSummary(c.err, "", result)

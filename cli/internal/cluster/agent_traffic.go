@@ -126,7 +126,7 @@ func (n nodeTraffic) hasRecordsSinceJoining() bool {
 // Pods that started before --since, or before a file's records, do not change the exit code. Lost denials count only in
 // a dry run that allows more. In a file, a node has a gap if its records begin five minutes after both its pods and the
 // rest of the file. In a history, a workload whose pods are all older than the history is a gap, unless the command
-// restricts no egress or covers the whole cluster.
+// covers the whole cluster or calls Coverage.IgnoreStartupGaps.
 func (f FlowSource) nodeGap(n nodeTraffic, since time.Time) (gap Gap, found bool) {
 	gap.Node = n.Node
 	switch {

@@ -179,7 +179,7 @@ func UncheckedLines(unchecked []string) []string {
 	return []string{"Not checked, for lack of permission: " + strings.Join(unchecked, "; ")}
 }
 
-// IgnoreStartupGaps marks the gaps with OnlyStartup as minor. They do not matter to policies that restrict no egress.
+// IgnoreStartupGaps marks the gaps with OnlyStartup as minor, for a result that does not depend on them.
 func (c *Coverage) IgnoreStartupGaps() {
 	for i, g := range c.Gaps {
 		c.Gaps[i].Minor = g.Minor || g.OnlyStartup
