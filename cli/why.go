@@ -130,13 +130,14 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 		report.RunProbe(ctx)
 	}
 	if f.suggest {
-		if err := report.Suggest(); err != nil {
+		if err := report.Suggest(ctx); err != nil {
 			fmt.Fprintf(c.err, "nothing to suggest: %v\n", err)
 		}
 	}
 	return c.printWhyResult(f, report, report.Verdict, func(w io.Writer) error {
 		whycmd.Print(w, report.Result)
-		return whycmd.PrintSuggestions(w, report.SuggestedPolicies)
+		whycmd.PrintSuggestions(w, report.Repair)
+		return nil
 	})
 }
 

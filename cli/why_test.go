@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -110,13 +111,8 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		}
 		whycmd.Print(&out, result)
 		if strings.HasSuffix(tt.args, "--suggest") {
-			all, err := whycmd.PoliciesAllowing(snapshot, j)
-			if err != nil {
-				t.Error(err)
-			}
-			if err := whycmd.PrintSuggestions(&out, all); err != nil {
-				t.Error(err)
-			}
+			_, stdout, _ := runKith(t, append([]string{"why", "-n", "shop", "--kubeconfig", fakeAPIServer(t, http.StatusNotFound, exampleListsWithNamespacedPods(t))}, args...)...)
+			out.WriteString(stdout[max(strings.Index(stdout, "\nThis would allow it"), 0):])
 		}
 		checkGolden(t, "testdata/why/"+tt.name+".golden", out.Bytes())
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
@@ -124,6 +120,17 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 			t.Errorf("docs/operations/connectivity.md does not contain this output:\n%s", shown)
 		}
 	}
+}
+
+// exampleListsWithNamespacedPods adds the pods of each namespace, which --suggest lists, to exampleClusterLists.
+func exampleListsWithNamespacedPods(t *testing.T) map[string]any {
+	lists := exampleClusterLists(t)
+	pods := lists["/api/v1/pods"].(map[string]any)["items"].([]any)
+	for _, namespace := range []string{"den", "shop"} {
+		isElsewhere := func(pod any) bool { return pod.(map[string]any)["metadata"].(map[string]any)["namespace"] != namespace }
+		lists["/api/v1/namespaces/"+namespace+"/pods"] = map[string]any{"apiVersion": "v1", "kind": "PodList", "items": slices.DeleteFunc(slices.Clone(pods), isElsewhere)}
+	}
+	return lists
 }
 
 // withFlowDetails completes canned agent responses with the fields that depend on the traced flow: the names of the
@@ -153,7 +160,7 @@ func withFlowDetails(w why.Snapshot, j why.Trace, responses []why.Response) []wh
 // TestWhyCommandUsesAPIObjectsIfAgentsAreUnreachable checks the output and exit code of `kith why` when the API server
 // responds but the agents do not.
 func TestWhyCommandUsesAPIObjectsIfAgentsAreUnreachable(t *testing.T) {
-	kubeconfig := fakeAPIServer(t, http.StatusNotFound, exampleClusterLists(t))
+	kubeconfig := fakeAPIServer(t, http.StatusNotFound, exampleListsWithNamespacedPods(t))
 	for _, tt := range []struct {
 		args, want string
 		code       int

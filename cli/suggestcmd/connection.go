@@ -1,60 +1,90 @@
 package suggestcmd
 
 import (
-	"strings"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/internal/reservedkeys"
+	"github.com/kithnet/kith/cli/internal/cluster"
+	"github.com/kithnet/kith/cli/manifest"
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/suggest"
-	"github.com/kithnet/kith/policy/why"
 )
 
-// PolicyForConnection returns a NetworkPolicy that allows one connection in the direction that s specifies: egress from
-// its source, or ingress to its destination.
-func PolicyForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
-	name := s.Peer.Name
-	peer := policy.Peer{
-		Pods: labels.SelectorFromSet(s.PeerLabels), OwnNamespace: s.Peer.Namespace == s.Pod.Namespace,
-		Namespaces: labels.SelectorFromSet(labels.Set{corev1.LabelMetadataName: s.Peer.Namespace}),
-	}
-	switch {
-	case s.APIServer:
-		name, peer = reservedkeys.APIServer, policy.Peer{APIServer: true}
-		if s.Direction == policy.Egress {
-			s.Port = policy.APIServicePort
-		}
-	case reservedkeys.CheckName(string(s.Domain)) == nil:
-		name, peer = strings.NewReplacer(".", "-", "_", "-").Replace(string(s.Domain)), policy.Peer{Domains: []policy.Domain{s.Domain}}
-	case s.Block.IsValid():
-		name = strings.Trim(strings.ReplaceAll(s.Block.Addr().String(), ":", "-"), "-")
-		peer = policy.Peer{Block: &policy.IPBlock{CIDR: s.Block}}
-	}
-	rule := policy.Rule{Peers: []policy.Peer{peer}, AllPorts: s.Port == 0}
-	if s.Port > 0 {
-		rule.Ports = []policy.Port{{Protocol: s.Protocol, First: s.Port, Last: s.Port}}
-	}
-	p := policy.Policy{Namespace: s.Pod.Namespace, Subject: labels.SelectorFromSet(s.Labels)}
-	if s.Direction == policy.Egress {
-		p.Name, p.Egress = s.Pod.Name+"-to-"+name, &policy.Rules{rule}
-	} else {
-		p.Name, p.Ingress = s.Pod.Name+"-from-"+name, &policy.Rules{rule}
-	}
-	return toNetworkPolicy(p)
+// Repair holds the policies that allow one denied connection.
+type Repair struct {
+	Policies []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
+	// Notes are what the user must know before applying the policies.
+	Notes []string `json:"suggestionNotes,omitempty"`
+	// YAML has the policies, after the notes as comments.
+	YAML string `json:"-"`
 }
 
-// RenderNetworkPolicies renders NetworkPolicies as documents that each begin with a separator.
-func RenderNetworkPolicies(policies []networkingv1.NetworkPolicy) (string, error) {
-	var out strings.Builder
-	for _, p := range policies {
-		text, err := yamlDocuments([]any{p}, []suggest.Policy{{}})
-		if err != nil {
-			return "", err
-		}
-		out.WriteString("---\n" + string(text))
+// RepairConnection returns the policies that allow one connection. denials has a record for each direction and IP
+// family that denies it. The snapshot needs the policies of both ends, but no pods.
+func RepairConnection(ctx context.Context, client *cluster.Client, snapshot cluster.Snapshot, denials []flow.Record) (repair Repair, err error) {
+	in, err := readEnds(ctx, client, snapshot, denials)
+	if err != nil {
+		return repair, err
 	}
-	return out.String(), nil
+	if len(in.missingPermissions) > 0 {
+		repair.Notes = []string{"you may not list all workloads, so check that no label in the selectors changes at run time"}
+	}
+	var all []suggest.Policy
+	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
+		in.Traffic.Records = slices.DeleteFunc(slices.Clone(denials), func(r flow.Record) bool { return string(r.Direction) != d.String() })
+		if len(in.Traffic.Records) == 0 {
+			continue
+		}
+		result, _, err := in.Generate(suggest.OneConnectionRequest(in.Traffic.Records, d), "json")
+		if len(result.Omissions) > 0 {
+			err = errors.New(result.Omissions[0].Reason)
+		}
+		if err != nil {
+			return Repair{}, err
+		}
+		all, repair.Notes = append(all, result.Policies...), slices.Concat(repair.Notes, result.OpenQuestions, result.Notes)
+		for _, p := range result.Policies { // the other direction's policy needs another name
+			in.Cluster.Policies = append(in.Cluster.Policies, p.Policy)
+		}
+	}
+	for _, note := range repair.Notes {
+		repair.YAML += "# note: " + phrase.OneLine(note) + "\n"
+	}
+	var list networkingv1.NetworkPolicyList
+	asJSON, jsonErr := in.renderPolicies(all, "json")
+	asYAML, yamlErr := in.renderPolicies(all, "yaml")
+	err = errors.Join(jsonErr, yamlErr, json.Unmarshal(asJSON, &list))
+	repair.Policies, repair.YAML = list.Items, repair.YAML+"---\n"+string(asYAML)
+	return repair, err
+}
+
+// readEnds adds all pods and controllers of the records' namespaces to the snapshot, because a selector must tell a
+// workload from the others there.
+func readEnds(ctx context.Context, client *cluster.Client, snapshot cluster.Snapshot, records []flow.Record) (in Input, err error) {
+	namespaces := map[string]cluster.Resource{}
+	for _, r := range records {
+		for _, owner := range []*flow.Owner{r.Source.Owner, r.Destination.Owner} {
+			if owner != nil && owner.Pod != "" {
+				namespaces[owner.Namespace] = cluster.Pods.In(owner.Namespace)
+			}
+		}
+	}
+	if snapshot.Pods, err = client.List(ctx, slices.Collect(maps.Values(namespaces))...); err != nil {
+		return in, err
+	}
+	if in.Manifests, err = manifest.Read(manifest.LiveSource(snapshot.Manifests())); err != nil {
+		return in, err
+	}
+	in.snapshot, in.Suggest.PodCIDRs = snapshot, readPodCIDRs(ctx, client)
+	for namespace := range namespaces {
+		err = errors.Join(err, in.readControllers(ctx, client, namespace, nil))
+	}
+	return in, err
 }

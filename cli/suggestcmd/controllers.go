@@ -21,12 +21,12 @@ import (
 )
 
 // readControllers reads the pod templates, and finds the workloads that can exist without a pod: CronJobs, and those
-// that are scaled to zero. It reads all namespaces if it may, because the selectors of peers need templates too.
-func (in *Input) readControllers(ctx context.Context, client *cluster.Client, fallback []string) error {
+// that are scaled to zero. It reads the namespace scope, or all if that is empty, and else those of fallback.
+func (in *Input) readControllers(ctx context.Context, client *cluster.Client, scope string, fallback []string) error {
 	for _, kind := range []names.Kind{names.CronJob, names.Deployment, names.StatefulSet} {
 		resource := cluster.NewResource(kind.Group(), strings.ToLower(string(kind))+"s")
 		add := func(u *unstructured.Unstructured) error { return in.addController(kind, u) }
-		errs := []error{client.Each(ctx, resource, add)}
+		errs := []error{client.Each(ctx, resource.In(scope), add)}
 		if apierrors.IsForbidden(errs[0]) && len(fallback) > 0 {
 			errs = nil
 			for _, namespace := range fallback {

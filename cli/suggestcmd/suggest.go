@@ -59,7 +59,7 @@ func ReadCluster(ctx context.Context, client *cluster.Client, source cluster.Flo
 	in.noteMissingAccess(snapshot, source.Namespaces)
 	in.missingPermissions = append(in.missingPermissions, unchecked...)
 	in.Suggest.PodCIDRs = readPodCIDRs(ctx, client)
-	err = in.readControllers(ctx, client, source.Namespaces)
+	err = in.readControllers(ctx, client, "", source.Namespaces) // the selectors of peers need templates too
 	return in, err
 }
 

@@ -6,8 +6,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
-
-	"github.com/kithnet/kith/cli/suggestcmd"
 )
 
 func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
@@ -41,8 +39,8 @@ func TestNamespaceAdminTracesAPIServerWithPlaceholderEndpoints(t *testing.T) {
 		if tt.suggested == "" {
 			continue
 		}
-		err = r.Suggest()
-		if text, _ := suggestcmd.RenderNetworkPolicies(r.SuggestedPolicies); !strings.Contains(text, tt.suggested) {
+		err = r.Suggest(t.Context())
+		if text := r.YAML; !strings.Contains(text, tt.suggested) {
 			t.Errorf("%s → %s: want a suggestion with %q, got %v and:\n%s", tt.from, tt.to, tt.suggested, err, text)
 		}
 	}

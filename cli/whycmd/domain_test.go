@@ -114,12 +114,11 @@ func TestDomainIsTracedWithTheSourcesLookup(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var suggested strings.Builder
 		r, err := run(t.Context(), newAgentClient(t.Context(), client), q, fakeLookup)
 		if err == nil {
-			err = r.Suggest()
+			err = r.Suggest(t.Context())
 		}
-		got := formatResult(r.Result, errors.Join(err, PrintSuggestions(&suggested, r.SuggestedPolicies))) + suggested.String()
+		got := formatResult(r.Result, err) + r.YAML
 		for _, text := range want {
 			if !strings.Contains(got, text) {
 				t.Errorf("%s: want %q, got\n%s", args, text, got)

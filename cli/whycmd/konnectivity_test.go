@@ -6,8 +6,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
-
-	"github.com/kithnet/kith/cli/suggestcmd"
 )
 
 func TestTraceFromAPIServerStartsAtKonnectivityAgents(t *testing.T) {
@@ -47,8 +45,8 @@ func TestTraceFromAPIServerStartsAtKonnectivityAgents(t *testing.T) {
 			if got := formatResult(r.Result, err); !strings.HasPrefix(got, tt.sign) || !strings.Contains(got, tt.want) {
 				t.Errorf("got\n%s\nwant %s and %q", got, tt.sign, tt.want)
 			}
-			err = r.Suggest()
-			if got, _ := suggestcmd.RenderNetworkPolicies(r.SuggestedPolicies); !strings.Contains(got, tt.suggested) {
+			err = r.Suggest(t.Context())
+			if got := r.YAML; !strings.Contains(got, tt.suggested) {
 				t.Errorf("got %v and the suggestion\n%s\nwant %q", err, got, tt.suggested)
 			}
 		})

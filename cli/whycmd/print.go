@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	networkingv1 "k8s.io/api/networking/v1"
-
 	"github.com/kithnet/kith/cli/suggestcmd"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/agentapi"
@@ -211,13 +209,10 @@ func PrintLocal(w io.Writer, local LocalReport) {
 }
 
 // PrintSuggestions writes the suggested policies as YAML for kubectl apply.
-func PrintSuggestions(w io.Writer, all []networkingv1.NetworkPolicy) error {
-	if len(all) == 0 {
-		return nil
+func PrintSuggestions(w io.Writer, repair suggestcmd.Repair) {
+	if len(repair.Policies) > 0 {
+		fmt.Fprint(w, "\nThis would allow it:\n\n", repair.YAML)
 	}
-	text, err := suggestcmd.RenderNetworkPolicies(all)
-	fmt.Fprint(w, "\nThis would allow it:\n\n", text)
-	return err
 }
 
 func encryptionText(e why.Encryption) string {

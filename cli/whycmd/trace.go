@@ -3,7 +3,6 @@ package whycmd
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,11 +11,11 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/suggestcmd"
 	"github.com/kithnet/kith/internal/agentapi"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/why"
 )
 
@@ -182,7 +181,7 @@ func (r *Report) RunProbe(ctx context.Context) {
 // Report is the result of a trace, as printed by `kith why -o json`.
 type Report struct {
 	why.Result
-	SuggestedPolicies []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
+	suggestcmd.Repair // set by Suggest
 	// Lookup is the result of resolving the domain name at one end of the connection, if there is one.
 	Lookup *agentapi.LookupResult `json:"lookup,omitempty"`
 
@@ -193,11 +192,10 @@ type Report struct {
 	otherFamily  *Report // the trace in the second IP family, which Result includes
 }
 
-// Suggest fills in SuggestedPolicies with the policies that would allow the connection, or its DNS query if that is
-// denied.
-func (r *Report) Suggest() (err error) {
+// Suggest sets Repair to the policies that would allow the connection, or its DNS query if that is denied.
+func (r *Report) Suggest(ctx context.Context) (err error) {
 	if query := r.blockedQuery; query != nil {
-		if r.SuggestedPolicies, err = PoliciesAllowing(query.snapshot, query.plannedPath); len(r.SuggestedPolicies) > 0 {
+		if r.Repair, err = repair(ctx, r.agents.client, query.snapshot, query.plannedPath); len(r.Policies) > 0 {
 			r.Hops[0].Notes = append(r.Hops[0].Notes, "the suggestion allows only the query: apply it, and trace the connection again")
 		}
 		return err
@@ -205,46 +203,43 @@ func (r *Report) Suggest() (err error) {
 	if r.AtHop == why.HopFirewall && r.Verdict == why.Blocked {
 		return errors.New("no NetworkPolicy can override the node firewall: add the client or the port to a NodeFirewall")
 	}
-	if r.SuggestedPolicies, err = PoliciesAllowing(r.snapshot, r.plannedPath); err != nil || r.otherFamily == nil {
-		return err
+	traces := []why.Trace{r.plannedPath}
+	if r.otherFamily != nil {
+		traces = append(traces, r.otherFamily.plannedPath)
 	}
-	more, err := PoliciesAllowing(r.snapshot, r.otherFamily.plannedPath)
-	if err != nil {
-		return fmt.Errorf("over %s: %w", r.otherFamily.Families[0].Family, err)
-	}
-	for _, p := range more {
-		if !slices.ContainsFunc(r.SuggestedPolicies, func(known networkingv1.NetworkPolicy) bool {
-			return known.Name == p.Name && known.Namespace == p.Namespace
-		}) {
-			r.SuggestedPolicies = append(r.SuggestedPolicies, p)
-		}
-	}
-	return nil
+	r.Repair, err = repair(ctx, r.agents.client, r.snapshot, traces...)
+	return err
 }
 
-// PoliciesAllowing returns NetworkPolicies that would allow the traced connection. As a safety check, it adds them to
-// the snapshot, parses it again, and verifies that the connection is then allowed.
-func PoliciesAllowing(with cluster.Snapshot, trace why.Trace) ([]networkingv1.NetworkPolicy, error) {
-	suggestions, err := trace.Suggest()
-	if err != nil || len(suggestions) == 0 {
-		return nil, err
-	}
-	var all []networkingv1.NetworkPolicy
-	for _, s := range suggestions {
-		p := suggestcmd.PolicyForConnection(s)
-		text, err := json.Marshal(p)
+// repair returns NetworkPolicies that would allow a connection, which has a trace for each IP family. As a safety
+// check, it adds them to the snapshot, parses it again, and verifies that the connection is then allowed.
+func repair(ctx context.Context, client *cluster.Client, snapshot cluster.Snapshot, traces ...why.Trace) (none suggestcmd.Repair, err error) {
+	var denials []flow.Record
+	for _, trace := range traces {
+		more, err := trace.Denials()
 		if err != nil {
-			return nil, fmt.Errorf("encode policy: %w", err)
+			return none, err
 		}
-		with.NetworkPolicies = slices.Concat(with.NetworkPolicies, []byte("\n"), text)
-		all = append(all, p)
+		denials = append(denials, more...)
 	}
-	whySnapshot, err := ToWhySnapshot(with)
+	if len(denials) == 0 {
+		return none, nil
+	}
+	found, err := suggestcmd.RepairConnection(ctx, client, snapshot, denials)
 	if err != nil {
-		return nil, fmt.Errorf("validate the suggested policies: %w", err)
+		return none, err
 	}
-	if !trace.AllowedIn(whySnapshot.Cluster) {
-		return nil, fmt.Errorf("no NetworkPolicy was found that allows this connection")
+	var added []byte
+	encodeErr := encodeList(&added, found.Policies)
+	snapshot.NetworkPolicies = slices.Concat(snapshot.NetworkPolicies, []byte("\n"), added)
+	repaired, err := ToWhySnapshot(snapshot)
+	if err := errors.Join(encodeErr, err); err != nil {
+		return none, fmt.Errorf("validate the suggested policies: %w", err)
 	}
-	return all, nil
+	for _, trace := range traces {
+		if err := trace.CheckAllowed(repaired.Cluster); err != nil {
+			return none, err
+		}
+	}
+	return found, nil
 }

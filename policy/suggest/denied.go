@@ -97,7 +97,7 @@ func (r *Result) limitToRepairs(req Request) {
 	})
 	cs := r.snapshot
 	switch {
-	case !req.IncludeDenied:
+	case !req.IncludeDenied, cs.isForOneConnection():
 		return
 	case cs.hasNamedClients():
 		cs.onlyRepairs = true

@@ -115,7 +115,9 @@ func (cs *clusterSnapshot) isFloorDenial(p policy.Policy) bool {
 	}
 	rules := *p.Ingress
 	first := slices.IndexFunc(rules, func(r policy.Rule) bool { return r.Action == policy.Deny })
-	isEveryPod := func(peer policy.Peer) bool { return peer.Namespaces != nil && peer.Namespaces.Empty() && peer.Pods.Empty() }
+	isEveryPod := func(peer policy.Peer) bool {
+		return peer.Namespaces != nil && peer.Namespaces.Empty() && peer.Pods.Empty()
+	}
 	return first > 0 && rules[first].AllPorts && slices.ContainsFunc(rules[first].Peers, isEveryPod) && slices.ContainsFunc(rules[:first], isSameNamespaceRule)
 }
 

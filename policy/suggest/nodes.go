@@ -43,6 +43,11 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 	cidrs := r.snapshot.nodeCIDRs
 	relation := [...]string{policy.Ingress: "has clients", policy.Egress: "uses servers"}[d]
 	switch {
+	case r.snapshot.isForOneConnection():
+		if len(recorded) > 0 {
+			r.addUndecided("the rule for %s has only the node IP %s, and matches all that uses that IP, such as clients that the node forwards; "+
+				"add the other nodes if the peer can move", s, recorded[0].Addr())
+		}
 	case d == policy.Egress && len(rule.Ports) == 1 && rule.Ports[0].First == apiServerPort:
 		rule.Name, cidrs = "the Kubernetes API, on nodes", nil
 	case len(cidrs) > 0:

@@ -42,6 +42,7 @@ type clusterSnapshot struct {
 	estimatedPodRange []netip.Prefix              // the part of podRange that is a guess
 	separateSiblings  []Target                    // the serviceNames whose StatefulSets cannot be one workload
 	onlyRepairs       bool                        // see limitToRepairs
+	repairedPod       identity.PodKey             // see OneConnectionRequest
 	accounts          map[identity.PodKey]Account // see Request.Accounts
 	// clients and clientCIDRs limit a repair; see Request.Clients. A workload's value is true if it was named itself,
 	// and false if its namespace was.
@@ -64,7 +65,7 @@ func newClusterSnapshot(req Request) *clusterSnapshot {
 		frontends: req.Frontends, hasProxyOnNodes: req.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(req), mayWatchAPI: map[identity.PodKey]bool{},
 		byNamespace: req.ByNamespace, namespacePolicies: req.NamespacePolicies, templates: req.Templates, wholeNamespaces: map[string]*workload{},
 		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: req.IncludeDenied, current: req.Cluster.Policies, hasDNSCache: req.HasDNSCache,
-		accounts: req.Accounts,
+		accounts: req.Accounts, repairedPod: req.repairedPod, onlyRepairs: req.repairedPod.Name != "",
 	}
 	for _, n := range req.Cluster.Nodes {
 		for _, a := range n.AllIPs() {

@@ -83,6 +83,8 @@ type Request struct {
 	// OmitCoverageNotes omits the notes about missing records, for a caller that knows more about them than Records
 	// shows.
 	OmitCoverageNotes bool
+
+	repairedPod identity.PodKey // set by OneConnectionRequest
 }
 
 // Target selects the workloads to generate policies for. Workload is a name or kind/name, and may contain the wildcard
@@ -152,6 +154,9 @@ func Suggest(req Request) (Result, error) {
 		if req.ByNamespace && t.Workload != "" {
 			return Result{}, fmt.Errorf("%s: a policy by namespace applies to all workloads, so name only the namespace %s", t, t.Namespace)
 		}
+	}
+	if req.repairedPod.Name != "" {
+		req.Cluster.Policies = withOtherEndOpen(req.Cluster.Policies, req.Directions[0])
 	}
 	cs := newClusterSnapshot(req)
 	subjects, err := cs.resolveTargets(req.Targets)

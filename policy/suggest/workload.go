@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/podlabels"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/frontend"
 )
 
 // workload is a group of pods that one selector can separate from the other pods of their namespace.
@@ -193,6 +194,9 @@ func workloadName(p identity.Pod) string {
 // selector exists, the result also matches some pods in others, or is nil.
 func minimalSelector(pods, others []identity.Pod) labels.Selector {
 	shared := commonStableLabels(pods)
+	if ofService := frontend.ServiceLBLabels(shared); ofService != nil {
+		return labels.SelectorFromSet(ofService) // any team can later create a Service of the same name
+	}
 	chosen, stillMatched := labels.Set{}, others
 	keys := slices.SortedFunc(maps.Keys(shared), compareLabelKeys)
 	// A number may identify one replica, such as a Spark executor, so such a label is the last choice.

@@ -64,7 +64,10 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 		}
 		r.setRules(&p, d, rules)
 	}
-	if p.Ingress != nil || p.Egress != nil {
+	if cs.isForOneConnection() {
+		p.Subject = cs.repairSubject(s, directions[0])
+	}
+	if p.Subject != nil && (p.Ingress != nil || p.Egress != nil) {
 		r.addPolicy(p, s.policyName())
 	}
 }
@@ -93,7 +96,7 @@ func (r *Result) noteIsolatedWorkloads(req Request) {
 	for _, w := range r.isolatedWorkloads {
 		names = append(names, w.String())
 	}
-	if len(names) > 0 {
+	if len(names) > 0 && !r.snapshot.isForOneConnection() {
 		r.addNote("current policies already isolate %s: traffic that they allow remains allowed", joinNames(names))
 	}
 	for _, t := range req.Targets {

@@ -81,12 +81,3 @@ func (c *connectionPath) dependsOnUnknownAPIServer(d policy.Decision, f policy.F
 		return slices.ContainsFunc(*p.RulesFor(d.Direction), func(r policy.Rule) bool { return r.AllPeers || slices.ContainsFunc(r.Peers, mayMatch) })
 	})
 }
-
-// peerIsAPIServer reports whether the peer kith.network/peer=api-server should be suggested for f in direction d. At
-// ingress that is so only if the user asked about the API server, because other processes share its node's IPs.
-func (trace Trace) peerIsAPIServer(d policy.Direction, f policy.Flow) bool {
-	if d == policy.Egress {
-		return trace.path.cluster.IsToAPIServer(f)
-	}
-	return trace.IsFromAPIServer()
-}

@@ -65,12 +65,3 @@ func TestDenialIsExplainedWithTheRuleThatWasMeant(t *testing.T) {
 		}
 	}
 }
-
-func TestSuggestionForMeshIPNamesNodeIP(t *testing.T) {
-	for from, to := range map[string]string{"10.244.1.1": "api-0:80", "api-0": "10.244.1.1:80"} {
-		got, err := mustPlan(t, shopWithRules(nil), from, to).Suggest()
-		if err != nil || len(got) != 1 || got[0].Block.String() != "192.0.2.1/32" {
-			t.Errorf("%s → %s: got %v and error %v, want one rule for 192.0.2.1/32", from, to, got, err)
-		}
-	}
-}

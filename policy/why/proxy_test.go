@@ -33,7 +33,7 @@ func TestNoRuleIsSuggestedForAClientBehindAProxy(t *testing.T) {
 	snap.SecondaryIPOwners = nil
 	snap.Services[0].IsProxied, snap.Services[0].ExternalTrafficLocal = true, true
 	admitOnly("198.51.100.0/24")(&snap)
-	got, err := mustPlan(t, snap, "203.0.113.7", "192.0.2.100:80").Suggest()
+	got, err := mustPlan(t, snap, "203.0.113.7", "192.0.2.100:80").Denials()
 	if err == nil || !strings.Contains(err.Error(), "indicates a proxy") {
 		t.Errorf("got %d suggestions and the error %v, want an error that names the proxy", len(got), err)
 	}

@@ -398,24 +398,7 @@ func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
 	}
 }
 
-// TestSuggestedPolicySelectsPeerByLabelsOrIP checks the suggestion for pod and non-pod peers. It also checks that
-// nothing is suggested if an Admin policy denies the connection.
-func TestSuggestedPolicySelectsPeerByLabelsOrIP(t *testing.T) {
-	for _, tt := range []struct{ from, to, want string }{
-		{"deploy/web", "api-0:8080", "[]"},
-		{"den/thief-0", "svc/api", "[{ingress shop/api-0 map[app:api] den/thief-0 map[app:thief] invalid Prefix false  TCP 8080}]"},
-		{"shy-0", "api-0:9090", "[{egress shop/shy-0 map[app:shy] shop/api-0 map[app:api] invalid Prefix false  TCP 9090} {ingress shop/api-0 map[app:api] shop/shy-0 map[app:shy] invalid Prefix false  TCP 9090}]"},
-		{"203.0.113.7", "node/n-1:30080", "[{ingress shop/api-0 map[app:api] / map[] 192.0.2.1/32 false  TCP 8080}]"},
-	} {
-		trace, err := planTrace(t, shopCluster(), tt.from, tt.to)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all, err := trace.Suggest()
-		if got := fmt.Sprint(all); got != tt.want || err != nil {
-			t.Errorf("%s → %s: %s, %v, want %s", tt.from, tt.to, got, err, tt.want)
-		}
-	}
+func TestNothingIsSuggestedAgainstAnAdminPolicy(t *testing.T) {
 	snap := shopCluster()
 	snap.Cluster.Policies = append(snap.Cluster.Policies, policy.Policy{
 		Tier: policy.Admin, Name: "never", Namespaces: labels.Everything(), Subject: labels.Everything(), Ingress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}},
@@ -424,11 +407,11 @@ func TestSuggestedPolicySelectsPeerByLabelsOrIP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := trace.Suggest(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, which a NetworkPolicy cannot override") {
+	if _, err := trace.Denials(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, which a NetworkPolicy cannot override") {
 		t.Error(err)
 	}
-	if trace.AllowedIn(snap.Cluster) || !trace.AllowedIn(shopCluster().Cluster) {
-		t.Error("AllowedIn does not follow the policies of the given cluster")
+	if trace.CheckAllowed(snap.Cluster) == nil || trace.CheckAllowed(shopCluster().Cluster) != nil {
+		t.Error("CheckAllowed does not follow the policies of the given cluster")
 	}
 }
 

@@ -109,7 +109,7 @@ func suggestionMutants() []mutant {
 		},
 		{
 			name: "members get only their recorded ports", file: "policy/suggest/statefulset_members.go",
-			right: "if !s.hasStatefulSet() {", wrong: "if s != nil {",
+			right: "if !s.hasStatefulSet() ||", wrong: "if s != nil ||",
 			pkg: "./cli", test: "TestSuggestedPoliciesSurviveFailoversAfterEachStep",
 		},
 		{

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/kithnet/kith/cli/suggestcmd"
 	"github.com/kithnet/kith/cli/ui"
 	"github.com/kithnet/kith/cli/whycmd"
 	"github.com/kithnet/kith/policy/why"
@@ -24,11 +23,11 @@ func (b *Backend) Trace(ctx context.Context, from, to string) (ui.Trace, error) 
 	if r.Verdict != why.Blocked && !r.FamiliesDiffer() {
 		return out, nil
 	}
-	if err := r.Suggest(); err != nil {
+	if err := r.Suggest(ctx); err != nil {
 		out.Notes = append(out.Notes, fmt.Sprintf("nothing to suggest: %v", err))
 	}
-	out.SuggestedPolicies, err = suggestcmd.RenderNetworkPolicies(r.SuggestedPolicies)
-	return out, err
+	out.SuggestedPolicies = r.YAML
+	return out, nil
 }
 
 func describeTrace(r why.Result) ui.Trace {
