@@ -41,7 +41,7 @@ func TestUIServesCommandResultsUntilInterrupted(t *testing.T) {
 		"":          {"<title>Kith</title>"},
 		"inventory": {`"cluster":"c"`, `"name":"web-5d9f-x7","node":"node-1","address":"10.244.1.5","ready":true`, `"name":"shop/api-from-web"`, `"subjects":["shop/api-0"]`},
 		"mesh":      {"node-1 is not responding: there is no pod of DaemonSet kith-system/kith on this node"},
-		"why?from=den/thief&to=shop/api-0:8080/TCP": {`"verdict":"stops"`, "does not get through", "the closest match is rule 0 of shop/api-from-web:", `name: api\n`, "app: thief"},
+		"why?from=den/thief&to=shop/api-0:8080/TCP": {`"verdict":"stops"`, "does not get through", "the closest match is rule 0 of shop/api-from-web:", "name: api-from-den-thief-8080", "app: thief"},
 		"why?from=shop/nobody&to=shop/api-0":        {"pod shop/nobody: not found"},
 		"denied?policy=shop/api-from-web":           {`"records":[]`, "node-2 is not responding"},
 	} {

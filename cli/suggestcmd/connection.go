@@ -50,9 +50,6 @@ func RepairConnection(ctx context.Context, client *cluster.Client, snapshot clus
 			return Repair{}, err
 		}
 		all, repair.Notes = append(all, result.Policies...), slices.Concat(repair.Notes, result.OpenQuestions, result.Notes)
-		for _, p := range result.Policies { // the other direction's policy needs another name
-			in.Cluster.Policies = append(in.Cluster.Policies, p.Policy)
-		}
 	}
 	for _, note := range repair.Notes {
 		repair.YAML += "# note: " + phrase.OneLine(note) + "\n"

@@ -127,7 +127,7 @@ func (c *fakeCluster) Trace(_ context.Context, from, to string) (Trace, error) {
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: postgres-extra
+  name: postgres-from-shop-search-5432
   namespace: data
 spec:
   podSelector:

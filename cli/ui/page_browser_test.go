@@ -139,7 +139,7 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.eval(`document.querySelector("article .sign.denied").closest("button").click()`)
 	b.await(`document.querySelector(".copied")`)
 	b.eval(`[...document.querySelectorAll("aside button")].at(-1).click()`)
-	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("postgres-extra")`)
+	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("postgres-from-shop-search-5432")`)
 	b.expect("a test namespace disappears with its pods", `import("./model.js").then(({ Model }) => {
 		const m = new Model(), end = { namespace: "test", pod: "a" }, sizes = () => [m.items.size, m.edges.size, m.records.length].join("");
 		m.inventory({ pods: [{ namespace: "test", name: "a" }], hiddenWhenEmpty: "^test$" });

@@ -2,6 +2,7 @@ package whycmd
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -136,7 +137,7 @@ func TestSuggestionForAPrimarySurvivesAFailover(t *testing.T) {
 	}
 }
 
-// describeRepair returns each policy's name and subject, and the peers and ports of its rules.
+// describeRepair returns each policy's workload and subject, and the peers and ports of its rules.
 func describeRepair(r suggestcmd.Repair) string {
 	var out []string
 	add := func(word string, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) {
@@ -153,7 +154,8 @@ func describeRepair(r suggestcmd.Repair) string {
 		}
 	}
 	for _, p := range r.Policies {
-		out = append(out, fmt.Sprintf("%s%v: %s", p.Name, p.Spec.PolicyTypes, metav1.FormatLabelSelector(&p.Spec.PodSelector)))
+		workload := regexp.MustCompile(`-(from|to)-.*`).ReplaceAllString(p.Name, "")
+		out = append(out, fmt.Sprintf("%s%v: %s", workload, p.Spec.PolicyTypes, metav1.FormatLabelSelector(&p.Spec.PodSelector)))
 		for _, rule := range p.Spec.Ingress {
 			add("from", rule.From, rule.Ports)
 		}
@@ -166,6 +168,20 @@ func describeRepair(r suggestcmd.Repair) string {
 
 func memberPod(n int, role string) string {
 	return shopPod(fmt.Sprint("db-", n), fmt.Sprint("10.244.2.2", n), fmt.Sprintf("app: db, role: %s, statefulset.kubernetes.io/pod-name: db-%d", role, n))
+}
+
+func TestSuggestionsOverwriteNoPolicy(t *testing.T) {
+	inUse := shopPolicy("api-from-den-thief-91", "podSelector: {matchLabels: {a: b}}")
+	for want, c := range map[string]repairCase{
+		"api-from-den-thief-90":       {from: "den/thief", to: "api-0:90"},
+		"api-from-den-thief-90-udp":   {from: "den/thief", to: "api-0:90/UDP"},
+		"api-from-den-thief-91-extra": {from: "den/thief", to: "api-0:91", objects: []string{inUse}},
+		"api-to-172-16-0-9-443":       {from: "api-0", to: "172.16.0.9:443", objects: []string{shopPolicy("deny", denyBothDirections)}},
+	} {
+		if got, err := c.repair(t); err != nil || len(got.Policies) != 1 || got.Policies[0].Name != want {
+			t.Errorf("got %s and the error %v, want the name %s", got.YAML, err, want)
+		}
+	}
 }
 
 func TestSuggestionAllowsOnlyTheTracedConnection(t *testing.T) {
@@ -181,8 +197,7 @@ func TestSuggestionAllowsOnlyTheTracedConnection(t *testing.T) {
 		"allowed":         {"deploy/web", "api-0:8080", nil, "", ""},
 		"ingress":         {"den/thief", "svc/api:80", nil, "api[Ingress]: app=api from app=thief http/TCP", ""},
 		"both directions": {"deploy/web", "api-0:90", []string{deny}, "web-5d9f-x7[Egress]: app=web to app=api 90/TCP api[Ingress]: app=api from app=web 90/TCP", ""},
-		"name in use":     {"den/thief", "api-0:90", []string{shopPolicy("api", "podSelector: {matchLabels: {a: b}}")}, "api-extra[Ingress]: app=api from app=thief 90/TCP", ""},
-		"members":         {"db-1", "db-0:5432", []string{deny, primary, replica}, "db[Egress]: app=db to app=db 5432/TCP db-extra[Ingress]: app=db from app=db 5432/TCP", ""},
+		"members":         {"db-1", "db-0:5432", []string{deny, primary, replica}, "db[Egress]: app=db to app=db 5432/TCP db[Ingress]: app=db from app=db 5432/TCP", ""},
 		"open replicas": {
 			"den/thief", "db-0:5432", []string{shopPolicy("p", "podSelector: {matchLabels: {role: primary}}"), primary, replica},
 			"db[Ingress]: app=db,role=primary from app=thief 5432/TCP", "",

@@ -1,7 +1,10 @@
 package suggest
 
 import (
+	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -37,6 +40,15 @@ func withOtherEndOpen(policies []policy.Policy, d policy.Direction) []policy.Pol
 }
 
 func (cs *clusterSnapshot) isForOneConnection() bool { return cs.repairedPod.Name != "" }
+
+var notInName = regexp.MustCompile(`[^a-z0-9]+`)
+
+// nameSuffix returns the peer and the port as the end of a policy's name, so that two repairs of one workload do not
+// overwrite each other.
+func (k trafficKey) nameSuffix(d policy.Direction) string {
+	text := fmt.Sprintf("-%s-%s-%s", [...]string{policy.Ingress: "from", policy.Egress: "to"}[d], k.peer(d).displayName(), strings.TrimSuffix(k.portText(), "/TCP"))
+	return notInName.ReplaceAllString(strings.ToLower(text), "-")
+}
 
 // repairSubject returns the selector for a policy that adds rules to w in direction d. If the current NetworkPolicies
 // isolate only some pods of w, such as its primary, the selector leaves out the other pods. It is then nil if the

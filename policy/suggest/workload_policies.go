@@ -64,11 +64,12 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 		}
 		r.setRules(&p, d, rules)
 	}
+	name := s.policyName()
 	if cs.isForOneConnection() {
-		p.Subject = cs.repairSubject(s, directions[0])
+		p.Subject, name = cs.repairSubject(s, directions[0]), name+r.allowedTraffic[0].nameSuffix(directions[0])
 	}
 	if p.Subject != nil && (p.Ingress != nil || p.Egress != nil) {
-		r.addPolicy(p, s.policyName())
+		r.addPolicy(p, name)
 	}
 }
 
