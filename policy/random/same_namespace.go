@@ -1,8 +1,6 @@
 package random
 
 import (
-	"fmt"
-
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/policy"
@@ -20,8 +18,19 @@ func (g generator) addSameNamespacePeers(c *policy.Cluster) {
 		}
 	}
 	if len(c.Namespaces) > 1 && g.IntN(3) == 0 {
-		c.Policies = append(c.Policies, g.randomSameNamespacePolicy(len(c.Policies)))
+		p := g.randomSameNamespacePolicy()
+		c.Policies = append(c.Policies, p)
+		if g.IntN(2) == 0 {
+			c.Policies = append(c.Policies, g.randomPolicyBeside(p))
+		}
 	}
+}
+
+// randomPolicyBeside returns a policy with other rules for the subjects of p, so that a chain holds both policies.
+func (g generator) randomPolicyBeside(p policy.Policy) policy.Policy {
+	p.Name, p.Priority = "neighbor", int32(g.IntN(3))
+	p.Ingress, p.Egress = g.randomRules(p.Tier, policy.Ingress), g.randomRules(p.Tier, policy.Egress)
+	return p
 }
 
 func (g generator) limitSomePeersToSameNamespace(rules policy.Rules) {
@@ -36,10 +45,14 @@ func (g generator) limitSomePeersToSameNamespace(rules policy.Rules) {
 
 // randomSameNamespacePolicy returns a ClusterNetworkPolicy for all namespaces that treats the peers in the subject's
 // namespace differently from other pods.
-func (g generator) randomSameNamespacePolicy(i int) policy.Policy {
+func (g generator) randomSameNamespacePolicy() policy.Policy {
+	name := pickRandom(g, []string{"isolate", "separate"}) // before or after the names of the other policies
 	p := policy.Policy{
-		Name: fmt.Sprintf("policy%d", i), Namespaces: labels.Everything(), Subject: g.broadPodSelector(),
+		Name: name, Namespaces: labels.Everything(), Subject: labels.Everything(),
 		Tier: pickRandom(g, []policy.Tier{policy.Admin, policy.Baseline}), Priority: int32(g.IntN(3)),
+	}
+	if g.IntN(4) == 0 {
+		p.Subject = g.randomSelector("app")
 	}
 	switch g.IntN(3) {
 	case 0:
@@ -55,7 +68,7 @@ func (g generator) randomSameNamespacePolicy(i int) policy.Policy {
 func (g generator) randomSameNamespaceRules() *policy.Rules {
 	inside := policy.Rule{
 		Action:   pickRandom(g, []policy.Action{policy.Accept, policy.Deny, policy.Pass}),
-		Peers:    []policy.Peer{{OwnNamespace: true, Pods: g.broadPodSelector()}},
+		Peers:    []policy.Peer{{OwnNamespace: true, Pods: pickRandom(g, []labels.Selector{labels.Everything(), g.randomSelector("app", "role")})}},
 		AllPorts: g.IntN(3) > 0,
 	}
 	if !inside.AllPorts {
@@ -66,12 +79,4 @@ func (g generator) randomSameNamespaceRules() *policy.Rules {
 		return &policy.Rules{inside}
 	}
 	return &policy.Rules{inside, others}
-}
-
-// broadPodSelector returns a selector that usually matches all pods.
-func (g generator) broadPodSelector() labels.Selector {
-	if g.IntN(3) == 0 {
-		return g.randomSelector("app")
-	}
-	return labels.Everything()
 }

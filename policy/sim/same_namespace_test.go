@@ -44,8 +44,8 @@ func checkVerdict(t *testing.T, c policy.Cluster, f policy.Flow, want bool) {
 	if got, trace, err := compileCluster(c).SimulateFlow(f); err != nil || got != want {
 		t.Errorf("%v: the rules deliver it: got %t (%s, %v), want %t", f, got, trace, err, want)
 	}
-	if got := policy.Decide(c, f).Allowed; got != want {
-		t.Errorf("%v: Decide allows it: got %t, want %t", f, got, want)
+	if got := policy.DecideWithPending(c, f).Allowed; got != want {
+		t.Errorf("%v: the evaluator allows it: got %t, want %t", f, got, want)
 	}
 }
 
@@ -75,4 +75,16 @@ func TestSameNamespacePeerMatchesDNSCacheOnlyForTheDNSNamespace(t *testing.T) {
 		query := policy.Flow{Source: from.Addresses[0], Destination: netip.MustParseAddr(random.NodeLocal), Protocol: identity.UDP, Port: policy.DNSPort, Untracked: true}
 		checkVerdict(t, c, query, from.Namespace == policy.DNSNamespace)
 	}
+}
+
+// TestPendingLabelsRevokeWhatASameNamespacePeerAllowed has no other reason for a first pass, unlike most random
+// clusters.
+func TestPendingLabelsRevokeWhatASameNamespacePeerAllowed(t *testing.T) {
+	c := isolatedNamespaces(policy.Ingress, "shop")
+	client, server, trusted := &c.Pods[0], &c.Pods[1], labels.Set{"trusted": "true"}
+	(*c.Policies[0].Ingress)[0].Peers[0].Pods, client.Labels = trusted.AsSelector(), trusted
+	f := policy.Flow{Source: client.Addresses[0], Destination: server.Addresses[0], Protocol: identity.TCP, Port: 80}
+	checkVerdict(t, c, f, true)
+	client.PendingLabels = new(identity.MakeLabels(nil))
+	checkVerdict(t, c, f, false)
 }

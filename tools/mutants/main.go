@@ -67,7 +67,7 @@ func allMutants() []mutant {
 		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
 		secondaryInterfaceMutants(), runtimeMutants(), resetMutants(),
 		staleInputMutants(), safeguardMutants(), recoveryMutants(), lapseReportingMutants(),
-		recordedNameMutants(), historyMutants(), suggestionMutants(),
+		recordedNameMutants(), historyMutants(), suggestionMutants(), sameNamespaceMutants(),
 	)
 }
 
