@@ -102,10 +102,64 @@ func TestRepairAdmitsOnlyItsClientAndCutsNothing(t *testing.T) {
 		applied: floorWithOperator() + baselinePolicy("no-ssh", 1, "{action: Deny, from: [{namespaces: {}}], protocols: [{tcp: {destinationPort: {number: 22}}}]}"),
 		steps:   []string{"shop --denied --from front/app"}, code: exitDifferent, connections: []string{"!shop/web>shop/db:22", "shop/web>shop/db:5432"},
 	}, {
+		name: "a pod's IP", pods: pods, recorded: denied, steps: []string{"shop --denied --from 10.244.1.22"}, code: exitUsage, output: []string{"name the pod's workload"},
+	}, {
+		name: "a client without labels", pods: withShop("front/app ", "front/neighbor app=neighbor"), applied: floorWithOperator(), recorded: denied,
+		steps: []string{byNamespace + " --denied --from front/app"}, code: exitDifferent, output: []string{"its rule admits its whole namespace"},
+	}, {
 		name: "an unknown client", pods: pods, recorded: denied, steps: []string{"shop --denied --from front/none"}, code: exitUsage, output: []string{"--from front/none: "},
 	}, {
 		name: "without --denied", steps: []string{"shop --from front/app"}, code: exitUsage, output: []string{"add --denied"},
 	}} {
+		t.Run(c.name, c.run)
+	}
+}
+
+func TestSuggestRespectsTheUsersBaselinePolicies(t *testing.T) {
+	const (
+		marked, repair = "isolate-namespaces, labels: {kith.network/suggested-by: namespace}", byNamespace + " --denied --from front/app"
+		own            = "{action: Accept, from: [{namespaces: {matchLabels: {kith.network/peer: same-namespace}}}]"
+		deny           = "}, {action: Deny, from: [{namespaces: {}}]}"
+	)
+	pods, recorded := withShop("front/app app=app", "+later/a app=a"), []string{"front/app>shop/db:5432 denied", "shop/web>shop/db:5432"}
+	forApp := func(operator, app, text string) string {
+		selector := fmt.Sprintf("{matchExpressions: [{key: app, operator: %s, values: [%s]}]}", operator, app)
+		return strings.Replace(text, "subject: {namespaces: {}}", "subject: {pods: {namespaceSelector: {}, podSelector: "+selector+"}}", 1)
+	}
+	admitOps := baselinePolicy("admins", 10, "{action: Accept, from: [{namespaces: {matchLabels: {kubernetes.io/metadata.name: ops}}}]}")
+	onePort := baselinePolicy(marked, 1000, own+", protocols: [{tcp: {destinationPort: {number: 5432}}}]"+deny)
+	for _, c := range []suggestCase{{
+		name: "a floor with one port inside the namespace", applied: onePort,
+		steps: []string{byNamespace + " --denied"}, code: exitDifferent, output: []string{"!kind:"}, connections: []string{"!shop/web>shop/db:22"},
+	}, {
+		name: "the same by workload", applied: onePort, steps: []string{"shop --denied"}, code: exitDifferent, output: []string{"!kind:"},
+	}, {
+		name: "a second run keeps an exception from the floor", applied: forApp("NotIn", "a", baselinePolicy(marked, 1000, own+deny)),
+		steps: []string{stepOne}, code: exitDifferent, connections: []string{"ops/backup>later/a:80"},
+	}, {
+		name: "a floor that also denies egress", applied: strings.Replace(baselinePolicy(marked, 1000, own+deny), "ingress:", "egress: [{action: Deny, to: [{namespaces: {}}], "+
+			"protocols: [{tcp: {destinationPort: {number: 22}}}]}], ingress:", 1),
+		steps: []string{byNamespace + " --egress"}, code: exitDifferent, connections: []string{"!shop/web>shop/db:22"},
+	}, {
+		name: "a repair under a floor by hand", applied: baselinePolicy("mine", 5, own+deny),
+		steps: []string{byNamespace + " --denied"}, output: []string{"!namespace-egress"}, connections: []string{"front/app>shop/db:5432", "172.16.0.9>shop/db:80", "!den/thief>shop/db:5432"},
+	}, {
+		name: "no second floor", applied: baselinePolicy("mine", 5, own+deny),
+		steps: []string{stepOne}, code: exitDifferent, output: []string{"mine isolates namespaces already", "!ClusterNetworkPolicy"},
+	}, {
+		name: "a named client without a floor", applied: baselinePolicy("no-front", 5, "{action: Deny, from: [{namespaces: {matchLabels: {kubernetes.io/metadata.name: front}}}]}"),
+		steps: []string{"shop --denied --from front/app"}, code: exitDifferent, output: []string{"Undecided:", "!kind:"},
+	}, {
+		name: "a policy for some pods", applied: floorWithOperator() + forApp("In", "db", admitOps),
+		steps: []string{repair}, connections: []string{"ops/other>shop/db:1", "!ops/other>shop/web:1"},
+	}, {
+		name: "a policy for all current pods", applied: floorWithOperator() + forApp("In", "db, web", admitOps),
+		steps: []string{repair}, connections: []string{"ops/other>shop/web:1", "!ops/other>shop/new:1"},
+	}, {
+		name: "a policy after the floor", applied: floorWithOperator() + baselinePolicy("unreached", 1000, "{action: Accept, from: [{namespaces: {}}]}"),
+		steps: []string{repair}, connections: []string{"front/app>shop/db:5432", "!den/thief>shop/db:22"},
+	}} {
+		c.pods, c.recorded = pods, recorded
 		t.Run(c.name, c.run)
 	}
 }

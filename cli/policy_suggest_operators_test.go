@@ -123,6 +123,13 @@ func TestOperatorsAreAdmittedByTheirPermissions(t *testing.T) {
 	c.checkConnections(t, first+second, "ops/late>shop/db:8000", "ops/late>later/a:8000", "!ops/jobs>shop/db:8000")
 }
 
+func TestUnrestrictedAccountIsNotAdmittedByAnOperatorsLabels(t *testing.T) {
+	c := suggestCase{recorded: []string{"shop/web>shop/db:5432"}, pods: withShop("ops/controller app=tool", "ops/dashboard app=tool", "+later/a app=a")}
+	grants := map[string][]string{"ops:controller": {"create pods"}, "ops:dashboard": {"*"}}
+	policies := checkOutput(t, "policy suggest "+stepOne+c.clusterArguments(t, "", reviewAccess(grants)), exitReady, "calls pods: ops/controller")
+	c.checkConnections(t, "---\n"+policies, "!ops/dashboard>later/a:80", "!ops/dashboard>shop/db:80")
+}
+
 func TestFloorWithUnknownOperatorsIsUndecided(t *testing.T) {
 	c := suggestCase{pods: withShop(), recorded: []string{"shop/web>shop/db:5432"}}
 	cluster := c.clusterArguments(t, "", reviewAccess(nil))

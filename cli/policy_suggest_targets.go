@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/lookup"
 	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/cli/suggestcmd"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/suggest"
@@ -139,6 +140,8 @@ func (f *policySuggestFlags) resolveClient(ctx context.Context, in suggestcmd.In
 	n, err := f.resolver.Parse(ctx, f.client, suggestSyntax(), r.KnownPods)
 	switch {
 	case err != nil:
+	case n.Kind == names.IP && slices.ContainsFunc(in.Cluster.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, n.Addr) }):
+		err = errors.New("that IP belongs to a pod, and changes with it: name the pod's workload")
 	case n.Kind == names.IP:
 		req.ClientCIDRs = []netip.Prefix{netip.PrefixFrom(n.Addr, n.Addr.BitLen())}
 	case n.Kind == names.CIDR:

@@ -41,10 +41,13 @@ func (cs *clusterSnapshot) limitsFor(t *trafficGroup) []policy.Policy {
 	return cs.current
 }
 
-// canRepairIngress reports whether an ingress policy for w would override no Baseline denial other than the floor's.
-// Beside the floor, that policy admits the whole namespace, which another Baseline policy may forbid.
-func (cs *clusterSnapshot) canRepairIngress(w *workload) bool {
-	return !slices.ContainsFunc(cs.Policies, cs.isFloorDenial) || cs.hasFloor(w.namespace) || len(cs.isolatingPolicies(w, policy.Ingress)) > 0
+// canRepair reports whether w may get a policy for its denied connections in direction d. Beside a floor, an ingress
+// policy admits the whole namespace, so it must override no Baseline denial other than the floor's.
+func (cs *clusterSnapshot) canRepair(w *workload, d policy.Direction) bool {
+	if len(cs.isolatingPolicies(w, d)) > 0 || d == policy.Ingress && cs.hasFloor(w.namespace) {
+		return true
+	}
+	return !cs.onlyRepairs && (d == policy.Egress || !cs.hasAnyFloor())
 }
 
 // isDeniedAtIngress reports whether the current policies deny a connection of t at its server.
@@ -101,7 +104,7 @@ func (r *Result) limitToRepairs(req Request) {
 		return
 	case cs.hasNamedClients():
 		cs.onlyRepairs = true
-	case len(req.Directions) > 1 && (hasChosen || slices.ContainsFunc(cs.Policies, cs.isFloorDenial)):
+	case len(req.Directions) > 1 && (hasChosen || cs.hasAnyFloor()):
 		cs.onlyRepairs = true
 		r.addNote("--denied isolates nothing new beside policies by namespace, unless you pass either --ingress or --egress")
 	}

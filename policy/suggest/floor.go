@@ -48,6 +48,10 @@ func everyPodPeer() policy.Peer {
 func (r *Result) addFloor() {
 	cs := r.snapshot
 	for _, p := range cs.Policies {
+		if cs.isFloorDenial(p) && !cs.namespacePolicies[p.Key()] {
+			r.addNote("there is no floor, because the Baseline policy %s isolates namespaces already; admit the operators there", p.Name)
+			return
+		}
 		if p.Tier == policy.Baseline && p.Ingress != nil && p.Priority >= floorClientsPriority && !cs.namespacePolicies[p.Key()] {
 			r.addUndecided("there is no floor for later namespaces, because it would override the Baseline policy %s; give that policy a priority below %d", p.Name, floorClientsPriority)
 			return
@@ -64,7 +68,7 @@ func (r *Result) addFloor() {
 	for rules := range slices.Chunk(clients, maxClusterPolicyItems) {
 		r.addFloorPolicy(floorPolicy(floorClientsPriority, "the clients that the floor admits to every namespace", rules...), "cluster-clients")
 	}
-	if slices.ContainsFunc(cs.Policies, cs.isFloorDenial) {
+	if cs.hasAnyFloor() {
 		return
 	}
 	dns := floorPolicy(floorDNSPriority, "the floor's exception for the cluster's DNS servers",
@@ -107,18 +111,29 @@ func isForAllPods(p policy.Policy) bool {
 	return p.Tier == policy.Baseline && p.Ingress != nil && p.Namespaces != nil && p.Subject != nil && p.Subject.Empty()
 }
 
-// isFloorDenial reports whether p is the policy with which the floor denies other namespaces. It does not count once
+// hasAnyFloor reports whether the cluster has a floor, even one that the user has edited.
+func (cs *clusterSnapshot) hasAnyFloor() bool {
+	return slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
+		isGenerated := p.Tier == policy.Baseline && p.Ingress != nil && cs.namespacePolicies[p.Key()]
+		return cs.isFloorDenial(p) || isGenerated && slices.ContainsFunc(*p.Ingress, isDenial)
+	})
+}
+
+func isDenial(r policy.Rule) bool { return r.Action == policy.Deny }
+
+// isFloorDenial reports whether p denies other namespaces as the floor does. The floor's own policy does not count once
 // the user has changed what it denies, because a NetworkPolicy in its place would not deny the same.
 func (cs *clusterSnapshot) isFloorDenial(p policy.Policy) bool {
-	if !cs.namespacePolicies[p.Key()] || !isForAllPods(p) {
+	if !isForAllPods(p) {
 		return false
 	}
 	rules := *p.Ingress
-	first := slices.IndexFunc(rules, func(r policy.Rule) bool { return r.Action == policy.Deny })
+	first := slices.IndexFunc(rules, isDenial)
+	admitsNamespace := func(r policy.Rule) bool { return r.AllPorts && isSameNamespaceRule(r) }
 	isEveryPod := func(peer policy.Peer) bool {
 		return peer.Namespaces != nil && peer.Namespaces.Empty() && peer.Pods.Empty()
 	}
-	return first > 0 && rules[first].AllPorts && slices.ContainsFunc(rules[first].Peers, isEveryPod) && slices.ContainsFunc(rules[:first], isSameNamespaceRule)
+	return first > 0 && rules[first].AllPorts && slices.ContainsFunc(rules[first].Peers, isEveryPod) && slices.ContainsFunc(rules[:first], admitsNamespace)
 }
 
 // hasFloor reports whether the current floor isolates a namespace, and no other Baseline policy restricts it further.
@@ -144,17 +159,48 @@ func (cs *clusterSnapshot) floorClientRules() (rules []rule) {
 	return rules
 }
 
-// baselineRules returns the rules with which the Baseline policies admit other namespaces to all of the workloads. A
-// NetworkPolicy replaces the Baseline tier for its pods, so the first one must repeat these rules.
-func (cs *clusterSnapshot) baselineRules(workloads ...*workload) (rules []rule) {
-	namespace, pods := cs.namespaceLabels(workloads[0].namespace), cs.withAllLabels(podsExcept(workloads))
-	for _, p := range cs.Policies {
-		isUnselected := func(pod identity.Pod) bool { return !p.Selects(pod.Namespace, namespace, labels.Set(pod.Labels)) }
-		if p.Tier == policy.Baseline && p.Ingress != nil && !slices.ContainsFunc(pods, isUnselected) {
+// baselinePolicies returns the Baseline policies that decide on the ingress of a namespace's pods, up to the floor's
+// denial. A NetworkPolicy replaces the Baseline tier for its pods, so the first one must repeat what these admit.
+func (cs *clusterSnapshot) baselinePolicies(namespace string) (all []policy.Policy) {
+	for _, p := range slices.SortedFunc(slices.Values(cs.Policies), policy.Policy.Compare) {
+		if p.Tier != policy.Baseline || p.Ingress == nil || p.Subject == nil || p.Namespaces == nil || !p.Namespaces.Matches(cs.namespaceLabels(namespace)) {
+			continue
+		}
+		if all = append(all, p); cs.isFloorDenial(p) {
+			break
+		}
+	}
+	return all
+}
+
+// baselineRules returns the rules with which the Baseline policies admit other namespaces to all pods of w, which may
+// be a whole namespace.
+func (cs *clusterSnapshot) baselineRules(w *workload) (rules []rule) {
+	for _, p := range cs.baselinePolicies(w.namespace) {
+		if p.Subject.Empty() || w != cs.wholeNamespace(w.namespace) && len(nonMatchingPods(cs.withAllLabels(w.pods), p.Subject)) == 0 {
 			rules = append(rules, repeatedRules(p)...)
 		}
 	}
 	return rules
+}
+
+// addBaselineCopies repeats the Baseline policies for some of a scope's pods. In the namespace's policy, their
+// rules would apply to the other pods too.
+func (r *Result) addBaselineCopies(scope namespaceScope) {
+	cs := r.snapshot
+	exclusions, _ := scope.subject.Requirements()
+	for _, p := range cs.baselinePolicies(scope.namespace) {
+		subject, rules := p.Subject.Add(exclusions...), repeatedRules(p)
+		needsCopy := func(w *workload) bool {
+			hasStandingRule := w.isClusterDNS() && cs.namespacePolicies[p.Key()]
+			return cs.selectsAnyPod(subject, w) && !hasStandingRule
+		}
+		if !p.Subject.Empty() && len(rules) > 0 && slices.ContainsFunc(scope.members, needsCopy) {
+			repeated := Policy{Policy: policy.Policy{Namespace: scope.namespace, Subject: subject}, Description: "the pods of the Baseline policy " + p.Name, ByNamespace: true}
+			r.setRules(&repeated, policy.Ingress, rules)
+			r.addPolicy(repeated, p.Name)
+		}
+	}
 }
 
 // repeatedRules returns the ingress rules of p before its first denial, except the one for the subject's namespace. A

@@ -78,6 +78,9 @@ func (r *Result) addNamespacePolicies(scope namespaceScope) {
 	if d == policy.Ingress {
 		r.addServiceLBPolicy(scope)
 	}
+	if scope.replacesFloor {
+		r.addBaselineCopies(scope)
+	}
 }
 
 // addExternalPolicy adds a policy for the clients of a workload that are not pods. In the namespace's policy, the
@@ -130,7 +133,7 @@ func (r *Result) standingRules(scope namespaceScope) (rules []rule) {
 		rules = append(rules, r.clusterDNSRule(dnsPorts()))
 	}
 	if scope.replacesFloor {
-		rules = append(rules, r.snapshot.baselineRules(scope.members...)...)
+		rules = append(rules, r.snapshot.baselineRules(r.snapshot.wholeNamespace(scope.namespace))...)
 	}
 	if scope.replacesFloor && r.snapshot.onlyRepairs {
 		rules = append(rules, r.nonPodRule()...)

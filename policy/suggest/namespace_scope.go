@@ -110,7 +110,7 @@ func (cs *clusterSnapshot) hasUncoveredPod(pods []identity.Pod, policies []polic
 // specificPolicies returns the policies that a rule for a whole namespace would undo in direction d.
 func (cs *clusterSnapshot) specificPolicies(namespace string, d policy.Direction) (all []policy.Policy) {
 	for _, p := range cs.Policies {
-		isByNamespace := p.Tier == policy.NetworkPolicy && cs.namespacePolicies[p.Key()] || cs.isFloorDenial(p)
+		isByNamespace := p.Tier == policy.NetworkPolicy && cs.namespacePolicies[p.Key()] || d == policy.Ingress && cs.isFloorDenial(p)
 		if p.RulesFor(d) == nil || p.Subject == nil || isByNamespace {
 			continue
 		}

@@ -113,6 +113,9 @@ func (r *Result) rulesFor(s *workload, d policy.Direction, traffic []*trafficGro
 			}
 		}
 		if r.snapshot.byNamespace {
+			if r.snapshot.clients[peer.workload] && peer.selector == nil {
+				r.addUndecided("%s, so its rule admits its whole namespace; add one, such as app", peer.displayName()+reasonNoLabel)
+			}
 			peer = r.snapshot.peerOfNamespace(peer)
 		}
 		needed.add(peer, kind, t)

@@ -40,11 +40,12 @@ func (r *Result) findOperators() {
 	var admitted, unrestricted, unselectable []string
 	for _, pod := range slices.SortedFunc(maps.Keys(cs.accounts), comparePods) {
 		a, w := cs.accounts[pod], cs.workloadByPod[pod]
+		isUnrestricted := func(p identity.Pod) bool { return cs.accounts[p.Key()].IsUnrestricted }
 		switch name := a.Namespace + "/" + a.Name; {
 		case !a.CreatesPods || slices.Contains(r.operators, w) && a.isOperator():
 		case a.IsUnrestricted:
 			unrestricted = append(unrestricted, name)
-		case w == nil || w.selector == nil:
+		case w == nil || w.selector == nil || slices.ContainsFunc(w.pods, isUnrestricted):
 			unselectable = append(unselectable, name)
 		default:
 			r.operators, admitted = append(r.operators, w), append(admitted, w.String())

@@ -236,7 +236,7 @@ func (r *Result) suggestByNamespace(req Request, subjects []*workload) {
 func (r *Result) suggestByWorkload(req Request, subjects []*workload) {
 	for _, s := range subjects {
 		for _, d := range req.Directions {
-			if d == policy.Egress || r.snapshot.canRepairIngress(s) {
+			if r.snapshot.canRepair(s, d) {
 				r.snapshot.permitDenied(s.namespace, s.selector, d)
 			}
 		}
