@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -66,6 +67,25 @@ func BenchmarkDiff(b *testing.B) {
 			runtime.ReadMemStats(&m)
 			b.ReportMetric(float64(len(r.Lines)), "lines")
 			b.ReportMetric(float64(m.Sys>>20), "MB")
+		})
+	}
+}
+
+// BenchmarkDiffWithIsolatedNamespaces measures adding a policy that isolates all namespaces, and adding one policy
+// beside it.
+func BenchmarkDiffWithIsolatedNamespaces(b *testing.B) {
+	without := largeCluster()
+	after := without
+	after.Policies = append(slices.Clip(without.Policies), isolateNamespaces(policy.Baseline, policy.Ingress))
+	one := after
+	one.Policies = after.Policies[1:]
+	for name, before := range map[string]policy.Cluster{"isolation": without, "one": one} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if Compare(before, after).TooComplex {
+					b.Fatal("too complex")
+				}
+			}
 		})
 	}
 }

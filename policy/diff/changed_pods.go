@@ -60,7 +60,7 @@ func (p changedPod) filter() podFilter {
 func (p changedPod) differsAsPeerOf(q policy.Policy) bool {
 	before, after := p.versions[0], p.versions[1]
 	selectsOneVersion := func(peer policy.Peer) bool {
-		inOtherNamespace := peer.OwnNamespace && q.Namespace != after.Namespace
+		inOtherNamespace := peer.OwnNamespace && q.Tier == policy.NetworkPolicy && q.Namespace != after.Namespace
 		if peer.Pods == nil || inOtherNamespace {
 			return false
 		}

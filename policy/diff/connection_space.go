@@ -21,6 +21,7 @@ const (
 	varSubjectLabels
 	varPeerType
 	varPeerNamespace
+	varSameNamespace // 1 if the peer is a pod in the subject's namespace; only ClusterNetworkPolicies test it
 	varPeerLabels
 	varPeerNodeLabels
 	varPeerIsAPIServer // 1 if the peer is the API server; at egress, only on an endpoint's port
@@ -79,6 +80,10 @@ type connectionSpace struct {
 	// namespace may also get labels from outside the compared manifests.
 	declaredLabels map[string]map[string][numVersions]labels.Set
 	fixed          *fixedEndpoint // nil if both ends may be any pod
+	// possibleNames and possibleLabels hold the connections in which varSameNamespace agrees with the names and with
+	// the other labels of the two namespaces. Only possibleNames is part of allConnections, because a line would
+	// otherwise seem to depend on every label in possibleLabels.
+	possibleNames, possibleLabels region
 }
 
 func newConnectionSpace(clusters [numVersions]policy.Cluster, options diagramOptions) *connectionSpace {
@@ -102,14 +107,16 @@ func newConnectionSpace(clusters [numVersions]policy.Cluster, options diagramOpt
 		}
 	}
 	delete(s.declaredLabels, identity.NameLabel)
+	s.relateNamespaces(clusters)
 	return s
 }
 
 // allConnections returns the region of all valid connections: those whose peer type, network and port variables are in
-// range.
+// range, and whose namespace names are possible.
 func (s *connectionSpace) allConnections() region {
 	r := s.and(s.where(varPeerType, span{0, numPeerTypes}), s.where(varPeerNetwork, span{0, uint32(len(s.networks))}))
-	return s.and(r, s.where(varPortNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
+	r = s.and(r, s.where(varPortNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
+	return s.and(r, s.possibleNames)
 }
 
 // whereValueIn returns the connections in which the label variable v has one of the given values.
@@ -219,7 +226,7 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction 
 			}
 			out = append(out, s.and(s.where(varPeerType, types...), s.selectorRegion(varPeerNodeLabels, peer.Nodes, version)))
 		default:
-			out = append(out, s.podPeerRegion(peer, p.Namespace, version))
+			out = append(out, s.podPeerRegion(p, peer, version))
 		}
 	}
 	resolved := s.where(varPeerDomain, domains...)
@@ -239,11 +246,18 @@ func indexSpansOfMatches(endpoints []*Endpoint, matches func(*Endpoint) bool) (o
 	return out
 }
 
-func (s *connectionSpace) podPeerRegion(peer policy.Peer, policyNamespace string, version int) region {
+func (s *connectionSpace) podPeerRegion(p policy.Policy, peer policy.Peer, version int) region {
 	regionForPeerType := func(kind uint32, namespace, pod diagramVar) region {
-		in := s.selectorRegion(namespace, peer.Namespaces, version)
-		if peer.OwnNamespace {
-			in = s.whereValueIn(namespace, policyNamespace)
+		var in region
+		switch {
+		case !peer.OwnNamespace:
+			in = s.selectorRegion(namespace, peer.Namespaces, version)
+		case p.Tier == policy.NetworkPolicy:
+			in = s.whereValueIn(namespace, p.Namespace)
+		case kind == peerSamePod:
+			in = fullRegion
+		default:
+			in = s.whereSameNamespace()
 		}
 		return s.and(s.where(varPeerType, singleValueSpan(kind)), s.and(in, s.selectorRegion(pod, peer.Pods, version)))
 	}

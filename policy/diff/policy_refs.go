@@ -21,13 +21,15 @@ type policyRefs struct {
 	peers          []scopedPeer
 	peerIDs        [2][][]int32 // indexes into peers, by direction and policy
 	namesAPIServer bool
+	// comparesNamespaces means that a ClusterNetworkPolicy has a peer in the subject's namespace.
+	comparesNamespaces bool
 }
 
 // scopedPeer is a rule's peer together with its policy's namespace, which is needed to evaluate Peer.OwnNamespace.
 // All CIDRs of one rule form a single scopedPeer, so that a list of thousands yields two classes of IPs.
 type scopedPeer struct {
 	policy.Peer
-	namespace string
+	namespace string        // empty for a ClusterNetworkPolicy
 	addresses *netipx.IPSet // the IPs in the rule's CIDRs; if it is set, Peer is empty
 }
 
@@ -45,6 +47,7 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 	for i, p := range policies {
 		add(p.Subject)
 		t.namesAPIServer = t.namesAPIServer || p.HasAPIServerPeer()
+		t.comparesNamespaces = t.comparesNamespaces || comparesNamespaces(p)
 		for d := range t.peerIDs {
 			rules := p.RulesFor(policy.Direction(d))
 			if rules == nil {

@@ -135,6 +135,7 @@ type profileRowKey struct {
 	policySetID int32
 	relation    nodeRelation
 	namedPorts  string
+	namespace   string // the subject's, if the policies compare it with the peer's
 }
 
 // profileRow returns the IDs of the port profiles between the subject pod class and every peer address class, indexed
@@ -149,11 +150,14 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 	if d == policy.Ingress && len(s.namedPorts) > 0 {
 		key.namedPorts = ac.namedPorts
 	}
+	if s.comparesNamespaces {
+		key.namespace = ac.pod.Namespace
+	}
 	row, known := sn.profileRows[key]
 	if !known {
 		row = make([]int32, len(sn.classes))
 		profileByClass := map[int32]int32{}
-		for i, class := range sn.peerClasses(s, d) {
+		for i, class := range sn.peerClasses(s, d, key.namespace) {
 			if r == onPeerNode && sn.classes[i].endpointType != Node {
 				continue
 			}
@@ -171,12 +175,17 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 }
 
 // peerClasses merges the address classes that the policies in s cannot distinguish as peers. It returns a number for
-// each address class, and merged classes have the same number.
-func (sn *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
+// each address class, and merged classes have the same number. The pods of subjectNamespace, if it is
+// set, are kept apart from other pods.
+func (sn *snapshot) peerClasses(s *policySet, d policy.Direction, subjectNamespace string) []int32 {
 	out, numbers := make([]int32, len(sn.classes)), map[string]int32{}
 	var key []byte
 	for i, ac := range sn.classes {
-		key = append(key[:0], byte(ac.endpointType), ac.roleFlags)
+		var sameNamespace byte
+		if ac.pod != nil && ac.pod.Namespace == subjectNamespace {
+			sameNamespace = 1
+		}
+		key = append(key[:0], byte(ac.endpointType), ac.roleFlags, sameNamespace)
 		for _, p := range s.peerIDs {
 			key = append(key, ac.peerMatches[p])
 		}

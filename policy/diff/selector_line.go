@@ -94,7 +94,7 @@ type regionDescriber struct {
 
 func (s *connectionSpace) describe(r region, t DecisionChange) SelectorLine {
 	// Leave out connections to the pod itself and to its own node, unless they are the only connections that change.
-	if ordinary := s.and(r, s.where(varPeerType, span{0, peerSamePod})); ordinary != emptyRegion {
+	if ordinary := s.and(r, s.where(varPeerType, span{0, peerSamePod})); s.isPossible(ordinary) {
 		r = ordinary
 	}
 	parts := map[region]map[diagramVar]spanSet{}
@@ -125,7 +125,7 @@ func (s *connectionSpace) describe(r region, t DecisionChange) SelectorLine {
 	if d.fixedPod(varPeerLabels, 1) != nil {
 		d.includeVar(varPeerNetwork) // the peer's name implies its IP
 	}
-	l.Partial = d.covered != r
+	l.Partial = s.and(d.covered, s.possibleLabels) != s.and(r, s.possibleLabels)
 	l.regions = lineRegions{subjects: subjects, described: d.covered, fixed: s.fixed}
 	return l
 }
@@ -198,7 +198,7 @@ func (d *regionDescriber) addPeers(l *SelectorLine) {
 	default:
 		if types.contains(peerOtherPod) {
 			l.Peers = make([]string, 1)
-			l.Peers[0], l.peerFilter = d.describePods(varPeerNamespace, varPeerLabels)
+			l.Peers[0], l.peerFilter = d.describePeerPods()
 		}
 		if types.contains(peerOtherNode) || types.contains(peerUnverifiedNode) {
 			l.Peers = append(l.Peers, describeSelection("nodes", d.formatRequirements(d.constrainedVars(varPeerNodeLabels))))

@@ -178,7 +178,7 @@ func (s *connectionSpace) changeLines(d policy.Direction, before, after []causeR
 			}
 			if r := s.and(a.region, b.region); s.overStepLimit() {
 				return nil
-			} else if r != emptyRegion {
+			} else if s.isPossible(r) {
 				out = append(out, s.describe(r, DecisionChange{d, a.cause, b.cause}))
 			}
 		}

@@ -145,6 +145,9 @@ func (sn *snapshot) internClass(class *addrClass) int32 {
 	}
 	class.apiServerPorts = sn.apiServerPortsKey(class.address)
 	key := fmt.Sprint(class.endpointType, class.roleFlags, class.policySetIDs, familyIndex(class.address), class.namedPorts, "\n") + string(class.peerMatches) + class.apiServerPorts
+	if class.pod != nil && sn.refs.comparesNamespaces {
+		key += "\n" + class.pod.Namespace
+	}
 	id, known := sn.classByKey[key]
 	if !known {
 		id = int32(len(sn.classes))
@@ -180,8 +183,8 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, class *addrClass) (bits uint8) {
 	case p.Nodes != nil:
 		setBitIf(1, class.node != nil && p.Nodes.Matches(labels.Set(class.node.Labels)))
 	// No match: l is not a pod, or is in the wrong namespace. This is the common case, so test it before the slower
-	// selectors.
-	case class.pod == nil || p.Pods == nil || p.OwnNamespace && class.pod.Namespace != p.namespace:
+	// selectors. A ClusterNetworkPolicy has no namespace, so peerClasses compares with the subject's instead.
+	case class.pod == nil || p.Pods == nil || p.OwnNamespace && p.namespace != "" && class.pod.Namespace != p.namespace:
 	case !p.Pods.Matches(labels.Set(class.pod.Labels)):
 	case p.OwnNamespace:
 		setBitIf(1, true)
@@ -200,6 +203,8 @@ type policySet struct {
 	namedPorts     []policy.Port
 	protocolUsed   [numProtocolSlots]bool
 	isolatedBy     string
+	// comparesNamespaces means that the decisions also depend on whether the peer is in the subject's namespace.
+	comparesNamespaces bool
 }
 
 // candidatePolicies returns the sorted indexes of the policies that may select pods in namespace: all except the
@@ -254,6 +259,7 @@ func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *polic
 		if q.Tier == policy.NetworkPolicy {
 			isolating = append(isolating, q.Key().String())
 		}
+		s.comparesNamespaces = s.comparesNamespaces || q.HasSameNamespacePeer(d)
 		s.policies = append(s.policies, q)
 	}
 	slices.Sort(s.peerIDs)

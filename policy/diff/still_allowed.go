@@ -60,7 +60,7 @@ func (s *connectionSpace) stillAllowed(clusters [numVersions]policy.Cluster, l S
 	}
 	for _, o := range allowing[1] {
 		shown := s.and(o.region, relevant)
-		if shown == emptyRegion {
+		if !s.isPossible(shown) {
 			continue
 		}
 		if o.cause.Policy != (policy.Name{}) {

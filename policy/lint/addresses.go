@@ -139,7 +139,7 @@ func (l *linter) lacksRule(s connectionSide) bool {
 	hasRule := func(p policy.Policy) bool {
 		return slices.ContainsFunc(rulesOf(p, s.direction), func(r policy.Rule) bool {
 			isForPort := r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)
-			return isForPort && len(s.peer.variantsFor(p, r)) > 0
+			return isForPort && len(s.peerVariants(p, r)) > 0
 		})
 	}
 	isolates := func(p policy.Policy) bool { return p.Tier == policy.NetworkPolicy && p.RulesFor(s.direction) != nil }

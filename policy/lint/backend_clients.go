@@ -77,9 +77,7 @@ func (l *linter) deniedAtKnownClients(b BackendRef, servers []pod, ports []polic
 // class. The fix then admits that controller instead of every client. If the servers admit other clients, one of those
 // may be a controller that the input lacks, so the denial is only possible.
 func (l *linter) withController(b BackendRef, denied []connectionSide, servers []pod, ports []policy.Port) (_ []connectionSide, isPossible bool) {
-	hasDefaultClass := b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
-	hasClass := b.Class != "" || hasDefaultClass
-	if b.DenialCode != RouteDenied || !hasClass || b.HasOtherGateways {
+	if b.DenialCode != RouteDenied || !l.namesController(b) {
 		return denied, false
 	}
 	controllers := l.knownClients(b)
@@ -93,6 +91,13 @@ func (l *linter) withController(b BackendRef, denied []connectionSide, servers [
 	}
 	denied[0].peer = controllers[0]
 	return denied, false
+}
+
+// namesController reports whether a route has exactly one class.
+func (l *linter) namesController(b BackendRef) bool {
+	hasDefaultClass := b.Object.Kind == "Ingress" && l.IngressClasses[""] != ""
+	hasClass := b.Class != "" || hasDefaultClass
+	return hasClass && !b.HasOtherGateways
 }
 
 // deniedToKonnectivity returns the sides that keep Konnectivity's agents from a webhook. That is no finding, because

@@ -118,6 +118,9 @@ func (l *linter) checkBackend(b BackendRef, target Object, servers []pod, ports 
 	}
 	denied, isPossible := l.deniedAtKnownClients(b, servers, ports), false
 	if denied == nil {
+		denied, isPossible = l.deniedAcrossNamespaces(b, servers, ports)
+	}
+	if denied == nil {
 		denied, isPossible = l.withController(b, l.deniedToAnyClient(b, servers, ports), servers, ports)
 	}
 	if denied == nil {
@@ -225,7 +228,8 @@ func (l *linter) sameNamespaceClients(b BackendRef) []pod {
 		}
 		return hasName
 	})
-	for _, p := range l.policies[namespace] {
+	coversNamespace := func(p policy.Policy) bool { return slices.Contains(l.namespacesOf(p), namespace) }
+	for _, p := range slices.Concat(l.policies[namespace], filter(l.policies[""], coversNamespace)) {
 		for _, peer := range p.AllPeers() {
 			if peer.OwnNamespace && requiresLabels(peer) && namesClient(peer.Pods.String()) {
 				all = append(all, l.syntheticPod(namespace, withRequired(nil, peer.Pods)))

@@ -95,6 +95,10 @@ func (l *linter) deniesUnderKith(s connectionSide) bool {
 	if d.Tier != policy.NetworkPolicy.String() && hasManyPortsOrPeers {
 		return false // a Deny rule says nothing about other ports and peers
 	}
+	if s.isolatesNamespacesByDefault(d) && l.lacksContents(s.subject.Namespace) {
+		l.lacksPods[s.subject.Namespace] = true
+		return false // the namespace's own NetworkPolicies would replace the Baseline
+	}
 	candidates := slices.Concat(s.subject.policies, l.policies[""], l.fixes[s.subject.Namespace])
 	if s.subject.isSynthetic() {
 		candidates = append(candidates, l.policies[s.subject.Namespace]...)
@@ -137,7 +141,7 @@ func (s connectionSide) mayBeAllowedBy(p policy.Policy) bool {
 	}
 	policies := append(slices.Clip(s.subject.policies), p)
 	for _, rule := range rules {
-		for _, peer := range s.peer.variantsFor(p, rule) {
+		for _, peer := range s.peerVariants(p, rule) {
 			if (connectionSide{s.direction, s.subject, peer, s.port}).allowsAPortOf(rule, policies) {
 				return true
 			}
@@ -163,8 +167,10 @@ func (s connectionSide) allowsAPortOf(rule policy.Rule, policies []policy.Policy
 	return false
 }
 
-// variantsFor returns a version of the pod for each peer of a rule that it might match.
-func (p pod) variantsFor(owner policy.Policy, rule policy.Rule) (all []pod) {
+// peerVariants returns a version of the side's peer for each peer of a rule that it might match.
+func (s connectionSide) peerVariants(owner policy.Policy, rule policy.Rule) (all []pod) {
+	p := s.peer
+	owner.Namespace = s.subject.Namespace // for scopeOf, because a ClusterNetworkPolicy has none
 	if rule.AllPeers || p.host != nil {
 		return []pod{p}
 	}
@@ -261,7 +267,7 @@ func (l *linter) addDenial(f Finding, denied []connectionSide, related ...Object
 			continue // later checks must not assume a fix that the report does not show
 		}
 		if d := s.decision(); d.Policy.Name != "" {
-			f.Advice = fmt.Sprintf("accept the connection before spec.%s[%d] of ClusterNetworkPolicy %s", s.direction, d.Rule, d.Policy)
+			f.Advice = s.adviceForDenyRule(d)
 			continue
 		}
 		if unlabeled := filter([]pod{s.subject, s.peer}, l.lacksLabels); len(unlabeled) > 0 {

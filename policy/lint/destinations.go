@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -137,7 +138,7 @@ func (l *linter) possibleTargets(client pod, namespace string, a Address) (all [
 				continue
 			}
 			// Many policies allow DNS to every destination, which says nothing about this Service.
-			mayBeResolver := a.Port == 0 && r.targetsNamespace(namespace)
+			mayBeResolver := a.Port == 0 && r.targetsNamespace(namespace, client)
 			targets = append(targets, filter(r.Ports, func(target policy.Port) bool { return target.First != dnsPort || mayBeResolver })...)
 		}
 	}
@@ -147,13 +148,13 @@ func (l *linter) possibleTargets(client pod, namespace string, a Address) (all [
 	return all
 }
 
-// targetsNamespace reports whether a rule is meant for servers in one namespace.
-func (r rule) targetsNamespace(namespace string) bool {
+// targetsNamespace reports whether a rule is meant for a client's servers in one namespace.
+func (r rule) targetsNamespace(namespace string, client pod) bool {
 	if r.direction == policy.Ingress {
 		return r.policy.Namespace == namespace
 	}
 	return slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool {
-		staysInNamespace := peer.OwnNamespace && r.policy.Namespace == namespace
+		staysInNamespace := peer.OwnNamespace && cmp.Or(r.policy.Namespace, client.Namespace) == namespace
 		return staysInNamespace || withRequired(nil, peer.Namespaces)[identity.NameLabel] == namespace
 	})
 }

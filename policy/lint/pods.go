@@ -159,7 +159,8 @@ func hasAllKeys(known labels.Set, s labels.Selector) bool {
 	return !slices.ContainsFunc(requirements(s), func(r labels.Requirement) bool { return !known.Has(r.Key()) })
 }
 
-// scopeOf returns a policy that selects the pods which a peer of p matches.
+// scopeOf returns a policy that selects the pods which a peer of p matches. For a ClusterNetworkPolicy, the
+// caller sets p.Namespace to the subject's namespace.
 func scopeOf(p policy.Policy, peer policy.Peer) policy.Policy {
 	if peer.OwnNamespace {
 		return policy.Policy{Namespace: p.Namespace, Subject: peer.Pods}

@@ -30,15 +30,15 @@ func (i *addrInfo) podName() string {
 	return i.pod.Name
 }
 
-// matchesPeer reports whether a peer of a policy in the given namespace matches i, which must be a pod's IP.
-func (i *addrInfo) matchesPeer(peer policy.Peer, namespace string) bool {
+// matchesPeer reports whether a peer of a rule for a pod in subjectNamespace matches i, which must be a pod's IP.
+func (i *addrInfo) matchesPeer(peer policy.Peer, subjectNamespace string) bool {
 	switch {
 	case !peer.SelectsPods():
 		return peer.Block != nil && peer.Block.Contains(i.addr)
 	case peer.Pods == nil:
 		return false
 	case peer.OwnNamespace:
-		return i.pod.Namespace == namespace && peer.Pods.Matches(labels.Set(i.pod.Labels))
+		return i.pod.Namespace == subjectNamespace && peer.Pods.Matches(labels.Set(i.pod.Labels))
 	}
 	return peer.Namespaces != nil && peer.Namespaces.Matches(i.namespaceLabels) && peer.Pods.Matches(labels.Set(i.pod.Labels))
 }

@@ -129,7 +129,7 @@ func (t *PortTable) appendDecisionKey(key []byte, d policy.Direction, src, dst *
 			continue
 		}
 		for _, rule := range *p.RulesFor(d) {
-			if !rule.AllPeers && !slices.ContainsFunc(rule.Peers, func(q policy.Peer) bool { return peer.matchesPeer(q, p.Namespace) }) {
+			if !rule.AllPeers && !slices.ContainsFunc(rule.Peers, func(q policy.Peer) bool { return peer.matchesPeer(q, subject.pod.Namespace) }) {
 				key = append(key, '-')
 				continue
 			}

@@ -57,6 +57,9 @@ func (c *connectionPath) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) b
 				}
 			}
 		}
+		if tier.String() == d.Tier {
+			break // no peer reaches the later tiers
+		}
 	}
 	return false
 }

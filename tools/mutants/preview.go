@@ -71,6 +71,11 @@ func historyMutants() []mutant {
 			pkg: "./policy/flow/observe", test: "TestNodesClientsAreRecordedButProbesAreNot",
 		},
 		{
+			name: "a diff shares verdicts between namespaces", file: "policy/diff/port_profile.go",
+			right: "ac.roleFlags, sameNamespace)", wrong: "ac.roleFlags, 0*sameNamespace)",
+			pkg: "./policy/diff", test: "TestDiffContainsExactlyTheFlowsWhoseVerdictChanges",
+		},
+		{
 			name: "a dry run assumes that pods stay on their node", file: "policy/diff/recorded_flows.go",
 			right: "first.variant.breaksAfterMove(evaluators)", wrong: "false",
 			pkg: "./policy/diff", test: "TestConnectionWithOwnNodeNeedsARule",

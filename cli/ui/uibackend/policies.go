@@ -94,7 +94,7 @@ func describePeer(p policy.Policy, peer policy.Peer) string {
 	case len(peer.Domains) > 0:
 		return strings.Trim(fmt.Sprint(peer.Domains), "[]")
 	case peer.OwnNamespace:
-		return fmt.Sprintf("pods%s in %s", selectorSuffix(peer.Pods), p.Namespace)
+		return fmt.Sprintf("pods%s in %s", selectorSuffix(peer.Pods), cmp.Or(p.Namespace, "the same namespace"))
 	}
 	in := "in any namespace"
 	if peer.Namespaces == nil {

@@ -44,3 +44,5 @@ spec:
     to: [{nodes: {matchLabels: {role: gateway}}}, {namespaces: {}}]
   - action: Deny
     to: [{networks: [0.0.0.0/0]}]
+  - action: Accept
+    to: [{namespaces: {matchLabels: {kith.network/peer: same-namespace}}}]
