@@ -129,7 +129,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if f.allNamespaces && q.ByNamespace {
 		result.Notes = append(result.Notes, in.EmptyNamespaceNotes(q.Targets, result)...)
 	}
-	if q.ByNamespace && !slices.Contains(q.Directions, policy.Egress) { // the namespace admits its own pods anyway
+	if q.ByNamespace && len(q.Targets) == 1 && !slices.Contains(q.Directions, policy.Egress) { // the namespace admits its own pods anyway
 		in.Traffic.IgnoreStartupGaps()
 	}
 	in.PrintSummary(c.err, "", result)

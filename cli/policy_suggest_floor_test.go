@@ -65,6 +65,10 @@ func TestFloorIsolatesLaterNamespaces(t *testing.T) {
 		objects: baselinePolicy("zero-trust", 1000, "{action: Deny, from: [{namespaces: {}}]}"),
 		steps:   []string{stepOne}, code: exitDifferent, output: []string{"give that policy a priority below 980"}, connections: []string{"!later/a>later/b:80"},
 	}, {
+		name: "the floor cuts no client of a namespace in audit mode", pods: later(), recorded: recorded,
+		objects: "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {kith.network/mode: audit}}}\n",
+		steps:   []string{stepOne}, code: exitDifferent, output: []string{"the floor leaves out shop"}, connections: []string{"ops/backup>shop/db:5432", "!other/a>later/a:80"},
+	}, {
 		name: "the floor cuts no client of a pod that gets no policy", recorded: []string{"ops/backup>mixed/b:80"},
 		pods:    later("mixed/a app=x,tier=1", "mixed/b app=x,tier=2", "mixed/c app=y,tier=1"),
 		objects: lintPolicy("mixed/a", "podSelector: {matchLabels: {app: x, tier: '1'}}, policyTypes: [Ingress]"),

@@ -152,3 +152,9 @@ func TestTeamThatMayNotReadTheFloorGetsAnUndecidedRepair(t *testing.T) {
 	user := " --kubeconfig " + startTenantCluster(t, new(shopHistory()))
 	checkOutput(t, "policy suggest shop --by namespace --denied"+user, exitDifferent, "name: namespace-ingress", "!namespace-egress", "ask an administrator")
 }
+
+func TestWorkloadWithAnOperatorsLabelsIsNamed(t *testing.T) {
+	c := suggestCase{pods: withShop("ops/operator app=db", "ops/console app=db"), recorded: []string{"shop/web>shop/db:5432"}}
+	cluster := c.clusterArguments(t, "", reviewAccess(map[string][]string{"ops:operator": {"create pods"}}))
+	checkOutput(t, "policy suggest "+stepOne+cluster, exitReady, "admits all of Pod/console, Pod/operator")
+}

@@ -30,7 +30,8 @@ func floorPolicy(priority int32, description string, rules ...policy.Rule) Polic
 }
 
 func floorDenial() Policy {
-	return floorPolicy(floorDenialPriority, "the floor, for every pod without a NetworkPolicy, including those of later namespaces",
+	return floorPolicy(floorDenialPriority, "the floor, for every pod without a NetworkPolicy, including those of later namespaces.\n"+
+		"Agents of Kith 0.8.0 would deny the traffic inside namespaces too. kith policy apply checks for them, but kubectl does not.",
 		policy.Rule{Name: "same-namespace: everything inside the namespace", AllPorts: true, Peers: []policy.Peer{ownNamespacePeer()}},
 		policy.Rule{Name: "other-namespaces: all other pods; nodes and outside clients pass", Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{everyPodPeer()}})
 }
@@ -86,9 +87,11 @@ func (r *Result) addFloorPolicy(p Policy, name string) {
 }
 
 // exemptUndecidedNamespaces takes the namespaces out of the floor's denial in which it would cut a recorded connection.
-// That happens only where a pod could get no policy by namespace.
+// That happens only where a pod could get no policy by namespace, or where its namespace is in audit mode.
 func (r *Result) exemptUndecidedNamespaces(denial *Policy) {
-	with := slices.Concat(r.snapshot.Policies, r.plainPolicies())
+	added := r.snapshot.Cluster
+	added.Policies, added.Audited = r.plainPolicies(), nil
+	with := slices.Concat(r.snapshot.Policies, added.SeparateUnenforced(r.Since).Policies) // the new ones have no schedule
 	var exempt []string
 	for _, t := range r.allowedTraffic {
 		for _, s := range t.samples {
@@ -100,9 +103,9 @@ func (r *Result) exemptUndecidedNamespaces(denial *Policy) {
 	exempt = slices.Compact(slices.Sorted(slices.Values(exempt)))
 	if others, err := labels.NewRequirement(identity.NameLabel, selection.NotIn, exempt); err == nil { // NotIn needs a value
 		denial.Namespaces = labels.NewSelector().Add(*others)
-		reason := fmt.Sprintf("the floor leaves out %s, where it would deny the recorded clients of pods that get no policy", joinNames(exempt))
+		reason := fmt.Sprintf("the floor leaves out %s, where it would deny the recorded clients of pods that get no enforced policy", joinNames(exempt))
 		denial.Description += "\n" + reason
-		r.addUndecided("%s; once those pods have policies, remove the exception from %s", reason, denial.Name)
+		r.addUndecided("%s; once those pods have one, remove the exception from %s", reason, denial.Name)
 	}
 }
 

@@ -49,6 +49,9 @@ func (r *Result) findOperators() {
 			unselectable = append(unselectable, name)
 		default:
 			r.operators, admitted = append(r.operators, w), append(admitted, w.String())
+			if len(w.controllerNames) > 1 {
+				r.addNote("the rule for the operator %s admits all of %s", w, w.describe())
+			}
 		}
 	}
 	note := func(names []string, format string) {
