@@ -23,7 +23,7 @@ type policySuggestFlags struct {
 	suggestTargetFlags
 	ingress, egress, includeRare bool
 	includeDenied                bool
-	client                       string // --from
+	clients                      []string // --from
 	nodeCIDRs                    []netip.Prefix
 	podRange                     []netip.Prefix // --pod-cidr, unless it has its default
 	nodeFirewall                 bool
@@ -83,7 +83,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names and the API server peer, which other network plugins do not support")
 	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
 	cmd.Flags().BoolVar(&f.includeDenied, "denied", false, "Also allow connections that are denied")
-	cmd.Flags().StringVar(&f.client, "from", "", "Limit --denied to this `client`: a namespace, workload, IP or CIDR")
+	cmd.Flags().StringArrayVar(&f.clients, "from", nil, "Limit --denied to this `client`: a namespace, workload, IP or CIDR; may be repeated")
 	cmd.Flags().Func("node-cidr", "`CIDRs` that contain all current and future nodes, for clients and servers on nodes", networkList(&f.nodeCIDRs))
 	cmd.Flags().BoolVar(&f.nodeFirewall, "node-firewall", false, "Draft a NodeFirewall from the ports that the nodes expose; -l then selects nodes")
 	return cmd
@@ -114,8 +114,10 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	q := suggest.Request{Targets: f.targets, Directions: f.directions(), IncludeRare: f.includeRare, IncludeDenied: f.includeDenied, NodeCIDRs: f.nodeCIDRs, ByAddress: f.useAddresses}
 	q.PodCIDRs, q.ByNamespace = f.podRange, f.unit == "namespace"
 	q.WithFloor = q.ByNamespace && f.allNamespaces && f.labelSelector == "" && len(f.targetNames) == 0
-	if err := f.resolveClient(ctx, in, &q); err != nil {
-		return err
+	for _, client := range f.clients {
+		if err := f.addClient(ctx, in, client, &q); err != nil {
+			return fmt.Errorf("--from %s: %w", client, err)
+		}
 	}
 	if q.ByNamespace && slices.Contains(q.Directions, policy.Ingress) && f.usesCluster() {
 		if err := in.ReadAccounts(ctx, f.resolver.Client); err != nil {

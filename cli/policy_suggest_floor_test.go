@@ -96,6 +96,10 @@ func TestRepairAdmitsOnlyItsClientAndCutsNothing(t *testing.T) {
 		name: "a namespace", pods: pods, recorded: denied, steps: []string{byNamespace + " --ingress", byNamespace + " --denied --from front"},
 		connections: []string{"front/neighbor>shop/web:5432", "!den/thief>shop/db:5432"},
 	}, {
+		name: "two clients of a workload with its own policy", pods: pods, applied: floorWithOperator() + onlyWeb, recorded: denied,
+		steps:       []string{byNamespace + " --denied --from ops --from front/app"},
+		connections: append(onlyApp, "ops/backup>shop/db:8000", "shop/web>shop/db:1", "!shop/new>shop/db:1", "!front/app>shop/web:5432", "shop/db>203.0.113.7:443"),
+	}, {
 		name: "an IP", pods: pods, recorded: append(denied, "172.16.0.9>shop/web:80 denied", "172.16.0.8>shop/web:80 denied"),
 		steps: []string{byNamespace + " --ingress", byNamespace + " --denied --from 172.16.0.9"}, connections: []string{"172.16.0.9>shop/web:80", "!172.16.0.8>shop/web:80", "!front/app>shop/db:5432"},
 	}, {
@@ -174,6 +178,9 @@ func TestSuggestedRulesHoldBeyondTheRecording(t *testing.T) {
 	for _, c := range []suggestCase{{
 		name: "another namespace that was seen once", pods: withShop(), recorded: []string{"ops/backup>shop/db:8000 once", "172.16.0.9>shop/db:80 once"},
 		steps: []string{byNamespace}, connections: []string{"ops/backup>shop/db:8000", "!172.16.0.9>shop/db:80"},
+	}, {
+		name: "a single connection inside, in a second run", pods: withShop(), recorded: []string{"shop/web>shop/db:5432 once", "ops/backup>shop/db:5432"},
+		steps: []string{stepOne, stepOne}, output: []string{"!Recorded but not allowed"},
 	}, {
 		name: "DNS for hostNetwork on a later node", pods: dns, recorded: []string{"shop/web>kube-system/coredns:53", "192.168.0.1>kube-system/coredns:53"},
 		steps: []string{stepOne}, output: []string{"!coredns-external"}, connections: []string{"192.168.0.77>kube-system/coredns:53", "!192.168.0.77>kube-system/coredns:9153", "!172.16.0.9>kube-system/coredns:53"},

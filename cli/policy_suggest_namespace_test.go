@@ -226,7 +226,7 @@ func TestPoliciesByNamespaceAreRepairedAndTightened(t *testing.T) {
 		connections: []string{"shop/web>kube-system/coredns:53", "172.16.0.9>shop/idle:80", "!shop/web>shop/idle:80"},
 	}, {
 		name: "a repair leaves a stricter workload alone", pods: shop, objects: onlyWeb, recorded: []string{"ops/backup>shop/web:80", "ops/backup>shop/db:5432 denied"},
-		steps: []string{byNamespace + " --denied"}, code: exitDifferent, output: []string{"by workload"}, connections: []string{"!ops/backup>shop/db:5432"},
+		steps: []string{byNamespace + " --denied"}, code: exitDifferent, output: []string{"the client with --from"}, connections: []string{"!ops/backup>shop/db:5432"},
 	}, {
 		name: "a repair by workload does not tighten", pods: shop, recorded: []string{"shop/web>shop/db:5432", "ops/backup>shop/db:5432 denied"},
 		steps: []string{byNamespace, "shop --denied"}, output: []string{"!default deny", "keeps the policies by namespace"}, connections: []string{"ops/backup>shop/db:5432", "shop/new>shop/db:22"},

@@ -47,8 +47,8 @@ func (f *policySuggestFlags) parseTargets(ctx context.Context, args []string) (e
 		return errors.New("-l and names conflict: use one of them, or write NAMESPACE/LABELS")
 	case len(args) == 0 && f.labelSelector == "" && explicitNamespace == "" && !f.allNamespaces:
 		return errors.New("specify namespaces or workloads, such as shop or shop/web")
-	case f.client != "" && !f.includeDenied:
-		return errors.New("--from limits a repair to one client: add --denied")
+	case len(f.clients) > 0 && !f.includeDenied:
+		return errors.New("--from limits a repair to some clients: add --denied")
 	case !f.usesCluster() && f.File == "":
 		return errors.New("-f without --flows: manifests contain no traffic to generate policies from")
 	}
@@ -131,28 +131,25 @@ func (f *suggestTargetFlags) resolveTargets(ctx context.Context, found manifest.
 	return nil
 }
 
-// resolveClient limits the request to the client that --from names, if any.
-func (f *policySuggestFlags) resolveClient(ctx context.Context, in suggestcmd.Input, req *suggest.Request) error {
-	if f.client == "" {
-		return nil
-	}
+// addClient adds a client that --from names to the request.
+func (f *policySuggestFlags) addClient(ctx context.Context, in suggestcmd.Input, client string, req *suggest.Request) error {
 	r := suggestcmd.NewTargetResolver(f.resolver, in.Manifests, in.Traffic.Records)
-	n, err := f.resolver.Parse(ctx, f.client, suggestSyntax(), r.KnownPods)
+	n, err := f.resolver.Parse(ctx, client, suggestSyntax(), r.KnownPods)
 	switch {
 	case err != nil:
+		return err
 	case n.Kind == names.IP && slices.ContainsFunc(in.Cluster.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, n.Addr) }):
-		err = errors.New("that IP belongs to a pod, and changes with it: name the pod's workload")
+		return errors.New("that IP belongs to a pod, and changes with it: name the pod's workload")
 	case n.Kind == names.IP:
-		req.ClientCIDRs = []netip.Prefix{netip.PrefixFrom(n.Addr, n.Addr.BitLen())}
+		req.ClientCIDRs = append(req.ClientCIDRs, netip.PrefixFrom(n.Addr, n.Addr.BitLen()))
 	case n.Kind == names.CIDR:
-		req.ClientCIDRs = []netip.Prefix{n.Prefix}
+		req.ClientCIDRs = append(req.ClientCIDRs, n.Prefix)
 	case n.Kind == names.Namespace || n.Kind.IsNamespaced():
-		req.Clients, err = r.Resolve(ctx, n.WithDefaultNamespace(f.resolver.Namespace))
+		targets, err := r.Resolve(ctx, n.WithDefaultNamespace(f.resolver.Namespace))
+		req.Clients = append(req.Clients, targets...)
+		return err
 	default:
-		err = errors.New("name a namespace, workload, IP or CIDR")
-	}
-	if err != nil {
-		return fmt.Errorf("--from %s: %w", f.client, err)
+		return errors.New("name a namespace, workload, IP or CIDR")
 	}
 	return nil
 }

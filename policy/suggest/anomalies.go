@@ -154,11 +154,11 @@ func (s trafficStats) oneOffReason(t *trafficGroup) string {
 // applyOneOffRule returns oneOffReason, unless the single connection may be a regular one. It then sets
 // t.oneOffException. The exception applies to a pooled connection, to one from a known ingress controller to any
 // Service, and to one that the history has known for less than ten minutes. A single connection also gets a rule if a
-// repair names its client, or if it crosses the border of a policy by namespace, as an operator's call does.
+// repair names its client, or if it is between pods and the policies are by namespace.
 func (cs *clusterSnapshot) applyOneOffRule(t *trafficGroup, stats trafficStats) string {
-	crossesNamespaces := t.from.workload != nil && t.to.workload != nil && t.from.namespace != t.to.namespace
+	isBetweenPods := t.from.workload != nil && t.to.workload != nil
 	switch reason := stats.oneOffReason(t); {
-	case reason == "", cs.byNamespace && crossesNamespaces, cs.hasNamedClients() && cs.repairsClient(t.from):
+	case reason == "", cs.byNamespace && isBetweenPods, cs.hasNamedClients() && cs.repairsClient(t.from):
 	case cs.isPooled(t):
 		t.oneOffException = "such a client can send all requests over one connection"
 	case t.recent:

@@ -61,11 +61,11 @@ func (r *Result) classifyTraffic(req Request) {
 	switch {
 	case stillDenied > 0 && req.IncludeDenied && req.ByNamespace:
 		r.addUndecided("policies of other namespaces or of single workloads deny %d of the connections that got no rule; "+
-			"if they are wanted, name the namespaces of both ends, or generate rules by workload for one that has its own policy", stillDenied)
+			"if they are wanted, name the namespaces of both ends, and the client with --from", stillDenied)
 	case stillDenied > 0 && req.IncludeDenied:
 		r.addUndecided("policies that were not asked for, or that belong to other workloads, deny %d of the connections that got no rule", stillDenied)
 	case stillDenied > 0:
-		r.addUndecided("current policies deny %d of the connections that got no rule; if they are wanted, generate their rules with --denied", stillDenied)
+		r.addUndecided("current policies deny %d of the connections that got no rule; if they are wanted, generate their rules with --denied --from CLIENT", stillDenied)
 	}
 }
 

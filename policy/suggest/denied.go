@@ -50,6 +50,22 @@ func (cs *clusterSnapshot) canRepair(w *workload, d policy.Direction) bool {
 	return !cs.onlyRepairs && (d == policy.Egress || !cs.hasAnyFloor())
 }
 
+// permitRepairsOutside returns, by direction, the subjects that are in no scope because they have their own policy, and
+// permits rules for their named clients. Without a named client, a repair by namespace leaves such workloads alone.
+func (r *Result) permitRepairsOutside(scopes []namespaceScope, subjects []*workload, directions []policy.Direction) (outside [2][]*workload) {
+	cs := r.snapshot
+	for _, d := range directions {
+		for _, w := range subjects {
+			isMember := func(scope namespaceScope) bool { return scope.direction == d && slices.Contains(scope.members, w) }
+			if cs.hasNamedClients() && w.selector != nil && !slices.ContainsFunc(scopes, isMember) && len(cs.isolatingPolicies(w, d)) > 0 {
+				cs.permitDenied(w.namespace, w.selector, d)
+				outside[d] = append(outside[d], w)
+			}
+		}
+	}
+	return outside
+}
+
 // isDeniedAtIngress reports whether the current policies deny a connection of t at its server.
 func (cs *clusterSnapshot) isDeniedAtIngress(t *trafficGroup) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(t.samples)), func(s flowSample) bool { return !cs.decide(s, cs.current).Ingress.Allowed })

@@ -213,7 +213,13 @@ func (r *Result) suggestByNamespace(req Request, subjects []*workload) {
 	for _, scope := range scopes {
 		r.snapshot.permitDenied(scope.namespace, scope.subject, scope.direction)
 	}
+	outside := r.permitRepairsOutside(scopes, subjects, req.Directions)
 	r.classifyTraffic(req)
+	for _, d := range req.Directions {
+		for _, w := range outside[d] {
+			r.addWorkloadPolicy(w, []policy.Direction{d}, nil)
+		}
+	}
 	r.AdmitsOperators = slices.Contains(req.Directions, policy.Ingress) && !r.snapshot.onlyRepairs
 	if r.AdmitsOperators {
 		r.findOperators()
