@@ -123,6 +123,40 @@ func TestRepairAdmitsOnlyItsClientAndCutsNothing(t *testing.T) {
 	}
 }
 
+func TestRepairOfPodsOutsideTheNamespacesPolicy(t *testing.T) {
+	const repair = " --denied --from front/app"
+	primary := lintPolicy("primary", "podSelector: {matchLabels: {role: primary}}, policyTypes: [Ingress, Egress]")
+	notReplicas := lintPolicy("others", "podSelector: {matchExpressions: [{key: role, operator: NotIn, values: [replica]}]}, policyTypes: [Ingress]")
+	withoutDB := lintPolicy("shop/namespace-ingress, labels: {kith.network/suggested-by: namespace}",
+		"podSelector: {matchExpressions: [{key: app, operator: NotIn, values: [db]}]}, ingress: [{from: [{podSelector: {}}]}]")
+	toPrimary := []string{"front/app>shop/pg-0:5432 denied", "ops/backup>shop/pg-1:5432"}
+	onlyPrimary := []string{"front/app>shop/pg-0:5432", "shop/web>shop/pg-1:1", "ops/backup>shop/pg-1:1", "!ops/backup>shop/pg-0:5432", "!shop/web>shop/pg-0:5432"}
+	toDB := []string{"front/app>shop/db:5432 denied", "shop/web>shop/db:5432"}
+	for _, c := range []suggestCase{{
+		name: "an isolated primary", applied: primary, recorded: toPrimary, steps: []string{byNamespace + repair}, connections: onlyPrimary,
+	}, {
+		name: "all pods but the replicas", applied: notReplicas, recorded: toPrimary, steps: []string{"shop" + repair}, connections: onlyPrimary,
+	}, {
+		name: "a primary under the floor", applied: floorWithOperator() + primary, recorded: toPrimary, steps: []string{byNamespace + repair}, connections: onlyPrimary,
+	}, {
+		name: "the same by workload", applied: floorWithOperator() + primary, recorded: toPrimary, steps: []string{"shop" + repair}, connections: onlyPrimary,
+	}, {
+		name: "a primary's egress", applied: primary, recorded: []string{"shop/pg-0>ops/backup:80 denied", "shop/pg-1>den/thief:80"},
+		steps:       []string{byNamespace + " --denied --from shop/pg"},
+		connections: []string{"shop/pg-0>ops/backup:80", "shop/pg-1>203.0.113.7:443", "!shop/pg-0>ops/other:80", "!shop/pg-0>den/thief:80"},
+	}, {
+		name: "a pod that has only the floor", applied: floorWithOperator() + withoutDB, recorded: toDB, steps: []string{byNamespace + repair},
+		connections: []string{"front/app>shop/db:5432", "shop/web>shop/db:1", "ops/backup>shop/db:1", "!front/app>shop/web:5432", "!den/thief>shop/db:5432"},
+	}, {
+		name: "audit mode", applied: floorWithOperator(), recorded: toDB, steps: []string{byNamespace + repair},
+		objects: "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {kith.network/mode: audit}}}\n",
+		code:    exitDifferent, output: []string{"Undecided: shop is in audit mode"}, connections: []string{"!front/app>shop/db:5432"},
+	}} {
+		c.pods = withShop("front/app app=app", "shop/pg-0 app=pg,role=primary", "shop/pg-1 app=pg,role=replica")
+		t.Run(c.name, c.run)
+	}
+}
+
 func TestSuggestRespectsTheUsersBaselinePolicies(t *testing.T) {
 	const (
 		marked, repair = "isolate-namespaces, labels: {kith.network/suggested-by: namespace}", byNamespace + " --denied --from front/app"
@@ -187,6 +221,9 @@ func TestSuggestedRulesHoldBeyondTheRecording(t *testing.T) {
 	}, {
 		name: "DNS for hostNetwork by workload", pods: dns, recorded: []string{"shop/web>kube-system/coredns:53"},
 		steps: []string{"-A --ingress"}, output: []string{"pass --node-cidr"}, connections: []string{"192.168.0.2>kube-system/coredns:53", "!172.16.0.9>kube-system/coredns:53"},
+	}, {
+		name: "DNS with the nodes' network of one IP family", pods: dns, recorded: []string{"shop/web>kube-system/coredns:53"},
+		steps: []string{"-A --by namespace --ingress --node-cidr 192.168.0.0/24"}, output: []string{"cidr: fd00:168::2/128", "pass --node-cidr with all their networks"},
 	}, {
 		name: "a label with a UID", pods: withShop("shop/cache-0 a-owner="+uid+",z=cache", "+shop/cache-1 a-owner="+strings.ReplaceAll(uid, "1", "2")+",z=cache"),
 		recorded: []string{"shop/cache-0>shop/db:5432"}, steps: []string{"shop --ingress"}, output: []string{"!" + uid}, connections: []string{"shop/cache-1>shop/db:5432"},

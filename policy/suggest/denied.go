@@ -50,14 +50,16 @@ func (cs *clusterSnapshot) canRepair(w *workload, d policy.Direction) bool {
 	return !cs.onlyRepairs && (d == policy.Egress || !cs.hasAnyFloor())
 }
 
-// permitRepairsOutside returns, by direction, the subjects that are in no scope because they have their own policy, and
+// permitRepairsOutside returns, by direction, the subjects with a pod in no scope, such as one with its own policy, and
 // permits rules for their named clients. Without a named client, a repair by namespace leaves such workloads alone.
 func (r *Result) permitRepairsOutside(scopes []namespaceScope, subjects []*workload, directions []policy.Direction) (outside [2][]*workload) {
 	cs := r.snapshot
 	for _, d := range directions {
 		for _, w := range subjects {
-			isMember := func(scope namespaceScope) bool { return scope.direction == d && slices.Contains(scope.members, w) }
-			if cs.hasNamedClients() && w.selector != nil && !slices.ContainsFunc(scopes, isMember) && len(cs.isolatingPolicies(w, d)) > 0 {
+			hasAllPods := func(scope namespaceScope) bool {
+				return scope.direction == d && slices.Contains(scope.members, w) && len(nonMatchingPods(cs.withAllLabels(w.pods), scope.subject)) == 0
+			}
+			if cs.hasNamedClients() && w.selector != nil && !slices.ContainsFunc(scopes, hasAllPods) && cs.canRepair(w, d) {
 				cs.permitDenied(w.namespace, w.selector, d)
 				outside[d] = append(outside[d], w)
 			}
@@ -66,9 +68,16 @@ func (r *Result) permitRepairsOutside(scopes []namespaceScope, subjects []*workl
 	return outside
 }
 
-// isDeniedAtIngress reports whether the current policies deny a connection of t at its server.
+// isDenied reports whether the current policies deny a connection of t in direction d.
+func (cs *clusterSnapshot) isDenied(t *trafficGroup, d policy.Direction) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(t.samples)), func(s flowSample) bool {
+		v := cs.decide(s, cs.current)
+		return ![...]policy.Decision{policy.Ingress: v.Ingress, policy.Egress: v.Egress}[d].Allowed
+	})
+}
+
 func (cs *clusterSnapshot) isDeniedAtIngress(t *trafficGroup) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(t.samples)), func(s flowSample) bool { return !cs.decide(s, cs.current).Ingress.Allowed })
+	return cs.isDenied(t, policy.Ingress)
 }
 
 // assumeHiddenFloor adds a floor to the current policies if the user may not read it, and a pod without a NetworkPolicy

@@ -37,8 +37,8 @@ func (r *Result) clusterDNSRule(ports []policy.Port) rule {
 	for _, cidr := range outermost(slices.Concat(cs.nodeCIDRs, otherNodes)) {
 		dns.Peers = append(dns.Peers, policy.Peer{Block: cs.blockOutsidePods(cidr)})
 	}
-	if len(cs.nodeCIDRs) == 0 {
-		r.addNote("the rule for cluster DNS admits pods with hostNetwork only on the nodes that are known today; pass --node-cidr to cover new ones")
+	if len(cs.nodeCIDRs) == 0 || len(otherNodes) > 0 {
+		r.addNote("the rule for cluster DNS admits pods with hostNetwork only on the nodes that are known today; pass --node-cidr with all their networks to cover new ones")
 	}
 	return dns
 }

@@ -89,9 +89,7 @@ func (r *Result) addFloorPolicy(p Policy, name string) {
 // exemptUndecidedNamespaces takes the namespaces out of the floor's denial in which it would cut a recorded connection.
 // That happens only where a pod could get no policy by namespace, or where its namespace is in audit mode.
 func (r *Result) exemptUndecidedNamespaces(denial *Policy) {
-	added := r.snapshot.Cluster
-	added.Policies, added.Audited = r.plainPolicies(), nil
-	with := slices.Concat(r.snapshot.Policies, added.SeparateUnenforced(r.Since).Policies) // the new ones have no schedule
+	with := slices.Concat(r.snapshot.Policies, r.separateUnenforced().Policies)
 	var exempt []string
 	for _, t := range r.allowedTraffic {
 		for _, s := range t.samples {
@@ -106,6 +104,22 @@ func (r *Result) exemptUndecidedNamespaces(denial *Policy) {
 		reason := fmt.Sprintf("the floor leaves out %s, where it would deny the recorded clients of pods that get no enforced policy", joinNames(exempt))
 		denial.Description += "\n" + reason
 		r.addUndecided("%s; once those pods have one, remove the exception from %s", reason, denial.Name)
+	}
+}
+
+// separateUnenforced returns the cluster with only the new policies, of which those in audit mode are in Audited.
+func (r *Result) separateUnenforced() policy.Cluster {
+	added := r.snapshot.Cluster
+	added.Policies, added.Audited = r.plainPolicies(), nil
+	return added.SeparateUnenforced(r.Since) // the new ones have no schedule
+}
+
+// noteAuditedRepairs reports the repairs that cannot replace the floor, because they will not be enforced.
+func (r *Result) noteAuditedRepairs() {
+	for _, p := range r.separateUnenforced().Audited {
+		if r.snapshot.allowsDenied && p.Ingress != nil && r.snapshot.hasFloor(p.Namespace) {
+			r.addUndecided("%s is in audit mode, so the floor still denies its clients after the repair; end the audit mode, or leave the namespace out of the floor", p.Namespace)
+		}
 	}
 }
 

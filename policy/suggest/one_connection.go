@@ -54,20 +54,30 @@ func (k trafficKey) nameSuffix(d policy.Direction) string {
 // isolate only some pods of w, such as its primary, the selector leaves out the other pods. It is then nil if the
 // recorded pod is among those.
 func (cs *clusterSnapshot) repairSubject(w *workload, d policy.Direction) labels.Selector {
-	names := cs.isolatingPolicies(w, d)
-	isolating := slices.DeleteFunc(slices.Clone(cs.Policies), func(p policy.Policy) bool { return !slices.Contains(names, p.Key().String()) })
-	openPods := w.pods
-	for _, p := range isolating {
-		openPods = nonMatchingPods(openPods, p.Subject)
-	}
-	if len(isolating) == 0 || len(openPods) == 0 {
+	parts := cs.isolatedParts(w, d)
+	if len(parts) == 0 {
 		return w.selector
 	}
-	for _, p := range isolating {
-		if p.Subject.Matches(labels.Set(cs.pods[cs.repairedPod].Labels)) {
-			requirements, _ := p.Subject.Requirements()
-			return w.selector.Add(requirements...)
+	for _, part := range parts {
+		if part.Matches(labels.Set(cs.pods[cs.repairedPod].Labels)) {
+			return part
 		}
 	}
 	return nil
+}
+
+// isolatedParts returns a selector for each NetworkPolicy that isolates pods of w in direction d, unless those policies
+// isolate all of its pods in any role.
+func (cs *clusterSnapshot) isolatedParts(w *workload, d policy.Direction) (parts []labels.Selector) {
+	names, openPods := cs.isolatingPolicies(w, d), slices.Concat(w.pods, cs.withAllLabels(w.pods))
+	for _, p := range cs.Policies {
+		if slices.Contains(names, p.Key().String()) {
+			requirements, _ := p.Subject.Requirements()
+			parts, openPods = append(parts, w.selector.Add(requirements...)), nonMatchingPods(openPods, p.Subject)
+		}
+	}
+	if len(openPods) == 0 {
+		return nil
+	}
+	return parts
 }

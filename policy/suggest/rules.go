@@ -112,7 +112,8 @@ func (r *Result) rulesFor(s *workload, d policy.Direction, traffic []*trafficGro
 				maybeRestricted.addPort(t)
 			}
 		}
-		if r.snapshot.byNamespace {
+		// The repair of a single workload keeps the selectors of its peers, also among policies by namespace.
+		if r.snapshot.byNamespace && peer.workload != nil && (s == r.snapshot.wholeNamespace(s.namespace) || peer.selector == nil) {
 			if r.snapshot.clients[peer.workload] && peer.selector == nil {
 				r.addUndecided("%s, so its rule admits its whole namespace; add one, such as app", peer.displayName()+reasonNoLabel)
 			}

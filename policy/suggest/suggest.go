@@ -189,6 +189,7 @@ func Suggest(req Request) (Result, error) {
 	}
 	r.noteIsolatedWorkloads(req)
 	r.noteAuditedPolicies(req)
+	r.noteAuditedRepairs()
 	r.noteExternalDestinations(req, subjects)
 	all := r.plainPolicies()
 	r.listOmissions(req.Directions, all)

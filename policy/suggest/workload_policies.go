@@ -43,7 +43,7 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 			r.repairUnderFloor(&p, s)
 			continue
 		}
-		if !isIsolated && cs.onlyRepairs {
+		if cs.onlyRepairs && (!isIsolated || r.repairIsolatedParts(s, d)) {
 			continue
 		}
 		unrecorded := slices.DeleteFunc(slices.Clone(members), func(t *trafficGroup) bool { return !cs.needsRule(t, d) })
@@ -71,6 +71,22 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 	if p.Subject != nil && (p.Ingress != nil || p.Egress != nil) {
 		r.addPolicy(p, name)
 	}
+}
+
+// repairIsolatedParts reports whether only some pods of s are isolated in direction d, and then adds the policies for
+// their denied connections. A policy for all of s would isolate the other pods, and give their peers to these.
+func (r *Result) repairIsolatedParts(s *workload, d policy.Direction) bool {
+	cs := r.snapshot
+	parts := cs.isolatedParts(s, d)
+	denied := slices.DeleteFunc(r.neededTraffic([]*workload{s}, d), func(t *trafficGroup) bool { return !cs.isDenied(t, d) })
+	for _, part := range parts {
+		if rules := r.rulesFor(s, d, denied); len(rules) > 0 {
+			p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: part}, Description: "the isolated pods of " + s.describe()}
+			r.setRules(&p, d, rules)
+			r.addPolicy(p, s.policyName())
+		}
+	}
+	return len(parts) > 0
 }
 
 // repairUnderFloor sets the ingress rules of p, if the floor denies a wanted client of s. The policy replaces the floor
