@@ -176,6 +176,7 @@ func TestSuggestionsOverwriteNoPolicy(t *testing.T) {
 		"api-from-den-thief-90":       {from: "den/thief", to: "api-0:90"},
 		"api-from-den-thief-90-udp":   {from: "den/thief", to: "api-0:90/UDP"},
 		"api-from-den-thief-91-extra": {from: "den/thief", to: "api-0:91", objects: []string{inUse}},
+		"db-from-den-thief-5432":      {from: "den/thief", to: "db-0:5432", objects: []string{shopPolicy("p", "podSelector: {matchLabels: {role: primary}}"), memberPod(0, "primary"), memberPod(1, "replica")}},
 		"api-to-172-16-0-9-443":       {from: "api-0", to: "172.16.0.9:443", objects: []string{shopPolicy("deny", denyBothDirections)}},
 	} {
 		if got, err := c.repair(t); err != nil || len(got.Policies) != 1 || got.Policies[0].Name != want {

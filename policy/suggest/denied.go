@@ -125,7 +125,7 @@ func (r *Result) limitToRepairs(req Request) {
 	})
 	cs := r.snapshot
 	switch {
-	case !req.IncludeDenied, cs.isForOneConnection():
+	case !req.IncludeDenied, cs.isForOneConnection:
 		return
 	case cs.hasNamedClients():
 		cs.onlyRepairs = true

@@ -78,7 +78,7 @@ func (r *Result) noteExternalDestinations(req Request, subjects []*workload) {
 			unnamed = append(unnamed, t.from.displayName())
 		}
 	}
-	if len(unnamed) > 0 && !r.snapshot.isForOneConnection() {
+	if len(unnamed) > 0 && !r.snapshot.isForOneConnection {
 		r.addNote("rules for %s have external IPs for which no domain name was recorded; the pods use IPs, or resolved a name while no agent recorded names",
 			joinNames(unnamed))
 	}

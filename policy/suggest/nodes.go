@@ -43,7 +43,7 @@ func (r *Result) nodeRule(s *workload, d policy.Direction, peerGroup []*peerPort
 	cidrs := r.snapshot.nodeCIDRs
 	relation := [...]string{policy.Ingress: "has clients", policy.Egress: "uses servers"}[d]
 	switch {
-	case r.snapshot.isForOneConnection():
+	case r.snapshot.isForOneConnection:
 		if len(recorded) > 0 {
 			r.addUndecided("the rule for %s has only the node IP %s, and matches all that uses that IP, such as clients that the node forwards; "+
 				"add the other nodes if the peer can move", s, recorded[0].Addr())

@@ -8,7 +8,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -16,14 +15,13 @@ import (
 // OneConnectionRequest returns a request to repair one connection in direction d. The records are its denials in that
 // direction, one for each IP family. The result allows only the recorded peer in addition, and denies nothing new.
 func OneConnectionRequest(records []flow.Record, d policy.Direction) Request {
-	req := Request{Directions: []policy.Direction{d}, IncludeDenied: true, IncludeRare: true}
+	req := Request{Directions: []policy.Direction{d}, IncludeDenied: true, IncludeRare: true, isForOneConnection: true}
 	for _, r := range records {
 		subject := r.Destination.Owner
 		if d == policy.Egress {
 			subject = r.Source.Owner
 		}
 		req.Targets = append(req.Targets, TargetOf(subject.Namespace, subject.Pod, subject.Labels))
-		req.repairedPod = identity.PodKey{Namespace: subject.Namespace, Name: subject.Pod}
 	}
 	return req
 }
@@ -39,45 +37,15 @@ func withOtherEndOpen(policies []policy.Policy, d policy.Direction) []policy.Pol
 	return append(slices.Clip(policies), open)
 }
 
-func (cs *clusterSnapshot) isForOneConnection() bool { return cs.repairedPod.Name != "" }
-
 var notInName = regexp.MustCompile(`[^a-z0-9]+`)
 
-// nameSuffix returns the peer and the port as the end of a policy's name, so that two repairs of one workload do not
-// overwrite each other.
-func (k trafficKey) nameSuffix(d policy.Direction) string {
-	text := fmt.Sprintf("-%s-%s-%s", [...]string{policy.Ingress: "from", policy.Egress: "to"}[d], k.peer(d).displayName(), strings.TrimSuffix(k.portText(), "/TCP"))
-	return notInName.ReplaceAllString(strings.ToLower(text), "-")
-}
-
-// repairSubject returns the selector for a policy that adds rules to w in direction d. If the current NetworkPolicies
-// isolate only some pods of w, such as its primary, the selector leaves out the other pods. It is then nil if the
-// recorded pod is among those.
-func (cs *clusterSnapshot) repairSubject(w *workload, d policy.Direction) labels.Selector {
-	parts := cs.isolatedParts(w, d)
-	if len(parts) == 0 {
-		return w.selector
+// nameFor returns the name for a policy of w in direction d. For one connection, the name ends with the peer and the
+// port, so that two repairs of one workload do not overwrite each other.
+func (r *Result) nameFor(w *workload, d policy.Direction) string {
+	if !r.snapshot.isForOneConnection {
+		return w.policyName()
 	}
-	for _, part := range parts {
-		if part.Matches(labels.Set(cs.pods[cs.repairedPod].Labels)) {
-			return part
-		}
-	}
-	return nil
-}
-
-// isolatedParts returns a selector for each NetworkPolicy that isolates pods of w in direction d, unless those policies
-// isolate all of its pods in any role.
-func (cs *clusterSnapshot) isolatedParts(w *workload, d policy.Direction) (parts []labels.Selector) {
-	names, openPods := cs.isolatingPolicies(w, d), slices.Concat(w.pods, cs.withAllLabels(w.pods))
-	for _, p := range cs.Policies {
-		if slices.Contains(names, p.Key().String()) {
-			requirements, _ := p.Subject.Requirements()
-			parts, openPods = append(parts, w.selector.Add(requirements...)), nonMatchingPods(openPods, p.Subject)
-		}
-	}
-	if len(openPods) == 0 {
-		return nil
-	}
-	return parts
+	t := r.allowedTraffic[0]
+	suffix := fmt.Sprintf("-%s-%s-%s", [...]string{policy.Ingress: "from", policy.Egress: "to"}[d], t.peer(d).displayName(), strings.TrimSuffix(t.portText(), "/TCP"))
+	return w.policyName() + notInName.ReplaceAllString(strings.ToLower(suffix), "-")
 }

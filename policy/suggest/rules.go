@@ -262,7 +262,7 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 		// A policy by namespace does not open an application's own DNS server to the cluster, so neither may its
 		// successor.
 		isPrivate := s.namespace != policy.DNSNamespace && (r.snapshot.byNamespace || r.snapshot.isTightened(s, d))
-		if d == policy.Ingress && !isPrivate && !r.snapshot.isForOneConnection() {
+		if d == policy.Ingress && !isPrivate && !r.snapshot.isForOneConnection {
 			return r.clusterDNSRule(first.ports)
 		}
 		built.widen("DNS over UDP and TCP, because a large answer needs TCP")

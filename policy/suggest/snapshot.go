@@ -33,17 +33,17 @@ type clusterSnapshot struct {
 	hasProxyOnNodes   bool            // see Request.HasProxyOnNodes
 	hasDNSCache       bool            // see Request.HasDNSCache
 	// mayWatchAPI has the pods with a connection to the API server whose end was not recorded.
-	mayWatchAPI       map[identity.PodKey]bool
-	hasSeveralNodes   bool
-	byNamespace       bool                        // see Request.ByNamespace
-	namespacePolicies map[policy.Name]bool        // see Request.NamespacePolicies
-	templates         map[Target]Template         // see Request.Templates
-	wholeNamespaces   map[string]*workload        // cache of wholeNamespace
-	estimatedPodRange []netip.Prefix              // the part of podRange that is a guess
-	separateSiblings  []Target                    // the serviceNames whose StatefulSets cannot be one workload
-	onlyRepairs       bool                        // see limitToRepairs
-	repairedPod       identity.PodKey             // see OneConnectionRequest
-	accounts          map[identity.PodKey]Account // see Request.Accounts
+	mayWatchAPI        map[identity.PodKey]bool
+	hasSeveralNodes    bool
+	byNamespace        bool                        // see Request.ByNamespace
+	namespacePolicies  map[policy.Name]bool        // see Request.NamespacePolicies
+	templates          map[Target]Template         // see Request.Templates
+	wholeNamespaces    map[string]*workload        // cache of wholeNamespace
+	estimatedPodRange  []netip.Prefix              // the part of podRange that is a guess
+	separateSiblings   []Target                    // the serviceNames whose StatefulSets cannot be one workload
+	onlyRepairs        bool                        // see limitToRepairs
+	isForOneConnection bool                        // see OneConnectionRequest
+	accounts           map[identity.PodKey]Account // see Request.Accounts
 	// clients and clientCIDRs limit a repair; see Request.Clients. A workload's value is true if it was named itself,
 	// and false if its namespace was.
 	clients     map[*workload]bool
@@ -65,7 +65,7 @@ func newClusterSnapshot(req Request) *clusterSnapshot {
 		frontends: req.Frontends, hasProxyOnNodes: req.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(req), mayWatchAPI: map[identity.PodKey]bool{},
 		byNamespace: req.ByNamespace, namespacePolicies: req.NamespacePolicies, templates: req.Templates, wholeNamespaces: map[string]*workload{},
 		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: req.IncludeDenied, current: req.Cluster.Policies, hasDNSCache: req.HasDNSCache,
-		accounts: req.Accounts, repairedPod: req.repairedPod, onlyRepairs: req.repairedPod.Name != "",
+		accounts: req.Accounts, isForOneConnection: req.isForOneConnection, onlyRepairs: req.isForOneConnection,
 	}
 	for _, n := range req.Cluster.Nodes {
 		for _, a := range n.AllIPs() {

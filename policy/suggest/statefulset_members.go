@@ -19,7 +19,7 @@ func (w *workload) hasStatefulSet() bool {
 // memberTraffic returns the unrecorded connections among the members of a StatefulSet that get a rule. It leaves out
 // the ports that the current policies deny, unless Request.IncludeDenied repairs a connection between the members.
 func (r *Result) memberTraffic(s *workload) (all []*trafficGroup) {
-	if !s.hasStatefulSet() || r.snapshot.isForOneConnection() {
+	if !s.hasStatefulSet() || r.snapshot.isForOneConnection {
 		return nil
 	}
 	cs := r.snapshot
@@ -50,7 +50,7 @@ func (r *Result) noteUnknownMembers(s *workload, directions []policy.Direction) 
 	isTightened := slices.ContainsFunc(directions, func(d policy.Direction) bool { return cs.isTightened(s, d) })
 	isOfOperator := s.isRunning && strings.HasPrefix(s.controllerNames[0], "Pod/") && ordinalSuffix.MatchString(s.pods[0].Name)
 	switch {
-	case cs.isForOneConnection():
+	case cs.isForOneConnection:
 	case s.sharedService != "" && slices.Contains(cs.separateSiblings, Target{s.namespace, s.sharedService}):
 		r.addNote("the StatefulSets of %s with the serviceName %s are separate workloads, because their current policies differ or no label selects only them; "+
 			"if one can take over from another, allow its clients and members by hand", s.namespace, s.sharedService)

@@ -84,7 +84,7 @@ type Request struct {
 	// shows.
 	OmitCoverageNotes bool
 
-	repairedPod identity.PodKey // set by OneConnectionRequest
+	isForOneConnection bool // set by OneConnectionRequest
 }
 
 // Target selects the workloads to generate policies for. Workload is a name or kind/name, and may contain the wildcard
@@ -155,7 +155,7 @@ func Suggest(req Request) (Result, error) {
 			return Result{}, fmt.Errorf("%s: a policy by namespace applies to all workloads, so name only the namespace %s", t, t.Namespace)
 		}
 	}
-	if req.repairedPod.Name != "" {
+	if req.isForOneConnection {
 		req.Cluster.Policies = withOtherEndOpen(req.Cluster.Policies, req.Directions[0])
 	}
 	cs := newClusterSnapshot(req)

@@ -3,6 +3,8 @@ package suggest
 import (
 	"slices"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/policy"
 )
 
@@ -64,12 +66,8 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 		}
 		r.setRules(&p, d, rules)
 	}
-	name := s.policyName()
-	if cs.isForOneConnection() {
-		p.Subject, name = cs.repairSubject(s, directions[0]), name+r.allowedTraffic[0].nameSuffix(directions[0])
-	}
-	if p.Subject != nil && (p.Ingress != nil || p.Egress != nil) {
-		r.addPolicy(p, name)
+	if p.Ingress != nil || p.Egress != nil {
+		r.addPolicy(p, r.nameFor(s, directions[0]))
 	}
 }
 
@@ -83,10 +81,26 @@ func (r *Result) repairIsolatedParts(s *workload, d policy.Direction) bool {
 		if rules := r.rulesFor(s, d, denied); len(rules) > 0 {
 			p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: part}, Description: "the isolated pods of " + s.describe()}
 			r.setRules(&p, d, rules)
-			r.addPolicy(p, s.policyName())
+			r.addPolicy(p, r.nameFor(s, d))
 		}
 	}
 	return len(parts) > 0
+}
+
+// isolatedParts returns a selector for each NetworkPolicy that isolates pods of w in direction d, unless those policies
+// isolate all of its pods in any role.
+func (cs *clusterSnapshot) isolatedParts(w *workload, d policy.Direction) (parts []labels.Selector) {
+	names, openPods := cs.isolatingPolicies(w, d), slices.Concat(w.pods, cs.withAllLabels(w.pods))
+	for _, p := range cs.Policies {
+		if slices.Contains(names, p.Key().String()) {
+			requirements, _ := p.Subject.Requirements()
+			parts, openPods = append(parts, w.selector.Add(requirements...)), nonMatchingPods(openPods, p.Subject)
+		}
+	}
+	if len(openPods) == 0 {
+		return nil
+	}
+	return parts
 }
 
 // repairUnderFloor sets the ingress rules of p, if the floor denies a wanted client of s. The policy replaces the floor
@@ -113,7 +127,7 @@ func (r *Result) noteIsolatedWorkloads(req Request) {
 	for _, w := range r.isolatedWorkloads {
 		names = append(names, w.String())
 	}
-	if len(names) > 0 && !r.snapshot.isForOneConnection() {
+	if len(names) > 0 && !r.snapshot.isForOneConnection {
 		r.addNote("current policies already isolate %s: traffic that they allow remains allowed", joinNames(names))
 	}
 	for _, t := range req.Targets {
