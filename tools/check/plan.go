@@ -148,7 +148,7 @@ func e2eStages() []stage {
 		e2eStage("firewall", "the node firewall: scans with both kube-proxy modes, lock-outs, the guide, secondary addresses, NAT and an upgrade", "./internal/firewall"),
 		e2eStage("tenants", "policies, history and previews with access to one namespace", "./internal/tenants"),
 		e2eStage("policy-lint", "the denials that kith policy lint predicts and its fixes, also read without Kith and by a tenant", "./internal/policylint"),
-		e2eStage("addons", "suggested policies for real MetalLB, Traefik, Prometheus and metrics-server, while pods and IPs move", "./internal/addons"),
+		e2eStage("addons", "suggested policies for real MetalLB, Traefik, Prometheus and metrics-server, while pods and IPs move and a namespace is created", "./internal/addons"),
 		e2eStage("databases", "suggested policies for real Patroni, Redis Sentinel and etcd, through failovers that were never recorded", "./internal/databases"),
 
 		e2eStage("first-run", "make test in a clean clone on Debian 13, with the newest Go, sudo, a proxy and a VPN", "./internal/firstrun"),

@@ -3,7 +3,6 @@
 package addons
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -70,15 +69,26 @@ func (s scenario) mustStep(name string, run func(*fixture.Cluster)) {
 	}
 }
 
+// shorterTrials returns the replacements that shorten the guide's trials. The first step keeps the guide's 30 seconds for
+// the confirmation, because it waits for the nodes between its two kinds of policy.
+func shorterTrials() []string {
+	return []string{"ingress.yaml --confirm 5m", "ingress.yaml --confirm 150s", "--confirm 5m", "--confirm 1m"}
+}
+
 // follow runs one section of the guide. Unlike Terminal.RunPage, it repeats no command, because a second trial would
-// hide the denials of the first. The trial is shorter than the guide's.
+// hide the denials of the first.
 func (s scenario) follow(c *fixture.Cluster, section string) {
 	path := strings.Join([]string{filepath.Dir(c.CLI.Path), c.Set.Bin(), os.Getenv("PATH")}, ":")
 	term := fixture.NewTerminal(c.T, []string{"PATH=" + path, "KUBECONFIG=" + c.Kubeconfig()}, "env", "-C", s.dir)
-	page := s.page.Section(section).Replace("192.168.1.8/29", nodeCIDR(c), "--confirm 5m", "--confirm 1m")
+	page := s.page.Section(section).Replace("192.168.1.8/29", nodeCIDR(c)).Replace(shorterTrials()...)
 	for _, command := range page.Commands() {
 		c.Must(term.Run(c.T.Context(), command))
 	}
+}
+
+func (s scenario) record(c *fixture.Cluster) {
+	s.follow(c, "Record the traffic")
+	s.requireSettled(c)
 }
 
 // followWithoutOutage returns a step that runs one section of the guide, during which no request may fail.
@@ -89,7 +99,8 @@ func (s scenario) followWithoutOutage(section string) func(*fixture.Cluster) {
 // applyWithoutOutage returns a step that applies a file of the working directory, during which no request may fail.
 func (s scenario) applyWithoutOutage(file string) func(*fixture.Cluster) {
 	return func(c *fixture.Cluster) {
-		apply := "policy apply --request-timeout=1m --confirm 1m --yes-if-quiet -f " + filepath.Join(s.dir, file)
+		apply := "policy apply --request-timeout=1m -f " + filepath.Join(s.dir, file) + " --confirm 5m --yes-if-quiet"
+		apply = strings.NewReplacer(shorterTrials()...).Replace(apply)
 		s.requireNoFailureDuring(c, func() { c.MustKith(apply, 0, "Policies kept on all nodes") })
 		s.requireSettled(c)
 	}
@@ -99,10 +110,7 @@ func (s scenario) applyWithoutOutage(file string) func(*fixture.Cluster) {
 // output for a recording without denials.
 func followGuide(c *fixture.Cluster, page fixture.Page) scenario {
 	s := scenario{recordedTraffic(len(c.Members)), c, c.T.TempDir(), page}
-	s.mustStep("record", func(c *fixture.Cluster) {
-		s.follow(c, "Record the traffic")
-		s.requireSettled(c)
-	})
+	s.mustStep("record", s.record)
 	s.mustStep("isolate ingress", s.followWithoutOutage("1."))
 	s.mustStep("limit egress", s.followWithoutOutage("2."))
 	s.mustStep("isolate workloads", s.followWithoutOutage("3."))
@@ -138,7 +146,7 @@ func (s scenario) enforceFirewallDraft(c *fixture.Cluster) {
 	for _, node := range c.Members {
 		for _, port := range []string{"7946", "9100", "9120", "10250"} {
 			to := node.Addresses[0].String() + ":" + port
-			s.unwanted = append(s.unwanted, connection{"the external host to " + to, outsideNetns(c), to})
+			s.unwanted = append(s.unwanted, fixture.Connection{Name: "the external host to " + to, Netns: outsideNetns(c), To: to})
 		}
 	}
 	s.requireSettled(c)
@@ -185,5 +193,5 @@ func (s scenario) runEvents() {
 // undo removes the policies. The unwanted connections must then succeed, which shows that nothing else blocked them.
 func (s scenario) undo() {
 	s.mustStep("undo", s.followWithoutOutage("Undo"))
-	s.cluster.Await("the unwanted connections succeed", func() error { return errors.Join(dialAll(s.unwanted)...) })
+	s.cluster.Await("the unwanted connections succeed", func() error { return fixture.CheckConnected(s.unwanted...) })
 }

@@ -28,23 +28,23 @@ func nodeExporterAddress(c *fixture.Cluster) string {
 }
 
 // startUnrecordedPod starts a pod in a namespace that was never recorded, and returns its unwanted connections.
-func startUnrecordedPod(c *fixture.Cluster) (unwanted []connection) {
+func startUnrecordedPod(c *fixture.Cluster) (unwanted []fixture.Connection) {
 	netns := startIdlePod(c, "default", "stranger")
 	for service, namespace := range map[string]string{
 		"traefik": "traefik", "web": "shop", "api": "shop", "prometheus-server": "monitoring",
 		"metrics-server": "kube-system", "metallb-webhook-service": "metallb-system",
 	} {
-		unwanted = append(unwanted, connection{"stranger to " + service, netns, serviceAddress(c, namespace, service)})
+		unwanted = append(unwanted, fixture.Connection{Name: "stranger to " + service, Netns: netns, To: serviceAddress(c, namespace, service)})
 	}
 	return unwanted
 }
 
 // startIsolatedPod starts a pod under the shop's default deny, and returns its unwanted connections.
-func startIsolatedPod(c *fixture.Cluster) []connection {
+func startIsolatedPod(c *fixture.Cluster) []fixture.Connection {
 	netns := startIdlePod(c, "shop", "isolated")
-	return []connection{
-		{"isolated to api", netns, serviceAddress(c, "shop", "api")},
-		{"isolated to node-exporter", netns, nodeExporterAddress(c)},
+	return []fixture.Connection{
+		{Name: "isolated to api", Netns: netns, To: serviceAddress(c, "shop", "api")},
+		{Name: "isolated to node-exporter", Netns: netns, To: nodeExporterAddress(c)},
 	}
 }
 
@@ -72,8 +72,8 @@ func checkCertificateRenewal(c *fixture.Cluster) {
 func checkEgressOfNewPod(c *fixture.Cluster) {
 	netns := startIdlePod(c, "shop", "new")
 	defer c.MustKubectl("-n", "shop", "delete", "pod", "new")
-	awaitConnected(c, connection{"new to api", netns, serviceAddress(c, "shop", "api")})
-	requireDenied(c, connection{"new to node-exporter", netns, nodeExporterAddress(c)})
+	awaitConnected(c, fixture.Connection{Name: "new to api", Netns: netns, To: serviceAddress(c, "shop", "api")})
+	c.Must(fixture.CheckDenied(fixture.Connection{Name: "new to node-exporter", Netns: netns, To: nodeExporterAddress(c)}))
 }
 
 // checkLaterChart installs a chart whose stricter policy the shop's namespace policy undoes. Lint must warn, and the
@@ -81,8 +81,8 @@ func checkEgressOfNewPod(c *fixture.Cluster) {
 func (s scenario) checkLaterChart(c *fixture.Cluster) {
 	defer install(c, "cache")()
 	cache := serviceAddress(c, "shop", "cache")
-	client := connection{"cache-client to cache", startIdlePod(c, "shop", "cache-client"), cache}
-	neighbor := connection{"neighbor to cache", startIdlePod(c, "shop", "neighbor"), cache}
+	client := fixture.Connection{Name: "cache-client to cache", Netns: startIdlePod(c, "shop", "cache-client"), To: cache}
+	neighbor := fixture.Connection{Name: "neighbor to cache", Netns: startIdlePod(c, "shop", "neighbor"), To: cache}
 	defer c.MustKubectl("-n", "shop", "delete", "pod", "cache-client", "neighbor")
 	awaitConnected(c, client)
 	awaitConnected(c, neighbor)
@@ -90,10 +90,10 @@ func (s scenario) checkLaterChart(c *fixture.Cluster) {
 
 	remedy := s.page.Section("Limits").Blocks("yaml")[0]
 	c.MustKubectl("-n", "shop", "patch", "networkpolicy", "namespace-ingress", "--type=merge", "-p", remedy)
-	c.Await("the neighbor is denied", func() error { return checkDenied(neighbor) })
-	c.Must(dialAll([]connection{client})[0])
+	c.Await("the neighbor is denied", func() error { return fixture.CheckDenied(neighbor) })
+	c.Must(fixture.CheckConnected(client))
 	c.Must(s.checkPages(c))
-	requireDenied(c, s.unwanted...)
+	c.Must(fixture.CheckDenied(s.unwanted...))
 	if report := c.MustKith("policy lint --request-timeout=1m", 0); strings.Contains(report, "VoidRule") {
 		c.T.Errorf("got this report after the remedy, want no VoidRule:\n%s", report)
 	}
@@ -109,6 +109,6 @@ func (s scenario) checkLateTightening(c *fixture.Cluster) {
 }
 
 // awaitConnected waits until a connection succeeds, because a new pod or Service takes a moment to reach every node.
-func awaitConnected(c *fixture.Cluster, wanted connection) {
-	c.Await(fmt.Sprint(wanted.name, " connects"), func() error { return dialAll([]connection{wanted})[0] })
+func awaitConnected(c *fixture.Cluster, wanted fixture.Connection) {
+	c.Await(fmt.Sprint(wanted.Name, " connects"), func() error { return fixture.CheckConnected(wanted) })
 }

@@ -8,13 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
-	"os"
 	"sync"
 	"time"
 
 	"github.com/kithnet/kith/e2e/internal/fixture"
-	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 // traffic is what must work and what must be denied at one point of the test.
@@ -22,7 +19,7 @@ type traffic struct {
 	clients  []int             // host numbers
 	pages    map[string]string // text that each URL must return
 	targets  map[string]int    // number of Prometheus' targets by job
-	unwanted []connection
+	unwanted []fixture.Connection
 }
 
 // recordedTraffic returns the traffic from which the policies are suggested.
@@ -119,7 +116,7 @@ func (tr *traffic) requireSettled(c *fixture.Cluster) {
 	for range 5 {
 		c.Must(tr.checkPages(c))
 	}
-	requireDenied(c, tr.unwanted...)
+	c.Must(fixture.CheckDenied(tr.unwanted...))
 }
 
 // requireNoFailureDuring sends wanted requests while the policies change, and requires that each of them passes. It
@@ -160,9 +157,9 @@ func (tr *traffic) sendDuring(c *fixture.Cluster, event func()) {
 	})
 	senders.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
-			for i, err := range dialAll(tr.unwanted) {
-				if err == nil && tr.unwanted[i].netns != outsideNetns(c) {
-					c.T.Errorf("%s: connected during the event", tr.unwanted[i].name)
+			for i, err := range fixture.DialAll(fixture.DenialTimeout, tr.unwanted...) {
+				if err == nil && tr.unwanted[i].Netns != outsideNetns(c) {
+					c.T.Errorf("%s: connected during the event", tr.unwanted[i].Name)
 				}
 			}
 		}
@@ -170,42 +167,4 @@ func (tr *traffic) sendDuring(c *fixture.Cluster, event func()) {
 	event()
 }
 
-// connection is a TCP connection from a network namespace to an IP and port.
-type connection struct{ name, netns, to string }
-
 func outsideNetns(c *fixture.Cluster) string { return fixture.NodeNetns(c.Name + "-out") }
-
-// dialAll tries the connections concurrently, and returns the result of each.
-func dialAll(connections []connection) []error {
-	results := make([]error, len(connections))
-	var dialers sync.WaitGroup
-	for i, attempt := range connections {
-		dialers.Go(func() {
-			results[i] = nsenter.Path(attempt.netns, func() error {
-				conn, err := net.DialTimeout("tcp", attempt.to, 2*time.Second)
-				if err != nil {
-					return err
-				}
-				return conn.Close()
-			})
-		})
-	}
-	dialers.Wait()
-	return results
-}
-
-// checkDenied returns an error unless every connection times out.
-func checkDenied(unwanted ...connection) error {
-	var errs []error
-	for i, err := range dialAll(unwanted) {
-		if !os.IsTimeout(err) {
-			errs = append(errs, fmt.Errorf("%s: got the error %v, want a timeout", unwanted[i].name, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-func requireDenied(c *fixture.Cluster, unwanted ...connection) {
-	c.T.Helper()
-	c.Must(checkDenied(unwanted...))
-}

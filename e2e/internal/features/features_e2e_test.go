@@ -60,6 +60,8 @@ func TestFeaturesWorkAfterMigrationFromFlannel(t *testing.T) {
 	c.Step("stale inputs", checkStaleInputs)
 	c.Step("history and suggest", checkHistory)
 	c.AwaitKith("status", 0)
+	// The floor applies to every namespace, and its strangers fill the flow records, so it comes last.
+	c.Step("floor", checkFloor)
 	c.Must(c.CheckNoDisagreement(t.Context(), ""))
 }
 
