@@ -76,6 +76,7 @@ func (s scenario) follow(section string, replacements ...string) func(*fixture.C
 		page := fixture.ReadPage(c.T, "docs/policy/default-deny.md").Section(section).WithoutCounts().Replace(replacements...).Replace(
 			"192.168.1.8/29", fmt.Sprintf("10.89.%d.8/29", c.Index),
 			"suggest shop", "suggest shop postgres redis etcd",
+			"ingress.yaml --confirm 5m", "ingress.yaml --confirm 150s", // leaves the guide's 30 seconds to keep both kinds of policy
 			"--confirm 5m", "--confirm 1m")
 		// Terminal.RunPage would repeat a failed trial, and so hide its failure.
 		for _, command := range page.Commands() {
