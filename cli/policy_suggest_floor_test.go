@@ -141,6 +141,14 @@ func TestRepairOfPodsOutsideTheNamespacesPolicy(t *testing.T) {
 	}, {
 		name: "the same by workload", applied: floorWithOperator() + primary, recorded: toPrimary, steps: []string{"shop" + repair}, connections: onlyPrimary,
 	}, {
+		name: "the same for all clients at ingress", applied: floorWithOperator() + primary, recorded: toPrimary, steps: []string{"shop --denied --ingress"}, connections: onlyPrimary,
+	}, {
+		name: "a denial at the former primary", applied: primary, steps: []string{"shop" + repair}, connections: append(onlyPrimary, "!den/thief>shop/pg-0:5432"),
+		recorded: []string{"front/app>shop/pg-1:5432 denied at ingress", "den/thief>shop/pg-1:5432 denied at ingress", "den/thief>shop/pg-1:5432", "ops/backup>shop/pg-1:5432"},
+	}, {
+		name: "the former primary's egress", applied: primary, recorded: []string{"shop/pg-1>ops/backup:80 denied", "shop/pg-1>den/thief:80"},
+		steps: []string{"shop --denied --from shop/pg"}, connections: []string{"shop/pg-0>ops/backup:80", "shop/pg-1>203.0.113.7:443", "!shop/pg-0>den/thief:80"},
+	}, {
 		name: "a primary's egress", applied: primary, recorded: []string{"shop/pg-0>ops/backup:80 denied", "shop/pg-1>den/thief:80"},
 		steps:       []string{byNamespace + " --denied --from shop/pg"},
 		connections: []string{"shop/pg-0>ops/backup:80", "shop/pg-1>203.0.113.7:443", "!shop/pg-0>ops/other:80", "!shop/pg-0>den/thief:80"},

@@ -23,7 +23,7 @@ type suggestCase struct {
 	pods    []string
 	objects string
 	applied string // policies that the command may overwrite
-	// recorded are "FROM>TO:PORT", with pods or IPs, and optionally " once" or " denied".
+	// recorded are "FROM>TO:PORT", with pods or IPs, and optionally " once", " denied" or " denied at ingress".
 	recorded []string
 	// steps are the arguments of each command. The results of all but the last are applied before the next.
 	steps []string
@@ -71,6 +71,8 @@ func (c suggestCase) record(text string) flow.Record {
 		r.Count = 1
 	case "denied":
 		r.Verdict = flow.Denied
+	case "denied at ingress":
+		r.Verdict, r.Direction = flow.Denied, flow.Ingress
 	}
 	return r
 }

@@ -86,7 +86,7 @@ func (r *Result) assumeHiddenFloor(req Request) {
 	cs := r.snapshot
 	suggestsFloor := func(t *trafficGroup) bool {
 		isFromOtherNamespace := t.from.workload != nil && r.isSubject[t.to.workload] && t.from.namespace != t.to.namespace
-		return isFromOtherNamespace && t.wasDeniedAtIngress && len(cs.isolatingPolicies(t.to.workload, policy.Ingress)) == 0
+		return isFromOtherNamespace && t.wasDenied[policy.Ingress] && len(cs.isolatingPolicies(t.to.workload, policy.Ingress)) == 0
 	}
 	if !req.LacksClusterPolicies || !req.IncludeDenied || !slices.ContainsFunc(r.allTraffic, suggestsFloor) {
 		return

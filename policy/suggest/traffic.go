@@ -81,14 +81,14 @@ func (k trafficKey) peer(d policy.Direction) endpoint {
 // trafficGroup aggregates the recorded connections with one trafficKey.
 type trafficGroup struct {
 	trafficKey
-	samples            map[sampleKey]flowSample // the connections that may get a rule
-	deniedSamples      map[sampleKey]flowSample // the others, which were denied when they were recorded
-	frontends          []frontend.Port          // the Services' ports that lead to the server's port
-	wasForwarded       bool                     // a node has masqueraded the external client
-	viaService         bool
-	viaWebhookService  bool
-	wasDeniedAtIngress bool // also set if Request.IncludeDenied counts those connections as allowed
-	deniedByPeer       bool // a denial at ingress comes from the client's history
+	samples           map[sampleKey]flowSample // the connections that may get a rule
+	deniedSamples     map[sampleKey]flowSample // the others, which were denied when they were recorded
+	frontends         []frontend.Port          // the Services' ports that lead to the server's port
+	wasForwarded      bool                     // a node has masqueraded the external client
+	viaService        bool
+	viaWebhookService bool
+	wasDenied         [2]bool // by policy.Direction; also set if Request.IncludeDenied counts those connections as allowed
+	deniedByPeer      bool    // a denial at ingress comes from the client's history
 	// sharesPortWithDomain is set for external IPs if the client also uses a domain on that port. The IPs then probably
 	// belong to the domain, and their neighbors to other customers of its provider.
 	sharesPortWithDomain  bool
@@ -146,7 +146,8 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 			all[groupKey] = t
 		}
 		wasAllowed, samples := r.Verdict == flow.Allowed, t.samples
-		t.wasDeniedAtIngress = t.wasDeniedAtIngress || !wasAllowed && r.Direction == flow.Ingress
+		t.wasDenied[policy.Ingress] = t.wasDenied[policy.Ingress] || !wasAllowed && r.Direction == flow.Ingress
+		t.wasDenied[policy.Egress] = t.wasDenied[policy.Egress] || !wasAllowed && r.Direction == flow.Egress
 		if !wasAllowed && cs.repairsClient(groupKey.from) {
 			r.Verdict, r.FinalStats = flow.Allowed, &flow.FinalStats{Answered: true}
 		} else if !wasAllowed {

@@ -41,11 +41,12 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 	}
 	for _, d := range directions {
 		isIsolated := len(cs.isolatingPolicies(s, d)) > 0
-		if !isIsolated && cs.allowsDenied && d == policy.Ingress && cs.hasFloor(s.namespace) {
+		isUnderFloor := cs.allowsDenied && d == policy.Ingress && cs.hasFloor(s.namespace)
+		if !isIsolated && isUnderFloor {
 			r.repairUnderFloor(&p, s)
 			continue
 		}
-		if cs.onlyRepairs && (!isIsolated || r.repairIsolatedParts(s, d)) {
+		if (cs.onlyRepairs || isUnderFloor) && (!isIsolated || r.repairIsolatedParts(s, d)) {
 			continue
 		}
 		unrecorded := slices.DeleteFunc(slices.Clone(members), func(t *trafficGroup) bool { return !cs.needsRule(t, d) })
@@ -76,7 +77,10 @@ func (r *Result) addWorkloadPolicy(s *workload, directions []policy.Direction, m
 func (r *Result) repairIsolatedParts(s *workload, d policy.Direction) bool {
 	cs := r.snapshot
 	parts := cs.isolatedParts(s, d)
-	denied := slices.DeleteFunc(r.neededTraffic([]*workload{s}, d), func(t *trafficGroup) bool { return !cs.isDenied(t, d) })
+	denied := slices.DeleteFunc(r.neededTraffic([]*workload{s}, d), func(t *trafficGroup) bool {
+		// After a failover, the pod of a recorded denial is no longer among the isolated ones.
+		return !cs.isDenied(t, d) && !(t.wasDenied[d] && cs.repairsClient(t.from))
+	})
 	for _, part := range parts {
 		if rules := r.rulesFor(s, d, denied); len(rules) > 0 {
 			p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: part}, Description: "the isolated pods of " + s.describe()}
