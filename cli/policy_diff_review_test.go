@@ -110,8 +110,8 @@ func TestDiffComparesTheRepairOfAnInvalidVersion(t *testing.T) {
 		code int
 		want []string
 	}{
-		{from("192.0.2.«1→0»/24"), exitReady, []string{repaired, "has host bits"}},
-		{from("192.0.2.1/«24→32»"), exitDifferent, []string{repaired, "- from 192.0.2.0/24 except 192.0.2.1/32"}},
+		{from("192.0.2.«1→0»/24"), exitDifferent, []string{repaired, "has host bits", "- from 0.0.0.0/0 except 192.0.2.0/24"}},
+		{from("192.0.2.1/«24→32»"), exitDifferent, []string{repaired, "- from 0.0.0.0/0 except 192.0.2.1/32"}},
 		{from("192.0.2.0«→/24»"), exitDifferent, []string{repaired, "- from 0.0.0.0/0 except 192.0.2.0/24"}},
 		{from("192.0.2.0/24«]→»"), exitDifferent, []string{repaired, "not YAML"}},
 		{from("192.0.2.0/24") + "«" + labPolicy("a", "") + "→»", exitDifferent, []string{repaired, "+ from 192.0.2.0/24"}},

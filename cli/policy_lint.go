@@ -72,7 +72,7 @@ func (c console) runPolicyLint(ctx context.Context, f *lintFlags) error {
 // lintInput checks the cluster or the files. It splits a directory into parts only if it cannot be read as a whole,
 // or if Flux moves objects to another namespace.
 func (c console) lintInput(ctx context.Context, f *objectFlags) (result repository.Result, err error) {
-	source := manifest.Source{Paths: f.files, Stdin: c.in, Lint: true, AllowHostBits: true}
+	source := manifest.Source{Paths: f.files, Stdin: c.in, Lint: true}
 	if source.Namespace, err = f.namespace(); err != nil {
 		return result, err
 	}

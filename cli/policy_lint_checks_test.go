@@ -108,7 +108,7 @@ func lintCases() []lintCase {
 		{"unknown namespace labels", client + in("{from: [{namespaceSelector: {matchLabels: {team: a}}}]}"), ""},
 		{"Cilium policy", client + closed + lintObject("cilium.io/v2", "CiliumNetworkPolicy", "c", "spec: {ingress: [{}]}"), ""},
 		{"EgressFirewall", client + out(dns) + lintObject("k8s.ovn.org/v1", "EgressFirewall", "f", "spec: {egress: [{type: Allow}]}"), lint.AddressDenied},
-		{"block with host bits", client + in("{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}"), lint.AddressDenied},
+		{"stored block with host bits", client + strings.Replace(in("{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}"), "metadata: {", "metadata: {uid: u, resourceVersion: '7', ", 1), lint.AddressDenied},
 		{"two clients of one port", lintApp("web", readsKey) + lintApp("job", readsKey) + config + closed, lint.AddressDenied},
 		{"two servers behind one egress policy", lintClient("api:80,api-gateway:80") + appGateway + out(dns), lint.AddressDenied},
 		{"server from a chart", lintClient("db.shop.svc:5432") + closed + chart, ""},

@@ -92,7 +92,7 @@ func checkLintEdits(t *testing.T, input string, f lint.Finding) {
 func readLintedCluster(t *testing.T, input string) policy.Cluster {
 	t.Helper()
 	found, err := manifest.Read(manifest.Source{
-		Paths: []string{"-"}, Stdin: strings.NewReader(input), AllowHostBits: true, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(defaultPodCIDRs)},
+		Paths: []string{"-"}, Stdin: strings.NewReader(input), PodCIDRs: []netip.Prefix{netip.MustParsePrefix(defaultPodCIDRs)},
 	})
 	if err != nil {
 		t.Fatal(err)

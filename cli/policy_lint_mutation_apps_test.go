@@ -157,7 +157,7 @@ func parseManifests(t *testing.T, texts ...string) (all []jsonObject) {
 
 func readManifestText(text string) (manifest.Manifests, error) {
 	podCIDRs := []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}
-	return manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: strings.NewReader(text), PodCIDRs: podCIDRs, AllowHostBits: true})
+	return manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: strings.NewReader(text), PodCIDRs: podCIDRs})
 }
 
 func loadMutationApp(t *testing.T, source mutationSource) *mutationApp {

@@ -66,9 +66,6 @@ type Source struct {
 	NodeFirewalls bool
 	// Lint makes Read return Manifests.Lint.
 	Lint bool
-	// AllowHostBits makes an ipBlock with host bits a note instead of an error. The block then matches its whole
-	// network.
-	AllowHostBits bool
 	// LintFileName, if set, returns the name under which findings show a file.
 	LintFileName func(path string) string
 	// MaxElements, if not 0, is the agents' policy.maxElements. Their ConfigMap among the manifests takes precedence.

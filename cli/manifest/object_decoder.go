@@ -20,7 +20,6 @@ import (
 // object's name, location and hash, to detect duplicates.
 type objectDecoder struct {
 	defaultNamespace string // namespace for objects that specify none
-	allowHostBits    bool
 	notes            *inputNotes
 	validationErrors []error
 	readsOldVersion  bool                   // see old_version.go

@@ -56,7 +56,6 @@ type reader struct {
 func newReader(s Source) *reader {
 	notes := newInputNotes()
 	decoder := newObjectDecoder(cmp.Or(s.Namespace, "default"), notes)
-	decoder.allowHostBits = s.AllowHostBits
 	return &reader{
 		decoder: decoder, objects: newObjectSet(), notes: notes, lint: newLintInput(s), lintFileName: s.LintFileName,
 		frontends: frontendSet{routed: map[portReference]bool{}},

@@ -49,16 +49,13 @@ func (d *objectDecoder) validateIPBlocks(src sourceObject, field string, peers [
 	}
 }
 
-// validateBlockCIDR parses a CIDR, and reports an error if it has host bits set. A malformed CIDR is reported by the
-// policy translation instead.
+// validateBlockCIDR parses a CIDR, and reports an error if it has host bits set, as the feature gate
+// StrictIPCIDRValidation does. The policy translation reports the other CIDRs that the gate rejects: those with leading
+// zeros, and IPv4-mapped ones.
 func (d *objectDecoder) validateBlockCIDR(src sourceObject, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
-		defer d.setOutcome(len(d.validationErrors), objectStored) // by API servers before 1.36
-		if d.allowHostBits {
-			defer d.downgradeToNotes(len(d.validationErrors))
-		}
-		d.addFieldError(src, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
+		d.addFieldError(src, field, fmt.Sprintf("%s has host bits set, which Kubernetes 1.36 and later reject: use %s, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
 	}
 	return p.Masked()
 }

@@ -44,8 +44,8 @@ func TestExactlyTheExpectedErrorsAreReported(t *testing.T) {
 		{"invalid rule in a direction that policyTypes omits", np + "  podSelector: {}\n  policyTypes: [Ingress]\n  egress:\n  - ports:\n    - port: 70000\n", []string{":9: NetworkPolicy m/p: spec.egress[0].ports[0].port: 70000 is not a port; use 1 to 65535"}},
 		{"except covers the entire CIDR", block + "        - 10.0.0.0/8\n", []string{":11: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.except[0]: 10.0.0.0/8 covers the entire cidr: use a subnet of it, or remove the ipBlock"}},
 		{"CIDR with host bits set", strings.Replace(block, "10.0.0.0", "10.0.0.1", 1) + "        - 10.1.2.3/16\n", []string{
-			":9: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.cidr: 10.0.0.1/8 has host bits set and would match all of 10.0.0.0/8: use that, or 10.0.0.1/32 for a single IP",
-			":11: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.except[0]: 10.1.2.3/16 has host bits set and would match all of 10.1.0.0/16: use that, or 10.1.2.3/32 for a single IP"}},
+			":9: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.cidr: 10.0.0.1/8 has host bits set, which Kubernetes 1.36 and later reject: use 10.0.0.0/8, or 10.0.0.1/32 for a single IP",
+			":11: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.except[0]: 10.1.2.3/16 has host bits set, which Kubernetes 1.36 and later reject: use 10.1.0.0/16, or 10.1.2.3/32 for a single IP"}},
 		{"three policyTypes", np + "  podSelector: {}\n  policyTypes: [Ingress, Egress, Ingress]\n", []string{":6: NetworkPolicy m/p: spec.policyTypes: has 3 entries, at most 2"}},
 		{"null fields in a ClusterNetworkPolicy", cnp + "  subject: {namespaces: {}}\n  ingress: null\n  egress:\n  - {action: Deny, to: [{nodes: {}}], name: ~, protocols: null}\n", []string{
 			":8: ClusterNetworkPolicy p: spec.ingress: is null, which the API server rejects: omit the field or set a value",

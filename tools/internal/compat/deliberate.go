@@ -18,6 +18,11 @@ func deliberateChanges() []deliberateChange {
 			"kith policy lint -o json -f lint/denied -f lint/route.yaml", []string{"$.findings[].advice", "$.findings[].edits"},
 			"no edit opens a port to everyone when the client is unknown",
 		},
+		{
+			"kith policy lint -o json -f pods.yaml -f host-bits.yaml",
+			[]string{"exit 0 became 2", "$.connections", "$.findings", "$.policies", "$.silenced", "$.unisolated", "$.unknown", "$.workloads"},
+			"a policy that Kubernetes 1.36 rejects no longer passes as isolating its pods",
+		},
 		{"command kith-agent -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
 		{"command kith-agent install-cni -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
 		{"JSON field strangers", []string{"removed"}, "the status has one field for this count, undecryptable"},
