@@ -53,7 +53,7 @@ func (e evaluation) report() DryRunReport {
 		narrowsEgress: result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() != "+" && c.Direction == policy.Egress.String() }),
 	})
 	for i := range r.Changes {
-		r.Changes[i].Incomplete = r.RecordedCount == 0 || len(r.Missing) > 0
+		r.Changes[i].Incomplete = r.Changes[i].Incomplete || r.RecordedCount == 0 || len(r.Missing) > 0
 	}
 	if r.RecordedCount > 0 {
 		r.UnusedRules = e.unusedRules(flows)
@@ -92,13 +92,10 @@ func (r *DryRunReport) classifyGaps(change changeKinds) {
 
 // isAffected reports whether the change alters the verdict of s, or may do so.
 func (e evaluation) isAffected(s *diff.RecordedFlow) bool {
-	switch {
-	case s.CannotRecur || s.Unaffected:
-		return false
-	case s.Uncertainty == "" && s.AllowedBefore && len(e.missingPermissions) > 0 && s.AlwaysDenied():
+	if s.Uncertainty == "" && s.AllowedBefore && len(e.missingPermissions) > 0 && s.AlwaysDenied() {
 		return false // the connection has never worked, probably because of a policy that the user may not read
 	}
-	return s.Uncertainty != "" || s.AllowedBefore != s.AllowedAfter
+	return s.MayChange()
 }
 
 // isFailedWithUnknownPod reports whether r is a denied or unanswered connection with a pod that could not be

@@ -45,7 +45,7 @@ type Change struct {
 	Causes       []changeCause `json:"causes"`
 	Count        *uint64       `json:"count,omitempty"` // number of recorded connections; nil without flow records
 	Last         *time.Time    `json:"last,omitempty"`
-	// Incomplete is true if flow records are missing, so that the real number may be higher than Count.
+	// Incomplete is true if flow records are missing or ambiguous, so that the real number may be higher than Count.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// BySelector is true if Subjects and Peers are label selectors instead of names of pods. In that case only the
 	// subjects' policies for Direction were evaluated, and the peers' policies were not.
@@ -109,7 +109,7 @@ func (r DiffReport) changes() []Change {
 		subjects, peers := names.Abbreviate(l)
 		c := newChange(l, subjects, peers)
 		if r.lineUsage != nil {
-			c.Count, c.Incomplete = &r.lineUsage[i].Count, len(r.flowGaps) > 0
+			c.Count, c.Incomplete = &r.lineUsage[i].Count, r.lineUsage[i].Incomplete || len(r.flowGaps) > 0
 		}
 		if r.lineUsage != nil && !r.lineUsage[i].Last.IsZero() {
 			c.Last = &r.lineUsage[i].Last

@@ -68,6 +68,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *objectSet) Manifests {
 	found.Catalog, found.Lint = r.objects.catalog(), r.finishLint(r.notes.assumed.namespaces)
 	found.Frontends = r.frontends.finish()
 	found.Lint.Frontends, found.Suggest = found.Frontends, r.suggest
+	found.Suggest.Placeholders = r.objects.placeholders()
 	found.Cluster, found.Notes = r.objects.cluster, notes
 	return found
 }

@@ -21,6 +21,7 @@ type parsedPod struct {
 	hostIPs       []netip.Addr // for a hostNetwork pod, the node IPs in its status
 	finished      bool
 	owner         *metav1.OwnerReference // the controller that created the pod
+	isPlaceholder bool                   // the pod represents its owner, which has no pod in the input
 	replicated    bool                   // the pod is a placeholder for a workload with more than one replica
 	replicaIPs    []netip.Addr           // if replicated, the IPs of the second replica
 	replicaLabels map[string]string

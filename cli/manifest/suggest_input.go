@@ -7,6 +7,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/config/configvalues"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/suggest"
@@ -20,6 +21,20 @@ type SuggestInput struct {
 	NamespacePolicies map[policy.Name]bool
 	// PodCIDRs is the podCIDRs of the agents' ConfigMap, or else kubeadm's podSubnet.
 	PodCIDRs []netip.Prefix
+	// Placeholders has the kind/name of the workload that each placeholder pod represents.
+	Placeholders map[identity.PodKey]string
+}
+
+// placeholders returns SuggestInput.Placeholders.
+func (o *objectSet) placeholders() map[identity.PodKey]string {
+	all := map[identity.PodKey]string{}
+	for _, p := range o.pods {
+		if p.isPlaceholder {
+			workload := p.owner.Kind + "/" + p.owner.Name
+			all[p.Key()], all[p.secondReplica().Key()] = workload, workload
+		}
+	}
+	return all
 }
 
 // collectPodCIDRs reads the pod range if an object is the ConfigMap of the agents or of kubeadm.

@@ -178,7 +178,7 @@ func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool, onRep
 func (w workload) placeholderPod(names map[identity.PodKey]bool) parsedPod {
 	p := w.template
 	p.Labels, p.replicaLabels = w.labels[0], w.labels[1]
-	p.owner = &metav1.OwnerReference{Kind: w.kind, Name: p.Name}
+	p.owner, p.isPlaceholder = &metav1.OwnerReference{Kind: w.kind, Name: p.Name}, true
 	withKind := p.Name + "-" + strings.ToLower(w.kind)
 	for i := 1; names[p.Key()]; i++ {
 		if p.Name = withKind; i > 1 {

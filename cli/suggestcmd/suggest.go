@@ -89,6 +89,14 @@ func ReadTraffic(ctx context.Context, client *cluster.Client, found manifest.Man
 	source.Pods = slices.DeleteFunc(slices.Clone(found.Cluster.Pods), func(p identity.Pod) bool {
 		return len(source.Namespaces) > 0 && !slices.Contains(source.Namespaces, p.Namespace)
 	})
+	// A placeholder lacks the name and labels from which a real pod's workload is inferred, and a recorded pod may have
+	// its name. It is therefore named like a workload in a traffic history.
+	found.Cluster.Pods = slices.Clone(found.Cluster.Pods)
+	for i, p := range found.Cluster.Pods {
+		if workload := found.Suggest.Placeholders[p.Key()]; workload != "" {
+			found.Cluster.Pods[i].Name = workload + " " + p.Name
+		}
+	}
 	source.Frontends, source.Backends = found.Frontends, found.Cluster.Pods
 	traffic, err := source.Read(ctx, client)
 	traffic.Gaps = slices.DeleteFunc(traffic.Gaps, func(g cluster.Gap) bool { return g.OnlyDenials })

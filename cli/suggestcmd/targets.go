@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/cli/internal/lookup"
 	"github.com/kithnet/kith/cli/manifest"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/suggest"
@@ -18,13 +19,14 @@ import (
 type TargetResolver struct {
 	lookup.Resolver
 	// KnownPods contains the current pods and those in the flow records, which may have been deleted.
-	KnownPods   names.Catalog
-	hostNetwork map[string]bool // by NAMESPACE/POD
+	KnownPods    names.Catalog
+	hostNetwork  map[string]bool // by NAMESPACE/POD
+	placeholders map[identity.PodKey]string
 }
 
 // NewTargetResolver returns a resolver for the given objects and records.
 func NewTargetResolver(r lookup.Resolver, found manifest.Manifests, records []flow.Record) TargetResolver {
-	t := TargetResolver{Resolver: r, KnownPods: found.Catalog, hostNetwork: map[string]bool{}}
+	t := TargetResolver{Resolver: r, KnownPods: found.Catalog, hostNetwork: map[string]bool{}, placeholders: found.Suggest.Placeholders}
 	t.KnownPods.Objects = slices.Clone(t.KnownPods.Objects)
 	for _, e := range found.HostNetworkEndpoints {
 		t.hostNetwork[e.Name] = true
@@ -52,7 +54,7 @@ func (t TargetResolver) Resolve(ctx context.Context, n names.Name) (targets []su
 	}
 	seen := map[suggest.Target]bool{}
 	for _, p := range pods {
-		target := suggest.TargetOf(p.Namespace, p.Name, p.Labels)
+		target := t.targetOf(p)
 		if n.Kind == names.Namespace {
 			target.Workload = ""
 		}
@@ -67,6 +69,14 @@ func (t TargetResolver) Resolve(ctx context.Context, n names.Name) (targets []su
 	return targets, nil
 }
 
+// targetOf returns the workload of a current, recorded or placeholder pod.
+func (t TargetResolver) targetOf(pod names.Object) suggest.Target {
+	if workload := t.placeholders[identity.PodKey{Namespace: pod.Namespace, Name: pod.Name}]; workload != "" && workload == pod.Controller {
+		return suggest.Target{Namespace: pod.Namespace, Workload: workload}
+	}
+	return suggest.TargetOf(pod.Namespace, pod.Name, pod.Labels)
+}
+
 // podsByWorkloadName returns the pods whose workload has the name n in the generated policies. For pods without a
 // built-in controller, that is Pod/NAME without an ordinal suffix.
 func (t TargetResolver) podsByWorkloadName(n names.Name) (pods []names.Object) {
@@ -79,7 +89,7 @@ func (t TargetResolver) podsByWorkloadName(n names.Name) (pods []names.Object) {
 		if o.Kind != names.Pod || n.Namespace != "" && !names.Glob(n.Namespace)(o.Namespace) {
 			continue
 		}
-		workload := suggest.TargetOf(o.Namespace, o.Name, o.Labels).Workload
+		workload := t.targetOf(o).Workload
 		if _, short, _ := strings.Cut(workload, "/"); matches(workload) || matches(short) {
 			pods = append(pods, o)
 		}
@@ -110,7 +120,7 @@ func (t TargetResolver) withWorkloadList(err error) error {
 	var all []string
 	for _, o := range t.KnownPods.Objects {
 		if o.Kind == names.Pod && o.Namespace == e.Missing.Namespace {
-			_, name, _ := strings.Cut(suggest.TargetOf(o.Namespace, o.Name, o.Labels).Workload, "/")
+			_, name, _ := strings.Cut(t.targetOf(o).Workload, "/")
 			all = append(all, name)
 		}
 	}

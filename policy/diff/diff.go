@@ -15,6 +15,7 @@
 package diff
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -112,6 +113,8 @@ type Result struct {
 	// CompareExisting does not.
 	Selectors  []SelectorLine
 	TooComplex bool
+
+	labelKeys []string // the pod labels that a policy of either version uses
 }
 
 // numVersions is the number of compared snapshots: index 0 is before the change and index 1 is after it.
@@ -192,12 +195,13 @@ func (d *differ) run() Result {
 		}
 		d.diffHairpin(a)
 	}
-	return Result{Lines: d.buildLines(), RemovedEndpoints: sortInPlace(d.removedNames), AddedEndpoints: sortInPlace(d.addedNames), Endpoints: d.endpoints}
+	keys := slices.Compact(sortInPlace(slices.Concat(d.snapshots[0].refs.labelKeys, d.snapshots[1].refs.labelKeys)))
+	return Result{Lines: d.buildLines(), RemovedEndpoints: sortInPlace(d.removedNames), AddedEndpoints: sortInPlace(d.addedNames), Endpoints: d.endpoints, labelKeys: keys}
 }
 
-func sortInPlace(names []string) []string {
-	slices.Sort(names)
-	return names
+func sortInPlace[T cmp.Ordered](all []T) []T {
+	slices.Sort(all)
+	return all
 }
 
 // differ collects the endpoints of both cluster versions and the verdict changes between them.

@@ -32,6 +32,8 @@ func (l Line) compare(m Line) int {
 	)
 }
 
+func (l Line) hasOneSubject() bool { return len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 }
+
 // hasPort reports whether the line covers the given protocol and port.
 func (l Line) hasPort(p identity.Protocol, port uint16) bool {
 	slot := protocolSlot(p)

@@ -48,6 +48,11 @@ func (s *RecordedFlow) AlwaysDenied() bool {
 	return !s.gotReply && slices.Contains(slices.Collect(maps.Values(s.everAllowed)), false)
 }
 
+// MayChange reports whether the policy change alters the verdict of s, or may do so.
+func (s *RecordedFlow) MayChange() bool {
+	return !s.CannotRecur && !s.Unaffected && (s.Uncertainty != "" || s.AllowedBefore != s.AllowedAfter)
+}
+
 // EvaluateRecords evaluates recorded flows against the cluster before and after the policy change. A pod that no longer
 // exists is reconstructed from the labels in its flow record. The result is sorted by last occurrence, newest first.
 func EvaluateRecords(before, after policy.Cluster, records []flow.Record) []*RecordedFlow {
@@ -275,12 +280,16 @@ func (s *RecordedFlow) matchesRecord(v policy.Verdict) bool {
 }
 
 // livePod returns the pod that the flow endpoint p refers to. If the pod was deleted, it returns another pod of the
-// same workload, or nil if there is none.
+// same workload or the placeholder for its manifest, or nil if there is none.
 func (e *flowEvaluator) livePod(p flow.Endpoint) *identity.Pod {
 	if pod := e.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
 		return pod
 	}
-	return e.podByWorkload[p.Namespace+" "+cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels))]
+	workload := cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels))
+	if placeholder := e.pods[identity.PodKey{Namespace: p.Namespace, Name: workloadBaseName(workload)}]; placeholder != nil && placeholder.UID == "" {
+		return cmp.Or(e.podByWorkload[p.Namespace+" "+workload], placeholder)
+	}
+	return e.podByWorkload[p.Namespace+" "+workload]
 }
 
 // reconstructPod builds a pod from a flow record's endpoint. It takes the named ports from a live pod of the workload,

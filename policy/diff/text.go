@@ -87,7 +87,7 @@ func workloadBaseName(workload string) string {
 // Abbreviate returns the abbreviated names of a line's subjects and peers.
 func (n NameIndex) Abbreviate(l Line) (subjects, others []string) {
 	subjects, others = n.groupNames(l.Subjects), n.groupNames(l.Peers)
-	if len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 && len(others) > 1 {
+	if l.hasOneSubject() && len(others) > 1 {
 		// The subject is a single pod, so remove it from the peer list: it has no other replica to connect to.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == subjects[0] })
 	}

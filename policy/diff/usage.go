@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/history"
 )
 
 // Usage is the recorded traffic that a diff line covers: the number of connections, and the time of the most recent
@@ -15,9 +16,12 @@ import (
 type Usage struct {
 	Count uint64
 	Last  time.Time
+	// Incomplete is true if the line may cover further recorded connections, whose pods are ambiguous or not compared.
+	Incomplete bool
 }
 
-// LineUsage returns the recorded traffic that each of r.Lines covers. A deleted pod is matched by its workload.
+// LineUsage returns the recorded traffic that each of r.Lines covers. A recorded pod that r lacks may be any replica of
+// its workload, so its connections count only for the lines that cover every replica.
 func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 	out := make([]Usage, len(r.Lines))
 	bySubject := map[int32][]int{}
@@ -28,70 +32,128 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 	}
 	endpoints := r.endpointsByName()
 	for _, s := range flows {
-		from, to, number := r.findEndpoint(s.Source, endpoints), r.findEndpoint(s.Destination, endpoints), protocolNumber(s.Protocol)
-		if from == nil || to == nil || number < 0 {
-			continue
-		}
-		f := Flow{from, to, identity.Protocol(number), s.Destination.Port, familyName(familyIndex(s.Destination.Address))}
-		if to == r.apiServerEndpointFor(s.Destination) {
-			f.Port = to.apiServerPort
-		}
-		named := f
-		if !s.Destination.DomainExpired {
-			for _, name := range slices.Backward(s.Destination.Domains()) {
-				named.To = cmp.Or(findDomainEndpoint(name, endpoints), named.To)
+		possible, covered := r.possibleFlows(s, endpoints), map[int]int{}
+		for _, f := range possible {
+			named, isToAssumedReplica := f, f.From != f.To && f.From.Name == f.To.Name
+			if !s.Destination.DomainExpired {
+				for _, name := range slices.Backward(s.Destination.Domains()) {
+					named.To = cmp.Or(findDomainEndpoint(name, endpoints), named.To)
+				}
+			}
+			for _, i := range slices.Compact(sortInPlace(slices.Concat(bySubject[f.From.groupID], bySubject[f.To.groupID]))) {
+				switch l := r.Lines[i]; {
+				case !l.covers(f) && !l.covers(named):
+				case isToAssumedReplica && l.hasOneSubject(): // such a line does not show the subject as a peer
+					out[i].Incomplete = true
+				default:
+					covered[i]++
+				}
 			}
 		}
-		var lineIndexes []int
-		for _, e := range []*Endpoint{from, to} {
-			lineIndexes = append(lineIndexes, bySubject[e.groupID]...)
+		for i, n := range covered {
+			if n < len(possible) {
+				out[i].Incomplete = true
+				continue
+			}
+			out[i].Count += s.Count
+			if s.Last.After(out[i].Last) {
+				out[i].Last = s.Last
+			}
 		}
-		slices.Sort(lineIndexes)
-		for _, i := range slices.Compact(lineIndexes) {
-			if r.Lines[i].covers(f) || r.Lines[i].covers(named) {
-				out[i].Count += s.Count
-				if s.Last.After(out[i].Last) {
-					out[i].Last = s.Last
-				}
+		if len(covered) == 0 && s.MayChange() { // the pods are not in r, or differ from those that r has
+			protocol := identity.Protocol(protocolNumber(s.Protocol))
+			for i, l := range r.Lines {
+				out[i].Incomplete = out[i].Incomplete || l.hasPort(protocol, s.Destination.Port)
 			}
 		}
 	}
 	return out
 }
 
-// findEndpoint returns the Endpoint for a flow record's endpoint, or for another pod of its workload. It returns nil if
-// there is none.
-func (r Result) findEndpoint(p flow.Endpoint, endpoints map[string]*Endpoint) *Endpoint {
-	if p.QualifiedPodName() == "" {
-		return cmp.Or(r.apiServerEndpointFor(p), endpoints[p.Address.String()], r.externalEndpoint(p.Address))
+// possibleFlows returns the connections between endpoints of r that s may be.
+func (r Result) possibleFlows(s *RecordedFlow, endpoints map[string][]*Endpoint) (all []Flow) {
+	number := protocolNumber(s.Protocol)
+	if number < 0 {
+		return nil
 	}
-	workload := workloadBaseName(cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels)))
-	return cmp.Or(endpoints[p.QualifiedPodName()], endpoints[p.Namespace+"/"+workload])
+	sources, destinations := r.findEndpoints(s.Source, endpoints), r.findEndpoints(s.Destination, endpoints)
+	isBetweenPods := s.Source.QualifiedPodName() != "" && s.Destination.QualifiedPodName() != ""
+	if isBetweenPods { // otherwise a pod's node matters too
+		sources, destinations = onePerGroup(sources), onePerGroup(destinations)
+	}
+	for _, from := range sources {
+		for _, to := range destinations {
+			f := Flow{from, to, identity.Protocol(number), s.Destination.Port, familyName(familyIndex(s.Destination.Address))}
+			switch {
+			case to == r.apiServerEndpointFor(s.Destination):
+				f.Port = to.apiServerPort
+			case isBetweenPods && s.Source.QualifiedPodName() == s.Destination.QualifiedPodName():
+				f.To = from
+			case isBetweenPods && from == to:
+				f.To = new(*to) // another replica, which the policies treat alike
+			}
+			all = append(all, f)
+		}
+	}
+	return all
 }
 
-func (r Result) endpointsByName() map[string]*Endpoint {
-	endpoints := map[string]*Endpoint{}
-	for _, e := range slices.Backward(r.Endpoints) {
+func onePerGroup(all []*Endpoint) []*Endpoint {
+	slices.SortStableFunc(all, func(a, b *Endpoint) int { return cmp.Compare(a.groupID, b.groupID) })
+	return slices.CompactFunc(all, func(a, b *Endpoint) bool { return a.groupID == b.groupID })
+}
+
+// findEndpoints returns the Endpoint for a flow record's endpoint. For a pod that r lacks, it returns the pods of the
+// same workload that no selector can tell from the recorded pod.
+func (r Result) findEndpoints(p flow.Endpoint, endpoints map[string][]*Endpoint) []*Endpoint {
+	if p.QualifiedPodName() == "" {
+		e := cmp.Or(r.apiServerEndpointFor(p), cmp.Or(endpoints[p.Address.String()]...), r.externalEndpoint(p.Address))
+		return slices.DeleteFunc([]*Endpoint{e}, func(e *Endpoint) bool { return e == nil })
+	}
+	differs := func(pod *identity.Pod) bool {
+		return pod == nil || len(p.Labels) > 0 && slices.ContainsFunc(r.labelKeys, func(key string) bool { return pod.Labels[key] != p.Labels[key] && !p.OmitsLabel(key) })
+	}
+	isOtherPod := func(e *Endpoint) bool { return differs(e.pods[0]) && differs(e.pods[1]) }
+	for _, e := range endpoints[p.QualifiedPodName()] {
+		// A pod without a UID may be a placeholder, which has the name of its workload.
+		if e.Name == p.QualifiedPodName() && (e.pods[1].UID != "" || !isOtherPod(e)) {
+			return []*Endpoint{e}
+		}
+	}
+	workload := cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels))
+	replicas := slices.Concat(endpoints[p.Namespace+"/"+workloadBaseName(workload)], endpoints[p.Namespace+"/"+history.WorkloadName(p.Pod, workload)])
+	return slices.DeleteFunc(replicas, isOtherPod)
+}
+
+// endpointsByName lists a pod under its own name, its workload's name, and that workload's name in a traffic history.
+func (r Result) endpointsByName() map[string][]*Endpoint {
+	endpoints := map[string][]*Endpoint{}
+	for _, e := range r.Endpoints {
+		var names []string
 		switch e.Type {
 		case Pod:
-			endpoints[e.Name], endpoints[workloadOf(e)] = e, cmp.Or(endpoints[workloadOf(e)], e)
+			p := e.pods[1]
+			names = []string{e.Name, workloadOf(e), p.Namespace + "/" + history.WorkloadName(p.Name, flow.InferWorkload(p.Name, p.Labels))}
 		case Node:
-			endpoints[e.Address.String()] = e
+			names = []string{e.Address.String()}
 		case Domain:
-			endpoints["dns:"+e.Name] = e
+			names = []string{"dns:" + e.Name}
+		}
+		for _, name := range names {
+			endpoints[name] = append(endpoints[name], e)
 		}
 	}
 	return endpoints
 }
 
 // findDomainEndpoint returns the most specific Endpoint that matches a domain name, or nil.
-func findDomainEndpoint(name string, endpoints map[string]*Endpoint) *Endpoint {
-	e := endpoints["dns:"+name]
-	for e == nil && name != "" {
+func findDomainEndpoint(name string, endpoints map[string][]*Endpoint) *Endpoint {
+	found := endpoints["dns:"+name]
+	for found == nil && name != "" {
 		_, name, _ = strings.Cut(name, ".")
-		e = endpoints["dns:*."+name]
+		found = endpoints["dns:*."+name]
 	}
-	return e
+	return cmp.Or(found...)
 }
 
 // UnmatchedCount counts the recorded connections that LineUsage ignores because their source or destination is not a
@@ -104,7 +166,7 @@ func (r Result) UnmatchedCount(flows []*RecordedFlow) (count uint64) {
 		}
 	}
 	for _, s := range flows {
-		unknown := r.findEndpoint(s.Source, endpoints) == nil || r.findEndpoint(s.Destination, endpoints) == nil
+		unknown := len(r.findEndpoints(s.Source, endpoints)) == 0 || len(r.findEndpoints(s.Destination, endpoints)) == 0
 		if unknown && (namespaces[s.Source.PodNamespace()] || namespaces[s.Destination.PodNamespace()]) {
 			count += s.Count
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// isSummarized reports whether p represents a workload in a traffic history (see flow.EndpointSummary). The name of a
-// real pod has no slash.
+// isSummarized reports whether p represents a workload in a traffic history (see flow.EndpointSummary), or one that has
+// only a manifest. The name of a real pod has no slash.
 func isSummarized(p identity.Pod) bool { return strings.Contains(p.Name, "/") }
 
 // withOmittedLabels returns the labels of a recorded pod. It takes the values that a traffic history omits from a

@@ -149,8 +149,7 @@ func (w *workload) merge(o *workload) {
 			w.controllerNames = append(w.controllerNames, name)
 		}
 	}
-	// List controllers before bare pods, because a bare pod may be only a placeholder that was generated from a
-	// controller's manifest.
+	// List controllers before bare pods, because the first name becomes the policy's.
 	slices.SortStableFunc(w.controllerNames, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
 }
 
@@ -185,7 +184,7 @@ func workloadName(p identity.Pod) string {
 	if name != "" {
 		return name
 	}
-	// A second replica that is generated from a manifest has a name suffix that starts with a space. Strip the suffix.
+	// An implied second replica has a name suffix that starts with a space. Strip the suffix.
 	alone, _, _ := strings.Cut(p.Name, " ")
 	return "Pod/" + ordinalSuffix.ReplaceAllString(alone, "")
 }
