@@ -85,6 +85,7 @@ func TestDiffCountsAConnectionOnlyWhereItsPodsAreCertain(t *testing.T) {
 		{"to another member", cut(first, members), labMember(0), labMember(1), "no recorded use"},
 		{"from a member without a placeholder", cut(first, members), labMember(2), labMember(0), "usage unknown"},
 		{"another client's rule", cut("run: db", front), labMember(1), labMember(0), "no recorded use"},
+		{"to its own Service, which may choose another member", cut("run: db", members), labMember(0), labMember(0), "used 7 times"},
 		{"a pod with the placeholder's name", cut("run: db", front), "db run=front", labMember(0), "usage unknown"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
