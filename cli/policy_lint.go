@@ -70,7 +70,7 @@ func (c console) runPolicyLint(ctx context.Context, f *lintFlags) error {
 }
 
 // lintInput checks the cluster or the files. It splits a directory into parts only if it cannot be read as a whole,
-// or if Flux moves objects to another namespace.
+// or if Flux or Argo CD gives its objects a namespace.
 func (c console) lintInput(ctx context.Context, f *objectFlags) (result repository.Result, err error) {
 	source := manifest.Source{Paths: f.files, Stdin: c.in, Lint: true}
 	if source.Namespace, err = f.namespace(); err != nil {
@@ -85,7 +85,7 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 	in, err := readLintInput(ctx, f, source)
 	_, isRefused := errors.AsType[*manifest.ValidationError](err)
 	_, isUnreadable := errors.AsType[*fs.PathError](err)
-	if (isRefused || isUnreadable || repository.HasTargetNamespace(in)) && repository.CanSplit(source) {
+	if repository.CanSplit(source) && (isRefused || isUnreadable || repository.HasDestinations(source)) {
 		defer interrupt.Cleanup(ctx, "removing temporary files")()
 		return repository.Lint(ctx, source)
 	}

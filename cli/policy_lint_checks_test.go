@@ -290,7 +290,8 @@ func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
 		})
 	}
 	for _, check := range lint.Checks() {
-		if !slices.ContainsFunc(cases, func(c lintCase) bool { return c.want == check.Code }) {
+		needsDirectory := check.Code == lint.UnlistedPolicy // TestLintAppliesNoPolicyThatAKustomizationOmits has its cases
+		if !needsDirectory && !slices.ContainsFunc(cases, func(c lintCase) bool { return c.want == check.Code }) {
 			t.Errorf("%s has no case", check.Code)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // lintTree runs lint without renderers on the directory "repo" among the files. A text that starts with "->" is a link.
-func lintTree(t *testing.T, files map[string]string) (code int, output string) {
+func lintTree(t *testing.T, files map[string]string, flags ...string) (code int, output string) {
 	t.Helper()
 	tree := fstest.MapFS{}
 	for name, text := range files {
@@ -22,7 +22,7 @@ func lintTree(t *testing.T, files map[string]string) (code int, output string) {
 	if err := os.CopyFS(".", tree); err != nil {
 		t.Fatal(err)
 	}
-	code, stdout, stderr := runKith(t, "policy", "lint", "-f", "repo")
+	code, stdout, stderr := runKith(t, append([]string{"policy", "lint", "-f", "repo"}, flags...)...)
 	return code, stdout + stderr
 }
 
@@ -77,9 +77,9 @@ func TestLintSaysWhatTheSplitOfADirectoryLeavesUnknown(t *testing.T) {
 			map[string]string{"repo/a.yaml": apps + closed, "common/p.yaml": allow, "repo/link": "->../common"},
 			"linked directories: repo/link",
 		},
-		"a kustomization does not list a policy": {
-			map[string]string{"repo/a.yaml": apps, "repo/k/p.yaml": closed + allow},
-			"Assumed: policies are applied although no kustomization lists them: repo/k/p.yaml",
+		"a kustomization does not list a workload": {
+			map[string]string{"repo/a.yaml": lintServer() + closed, "repo/k/web.yaml": lintClient("http://api")},
+			"files that no kustomization lists: repo/k/web.yaml",
 		},
 		"a chart's values embed a policy": {
 			map[string]string{"repo/a.yaml": apps + closed + allow, "repo/v.yaml": "extra:\n- apiVersion: networking.k8s.io/v1\n  kind: NetworkPolicy\n  spec: {podSelector: {}}"},

@@ -23,7 +23,7 @@ func newLintInput(s Source) *lint.Input {
 		Policies: map[policy.Name]lint.PolicySource{}, ConfigMaps: map[lint.Object][]lint.Address{}, ChartValues: map[string][]lint.Address{},
 		IgnoreAnnotations: map[lint.Object]string{}, PodGenerators: map[string][]lint.PodGenerator{}, ChartNamespaces: map[string]bool{}, ClusterHosts: map[string]bool{},
 		IngressClasses: map[string]string{},
-		Roles:          map[lint.Object][]lint.Object{}, ConfigReaderRoles: map[lint.Object]bool{}, TokenlessAccounts: map[lint.Object]bool{}, Endpoints: map[lint.Object][]lint.ServiceEndpoint{},
+		Roles:          map[lint.Object][]lint.Object{}, PassiveRoles: map[lint.Object]bool{}, TokenlessAccounts: map[lint.Object]bool{}, Endpoints: map[lint.Object][]lint.ServiceEndpoint{},
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -80,12 +81,12 @@ func (r *reader) collectForLint(src sourceObject, t metav1.TypeMeta) {
 	case t.Kind == "Endpoints" || t.Kind == "EndpointSlice":
 		service := lint.Object{Kind: "Service", Namespace: o.Namespace, Name: cmp.Or(labelsAt(src.node, "metadata.labels")["kubernetes.io/service-name"], o.Name)}
 		in.Endpoints[service] = append(in.Endpoints[service], o.endpoints()...)
-	case group == "rbac.authorization.k8s.io" && t.Kind == "Role":
-		in.ConfigReaderRoles[o.Object] = hasOnly(nodesAt(src.node, "rules.resources", "rules.verbs"), "configmaps", "secrets", "get", "list", "watch")
+	case group == "rbac.authorization.k8s.io" && (t.Kind == "Role" || t.Kind == "ClusterRole"):
+		in.PassiveRoles[roleName(t.Kind, o.Namespace, o.Name)] = o.isPassiveRole()
 	case group == "rbac.authorization.k8s.io" && !lint.IsPodSecurityRole(textAt(src.node, "roleRef.name")):
 		for _, s := range nodesAt(src.node, "subjects") {
 			account := lint.Object{Kind: textAt(s, "kind"), Namespace: cmp.Or(textAt(s, "namespace"), o.Namespace), Name: textAt(s, "name")}
-			in.Roles[account] = append(in.Roles[account], lint.Object{Kind: textAt(src.node, "roleRef.kind"), Namespace: o.Namespace, Name: textAt(src.node, "roleRef.name")})
+			in.Roles[account] = append(in.Roles[account], roleName(textAt(src.node, "roleRef.kind"), o.Namespace, textAt(src.node, "roleRef.name")))
 		}
 	case t.Kind == "EgressFirewall": // it cannot allow what a NetworkPolicy denies
 	case isForeignPolicy(group, t.Kind) || strings.HasSuffix(t.Kind, "AdminNetworkPolicy"):
@@ -152,6 +153,27 @@ func (o lintObject) clusterHosts() (all []string) {
 		all = append(all, strings.Split(value.Value, "`")...) // Traefik has Host(`NAME`)
 	}
 	return all
+}
+
+func roleName(kind, namespace, name string) lint.Object {
+	if kind == "ClusterRole" {
+		namespace = ""
+	}
+	return lint.Object{Kind: kind, Namespace: namespace, Name: name}
+}
+
+// requestVerb matches the verbs that let a client send a request. Any other verb, such as use, bind, escalate, approve,
+// sign or attest, is only checked during a request that needs one of these.
+var requestVerb = regexp.MustCompile(`^(\*|get|list|watch|create|update|patch|delete|deletecollection|proxy|post|put|head|options|impersonate.*)$`)
+
+// isPassiveRole reports whether a Role or ClusterRole belongs in lint.Input.PassiveRoles.
+func (o lintObject) isPassiveRole() bool {
+	isAggregated := len(nodesAt(o.at.node, "aggregationRule")) > 0
+	return !isAggregated && !slices.ContainsFunc(nodesAt(o.at.node, "rules"), func(rule *yaml.Node) bool {
+		verbs := slices.DeleteFunc(nodesAt(rule, "verbs"), func(verb *yaml.Node) bool { return !requestVerb.MatchString(verb.Value) })
+		onlyReadsConfig := o.Kind == "Role" && hasOnly(verbs, "get", "list", "watch") && hasOnly(nodesAt(rule, "resources"), "configmaps", "secrets")
+		return len(verbs) > 0 && !onlyReadsConfig
+	})
 }
 
 func hasOnly(nodes []*yaml.Node, values ...string) bool {

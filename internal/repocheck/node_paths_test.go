@@ -18,7 +18,7 @@ func TestCLIUsesFilepathOnlyForLocalFiles(t *testing.T) {
 		"cli/manifest/lint_skipped.go",
 		"cli/lintcmd/repository/chart.go", "cli/lintcmd/repository/groups.go", "cli/lintcmd/repository/kustomization_copy.go",
 		"cli/lintcmd/repository/kustomize.go", "cli/lintcmd/repository/repository.go", "cli/lintcmd/repository/scan.go",
-		"cli/lintcmd/repository/chart_templates.go", "cli/lintcmd/repository/destinations.go",
+		"cli/lintcmd/repository/chart_templates.go", "cli/lintcmd/repository/destinations.go", "cli/lintcmd/repository/unlisted.go",
 		"internal/render/render.go",
 	}
 	files := map[string][]*goFile{}

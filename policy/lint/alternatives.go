@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -22,6 +23,20 @@ type Repository struct {
 	HasUnreadPolicies bool `json:"hasUnreadPolicies,omitempty"`
 	// HasInvalidPolicies means that some of those policies have an error.
 	HasInvalidPolicies bool `json:"hasInvalidPolicies,omitempty"`
+}
+
+// WarnOfUnlistedPolicy adds the warning for a policy that kustomize does not apply. ignored is the value of the
+// policy's IgnoreKey.
+func (r *Report) WarnOfUnlistedPolicy(at Location, path, ignored string) {
+	if UnlistedPolicy.isListedIn(ignored) {
+		r.Silenced++
+		return
+	}
+	r.Warnings = append(r.Warnings, Finding{
+		Code: UnlistedPolicy, Location: at, Message: "is not applied, because no kustomization lists " + path,
+		Advice: "list it in a kustomization, or name it with a further -f if you apply it in another way",
+	})
+	slices.SortStableFunc(r.Warnings, compareLocations)
 }
 
 // Merger checks the alternative clusters of one repository, and combines their reports. Its zero value is ready for
@@ -39,6 +54,10 @@ type Merger struct {
 	clusters  map[string]int   // the number of alternatives with each file, and with each directory of policies
 	needs     map[editKey]int  // the number of alternatives that need each edit
 	copies    map[position]int // the number of policies that all alternatives make from each manifest
+
+	names     []string            // of all alternatives
+	skippedIn map[string][]string // the names of the alternatives with each text of Report.SkippedChecks
+	unmatched map[string]bool     // the distinct values of Report.unmatchedSelectors
 }
 
 // sharedFinding is a finding with the names of all alternatives that have it.
@@ -64,6 +83,7 @@ func (m *Merger) Add(a Alternative) {
 		m.needs = map[editKey]int{}
 		m.policies, m.open = map[policy.Name]bool{}, map[string]Unisolated{}
 		m.workloads, m.copies = map[string]map[string]bool{}, map[position]int{}
+		m.skippedIn, m.unmatched = map[string][]string{}, map[string]bool{}
 	}
 	r := a.run()
 	occurrences, needed := map[findingKey]int{}, map[editKey]bool{}
@@ -98,6 +118,21 @@ func (m *Merger) Add(a Alternative) {
 	m.report.Silenced = max(m.report.Silenced, r.Silenced)
 	m.report.UncheckedPolicies = max(m.report.UncheckedPolicies, r.UncheckedPolicies)
 	m.report.SkippedChecks = append(m.report.SkippedChecks, r.SkippedChecks...)
+	for _, text := range r.SkippedChecks {
+		m.skippedIn[text] = append(m.skippedIn[text], a.Name)
+	}
+	m.names = append(m.names, a.Name)
+	m.unmatched[fmt.Sprint(r.unmatchedSelectors)] = true
+}
+
+// nameAlternatives rewrites a text of Report.SkippedChecks. The checks see one alternative and call it the input, which
+// is true only if all alternatives lack the same objects.
+func (m *Merger) nameAlternatives(text string) string {
+	names := slices.Compact(slices.Sorted(slices.Values(m.skippedIn[text])))
+	if len(names) == len(m.names) && len(m.unmatched) == 1 {
+		return text
+	}
+	return strings.Replace(text, "the input", phrase.Plural(len(names), "alternative")+" "+phrase.ListWithOthers(names, maxNames), 1)
 }
 
 // run checks the alternative. A finding that the wider input does not confirm becomes a possible denial, and any
@@ -210,6 +245,9 @@ func (m *Merger) Report() Report {
 		}
 	}
 	r.SkippedChecks = distinctPrefixesFirst(r.SkippedChecks)
+	for i, text := range r.SkippedChecks {
+		r.SkippedChecks[i] = m.nameAlternatives(text)
+	}
 	return r
 }
 

@@ -222,7 +222,7 @@ func (l *linter) sameNamespaceClients(b BackendRef) []pod {
 	all := filter(l.pods[namespace], func(p pod) bool {
 		hasName := namesClient(p.String()) || labelsClient(labels.Set(p.Labels).String())
 		// A controller under any other name still needs a role, to find the routes.
-		hasRole := isForProxy && l.Roles[Object{"ServiceAccount", namespace, p.workload.ServiceAccount}] != nil
+		hasRole := isForProxy && l.hasActiveRole(Object{"ServiceAccount", namespace, p.workload.ServiceAccount})
 		if b.DenialCode == RouteDenied && hasName != hasRole {
 			return !l.isBehindRoute(p, b.Object.Kind)
 		}

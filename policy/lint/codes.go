@@ -31,12 +31,18 @@ const (
 	VoidRule            Code = "VoidRule"
 	SplitPeer           Code = "SplitPeer"
 	MisspelledNamespace Code = "MisspelledNamespace"
+	UnlistedPolicy      Code = "UnlistedPolicy"
 )
 
 // IsWarning reports whether the findings with this code go to Report.Warnings.
 // A new code must be a warning, because it would otherwise fail jobs that pass today.
 func (c Code) IsWarning() bool {
-	return slices.Contains([]Code{DependsOnNode, UnprotectedWorkload, VoidRule, SplitPeer, MisspelledNamespace}, c)
+	return slices.Contains([]Code{DependsOnNode, UnprotectedWorkload, VoidRule, SplitPeer, MisspelledNamespace, UnlistedPolicy}, c)
+}
+
+// isListedIn reports whether a value of IgnoreKey has the code.
+func (c Code) isListedIn(annotation string) bool {
+	return slices.Contains(strings.Fields(strings.ReplaceAll(annotation, ",", " ")), string(c))
 }
 
 // Check documents a code, for SARIF and the reference page. Details is Markdown.
@@ -81,7 +87,7 @@ func findingChecks() []Check {
 			"Allow the scraper to reach this port.",
 			"A PodMonitor or the annotations `prometheus.io/scrape` and `prometheus.io/port` also declare a port. "+
 				"If the input has no monitors, so does a Service port with `metrics` in its name.")},
-		{APIServerDenied, "A ServiceAccount has a role, but none of its pods may reach the API server.", details(
+		{APIServerDenied, "A ServiceAccount has a role that permits requests, but none of its pods may reach the API server.", details(
 			"An operator's egress rules allow only DNS.",
 			"Allow egress to the API server, or remove the role if it is unused.",
 			"Include the EndpointSlice `default/kubernetes` in the input. Otherwise, lint accepts any `ipBlock` with a usual port of the API server.")},
@@ -135,5 +141,8 @@ func warningChecks() []Check {
 		{MisspelledNamespace, "A policy or a peer is for a namespace that the input lacks, and that differs from another by one letter.", details(
 			"A peer selects the namespace `monitorng`.",
 			"Correct the name or label, or silence the warning if that namespace is defined elsewhere.")},
+		{UnlistedPolicy, "No kustomization lists a policy's file or directory, so lint checks the rest without that policy.", details(
+			"`allow.yaml` is beside `kustomization.yaml`, but is missing from `resources`.",
+			"List the file, or delete it. If you apply it in another way, name it with a further `-f`.")},
 	}
 }

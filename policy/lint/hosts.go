@@ -122,9 +122,8 @@ func (l *linter) checkAPIServer() {
 	for _, namespace := range l.namespaceNames {
 		for _, client := range l.pods[namespace] {
 			account := Object{"ServiceAccount", namespace, client.workload.ServiceAccount}
-			hasRole := slices.ContainsFunc(l.Roles[account], func(role Object) bool { return !l.ConfigReaderRoles[role] })
 			lacksToken := l.TokenlessAccounts[account] && !client.workload.MountsToken
-			if !hasRole || client.workload.Finished || lacksToken {
+			if !l.hasActiveRole(account) || client.workload.Finished || lacksToken {
 				continue
 			}
 			l.declare(declaration{by: client.workload.Object, host: apiServerName}, declaredConnection{client, []pod{server}, ports})

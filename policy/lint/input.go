@@ -42,9 +42,9 @@ type Input struct {
 	ChartValues  map[string][]Address
 	CNPGClusters []CNPGCluster
 	Roles        map[Object][]Object // by ServiceAccount
-	// ConfigReaderRoles is the set of Roles that only read ConfigMaps and Secrets. Many pods have such a Role but only
-	// mount those objects. TokenlessAccounts is the set of ServiceAccounts that mount no token by default.
-	ConfigReaderRoles, TokenlessAccounts map[Object]bool
+	// PassiveRoles is the set of roles that permit no request, and of Roles that only read ConfigMaps and Secrets, which
+	// many such pods only mount. TokenlessAccounts is the set of ServiceAccounts that mount no token by default.
+	PassiveRoles, TokenlessAccounts map[Object]bool
 	// Endpoints holds the endpoints that are not pods, by Service.
 	Endpoints map[Object][]ServiceEndpoint
 	// ClusterHosts is the set of host names and IPs that lead into the cluster, such as those of Ingresses.
@@ -61,6 +61,10 @@ type Input struct {
 	HasUnreadObjects bool
 	// OnlyNamespace, if set, limits the report to the findings that involve this namespace.
 	OnlyNamespace string
+}
+
+func (in Input) hasActiveRole(account Object) bool {
+	return slices.ContainsFunc(in.Roles[account], func(role Object) bool { return !in.PassiveRoles[role] })
 }
 
 // IsEmpty reports whether the input has no policy and no pod, and no evidence of one in what was not read.

@@ -2,7 +2,8 @@
 //
 // Input: policies, and the objects that declare connections. Output: findings, warnings and the workloads that are
 // open. Most findings are connections that an object declares and policy.Decide denies, and have an edit that fixes
-// them. Warnings are about policies that allow more than they seem to. They have no edit, because it could cut traffic.
+// them. Warnings are about policies that allow more than they seem to, or are not applied. They have no edit,
+// because it could cut traffic.
 //
 // Lint guesses what the manifests do not state, so these inputs can cause a false finding or warning:
 //   - A workload only displays a URL, or dials only pod IPs and needs no DNS.
@@ -65,6 +66,8 @@ type Report struct {
 	SkippedChecks []string `json:"unknown,omitempty"`
 	// Repository is set if the input was split into parts.
 	Repository *Repository `json:"repository,omitempty"`
+	// unmatchedSelectors is the set of the pod selectors whose pods may be outside the input.
+	unmatchedSelectors map[string]bool
 }
 
 // Finding is one mistake.
@@ -224,7 +227,7 @@ func (f Finding) isSame(g Finding) bool {
 
 func newLinter(in Input) *linter {
 	l := &linter{
-		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies)},
+		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies), unmatchedSelectors: map[string]bool{}},
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
 		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
 		servicesByPod: map[*Workload][]service{}, reportedConnections: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
@@ -288,9 +291,7 @@ func (l *linter) add(f Finding, related ...Object) {
 	}
 }
 
-func (l *linter) ignores(o Object, code Code) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(l.IgnoreAnnotations[o], ",", " ")), string(code))
-}
+func (l *linter) ignores(o Object, code Code) bool { return code.isListedIn(l.IgnoreAnnotations[o]) }
 
 func (l *linter) locate(p policy.Policy, field string) Location {
 	return l.Policies[p.Key()].Locate(field)

@@ -100,13 +100,7 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 		return nil
 	}
 	namespace := namespaces[0]
-	markUnknown := func() {
-		if field == "spec.podSelector" && len(l.pods[namespace]) > 0 {
-			l.addUnknown("policies that select no pod in the input:", p.Key().String())
-		} else if namespace != dnsNamespace { // every input lacks the system's pods
-			l.lacksPods[namespace] = true
-		}
-	}
+	markUnknown := func() { l.addUnknownPods(p, field, namespace, scope.Subject) }
 	wanted, exact := exactLabels(scope.Subject)
 	if hasInjectedLabel(wanted) {
 		markUnknown()
@@ -154,6 +148,16 @@ func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound 
 	}
 	l.add(f)
 	return intended.AsSelector()
+}
+
+// addUnknownPods records that the selector in a field of p may be for pods that the input lacks.
+func (l *linter) addUnknownPods(p policy.Policy, field, namespace string, selector labels.Selector) {
+	l.report.unmatchedSelectors[selector.String()] = true
+	if field == "spec.podSelector" && len(l.pods[namespace]) > 0 {
+		l.addUnknown("policies that select no pod in the input:", p.Key().String())
+	} else if namespace != dnsNamespace { // every input lacks the system's pods
+		l.lacksPods[namespace] = true
+	}
 }
 
 // isolationAdvice returns a caution if a field of p would isolate a workload by selecting it, or "".

@@ -5,14 +5,16 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kithnet/kith/cli/internal/input"
+	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/internal/render"
-	"github.com/kithnet/kith/policy/lint"
 )
 
 // destination says where Flux or Argo CD installs the directories that match a pattern.
@@ -22,13 +24,33 @@ type destination struct {
 	// overrides is set for the targetNamespace of a Flux Kustomization. Other destinations only supply a missing
 	// namespace.
 	overrides bool
-	// lacksNamespace means that the namespace is unset or a template, so that the destination only shows what is
+	// lacksNamespace means that the namespace is unknown, or the path is a template, so that the destination only shows what is
 	// deployed.
 	lacksNamespace bool
+	// appliesFiles means that Argo CD applies the files, even if they belong to a kustomization.
+	appliesFiles bool
 }
 
-// directoryName is the namespace of a destination that names each namespace after its directory.
-const directoryName = "*"
+var (
+	templateText = regexp.MustCompile(`\{\{.*?\}\}`)
+	// pathParameter matches a parameter of an ApplicationSet for a directory's name, or for the element of its path with
+	// the captured index.
+	pathParameter = regexp.MustCompile(`\{\{[^}]*path(?:\.basename|\[(\d+)\]|\.segments (\d+))[^}]*\}\}`)
+)
+
+// fillPathParameters returns the namespace that a template gives the directory with these path elements. It omits other
+// parameters, so that each directory still has a namespace of its own.
+func fillPathParameters(template string, names []string) string {
+	filled := pathParameter.ReplaceAllStringFunc(template, func(parameter string) string {
+		match := pathParameter.FindStringSubmatch(parameter)
+		if i, err := strconv.Atoi(match[1] + match[2]); err == nil && i < len(names) {
+			return names[i]
+		}
+		return names[len(names)-1]
+	})
+	filled = strings.ToLower(templateText.ReplaceAllString(filled, ""))
+	return strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(filled), "-") // as basenameNormalized does
+}
 
 // findDestinations collects r.destinations from the objects of Flux and Argo CD in the files.
 func (r *repository) findDestinations(files []string) {
@@ -52,28 +74,33 @@ func (r *repository) findDestinations(files []string) {
 }
 
 func destinationsOf(o object) (all []destination) {
+	appliesFiles := false
 	add := func(path *yaml.Node, name, namespace string) {
-		isUnsetForChart, lacksNamespace := namespace == "" && o.Kind == "HelmRelease", false
-		if strings.Contains(namespace, "basename") {
-			namespace = directoryName
-		} else if !namespaceName.MatchString(namespace) && !isUnsetForChart {
-			lacksNamespace = true
-		}
-		if pattern := filepath.Clean(strings.TrimPrefix(path.Value, "/")); pattern != "." {
-			all = append(all, destination{pattern, render.Release{Name: name, Namespace: namespace}, o.Kind == "Kustomization", lacksNamespace})
+		isUnsetForChart := namespace == "" && o.Kind == "HelmRelease"
+		isKnown := namespaceName.MatchString(namespace) || pathParameter.MatchString(namespace) || isUnsetForChart
+		pattern := filepath.Clean(strings.TrimPrefix(templateText.ReplaceAllString(path.Value, "*"), "/"))
+		isTemplate := templateText.MatchString(path.Value)
+		if pattern != "." && (!isTemplate || pattern != "*") {
+			all = append(all, destination{
+				pattern: pattern, Release: render.Release{Name: name, Namespace: namespace},
+				overrides: o.Kind == "Kustomization", lacksNamespace: !isKnown || isTemplate, appliesFiles: appliesFiles,
+			})
 		}
 	}
 	text := func(path string) string { return textAt(o.Node, path) }
 	switch o.Kind {
 	case "Application":
 		for _, source := range slices.Concat(nodesAt(o.Node, "spec.source"), nodesAt(o.Node, "spec.sources")) {
+			appliesFiles = textAt(source, "directory.recurse") == "true" || textAt(source, "directory.include")+textAt(source, "directory.exclude") != ""
 			for _, path := range nodesAt(source, "path") {
 				add(path, cmp.Or(textAt(source, "helm.releaseName"), text("metadata.name")), text("spec.destination.namespace"))
 			}
 		}
 	case "ApplicationSet":
-		for _, path := range slices.Concat(nodesAt(o.Node, "spec.generators.git.directories.path"), nodesAt(o.Node, "spec.template.spec.source.path")) {
-			add(path, "", text("spec.template.spec.destination.namespace"))
+		for _, field := range []string{"generators.git.directories", "generators.matrix.generators.git.directories", "template.spec.source", "template.spec.sources"} {
+			for _, path := range nodesAt(o.Node, "spec."+field+".path") {
+				add(path, "", text("spec.template.spec.destination.namespace"))
+			}
 		}
 	case "Kustomization":
 		for _, path := range nodesAt(o.Node, "spec.path") {
@@ -90,45 +117,53 @@ func destinationsOf(o object) (all []destination) {
 	return all
 }
 
-// destinationOf returns the first destination of a directory, or of its closest parent that has one.
-func (r *repository) destinationOf(dir string) destination {
+func (r *repository) destinationOf(dir string) destination { return r.destinationsAt(dir)[0] }
+
+// destinationsAt returns the destinations of a directory, or of its closest parent that has any, or else an empty one.
+func (r *repository) destinationsAt(dir string) (all []destination) {
 	if release, found := r.chartReleases[absolute(dir)]; found || len(r.destinations) == 0 {
-		return destination{Release: release}
+		return []destination{{Release: release}}
 	}
-	for names, up := pathElements(pathInCheckout(dir)), "."; len(names) > 0; names, up = names[:len(names)-1], filepath.Join(up, "..") {
+	for names, up := pathElements(pathInCheckout(dir)), "."; len(names) > 0 && all == nil; names, up = names[:len(names)-1], filepath.Join(up, "..") {
 		for _, d := range r.destinations {
 			if matches, _ := filepath.Match(d.pattern, filepath.Join(names...)); !matches {
 				continue
 			}
-			if d.Namespace == directoryName {
-				d.Namespace = names[len(names)-1]
-			}
-			if d.Namespace == "" || namespaceName.MatchString(d.Namespace) {
+			if d.Namespace = fillPathParameters(d.Namespace, names); d.Namespace == "" || namespaceName.MatchString(d.Namespace) {
 				// Flux applies the subdirectories only of a path that has no kustomization.
 				d.overrides = d.overrides && (up == "." || render.KustomizationIn(filepath.Join(absolute(dir), up)) == "")
-				return d
+				all = append(all, d)
 			}
 		}
 	}
-	return destination{}
+	if all == nil {
+		return []destination{{}}
+	}
+	return all
 }
 
-// isDeployed reports whether Flux or Argo CD installs exactly this directory.
-func (r *repository) isDeployed(dir string) bool {
-	return slices.ContainsFunc(r.deployed, func(d destination) bool {
-		matches, _ := filepath.Match(d.pattern, pathInCheckout(dir))
-		return matches
+// namespacesOf returns each namespace that gets the plain manifests of a directory which name none.
+func (r *repository) namespacesOf(dir string) (all []string) {
+	for _, d := range r.destinationsAt(dir) {
+		all = append(all, cmp.Or(d.Namespace, r.source.Namespace))
+	}
+	return sortedSet(all)
+}
+
+// deployersOf returns the destinations of exactly this directory, including those without a namespace.
+func (r *repository) deployersOf(dir string) []destination {
+	path := pathInCheckout(dir)
+	return slices.DeleteFunc(slices.Clone(r.deployed), func(d destination) bool {
+		matches, _ := filepath.Match(d.pattern, path)
+		return !matches
 	})
 }
 
-// HasTargetNamespace reports whether plain manifests have a Flux Kustomization for another namespace than its own.
-func HasTargetNamespace(in lint.Input) bool {
-	for target, generators := range in.PodGenerators {
-		if slices.ContainsFunc(generators, func(g lint.PodGenerator) bool { return g.Kind == "Kustomization" && g.Namespace != target }) {
-			return true
-		}
-	}
-	return false
+// HasDestinations reports whether Flux or Argo CD gives a namespace to any file of a source.
+func HasDestinations(s manifest.Source) bool {
+	var r repository
+	found, _ := r.scan(s.Paths) // reading the source reports the error
+	return slices.ContainsFunc(found.files, func(name string) bool { return r.destinationOf(filepath.Dir(name)).Namespace != "" })
 }
 
 // overrideNamespaces applies Flux's targetNamespace to plain files, as the kustomization that Flux generates does.

@@ -112,6 +112,7 @@ type kustomization struct {
 	fields      kustomizationFile // of the copy
 	namespace   string
 	isComponent bool
+	isIncluded  bool  // by another kustomization
 	err         error // why there is no copy
 
 	includes  []*kustomization
@@ -147,6 +148,10 @@ func (r *repository) copyKustomization(dir string) *kustomization {
 	}
 	if yaml.Unmarshal(data, &knownFile{}, yaml.DisallowUnknownFields) != nil {
 		k.omitAnything("unknown fields of kustomizations")
+	}
+	k.addMentionedFiles(data)
+	for _, entry := range commentedEntry.FindAllSubmatch(data, -1) {
+		r.isCommentedOut[absolute(k.resolve(string(entry[1])))] = true
 	}
 	f := original.kustomizationFile
 	k.namespace, k.isComponent = f.Namespace, f.Kind == "Component"
@@ -195,6 +200,7 @@ func (r *repository) copyResources(k *kustomization, paths []string) (copies []s
 	for _, path := range paths {
 		if dir := k.resolve(path); render.KustomizationIn(dir) != "" {
 			included := r.copyKustomization(dir)
+			included.isIncluded = true
 			k.includes, copies = append(k.includes, included), append(copies, "../"+filepath.Base(included.copyDir))
 			k.lacksObjects = k.lacksObjects || included.lacksObjects
 		} else if name := k.copyFile(path); name != "" {
@@ -330,6 +336,7 @@ func (k *kustomization) inlineOrFile(entry string) []byte {
 		return []byte(entry)
 	}
 	data, _ := k.readFile(entry)
+	k.addMentionedFiles(data)
 	return data
 }
 

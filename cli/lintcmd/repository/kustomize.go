@@ -85,7 +85,7 @@ func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used
 		}
 		// A base outside the scanned directories may have any other overlays.
 		isOutside := !isScanned[absolute(k.dir)]
-		isUncheckedEnvironment := !slices.Contains(r.summary.RenderedPaths, k.dir) && r.isDeployed(k.dir)
+		isUncheckedEnvironment := !slices.Contains(r.summary.RenderedPaths, k.dir) && len(r.deployersOf(k.dir)) > 0
 		if k.err != nil {
 			r.markUsedElsewhere(k.mayInclude(all)...)
 		} else if failures[k] != nil || isOutside || isUncheckedEnvironment {
@@ -147,9 +147,16 @@ func (r *repository) addUnrendered(k *kustomization, err error) {
 		unset = cmp.Or(k.namespace, allNamespaces) // Flux and Argo CD can add it to any kustomization
 	}
 	g := gapOfFiles(k.files, fallbackNamespaces{unset, allNamespaces})
+	var objects []object
 	for _, name := range k.manifests {
 		data, _ := input.ReadFile(name, input.MaxManifests) // the copy was made from it
-		r.parseFile(name, data, unset)
+		parsed, _ := r.parseFile(name, data, unset)
+		objects = append(objects, parsed...)
+	}
+	mayBeAddedByDeployer := k.isComponent && len(r.deployed) > 0
+	if !mayBeAddedByDeployer && r.isUnlistedPolicySet(k, objects) {
+		r.addUnlisted(k.dir, objects)
+		return
 	}
 	// The kustomization would also move the policies of its bases into its namespace.
 	for _, each := range withIncluded(k) {
@@ -180,6 +187,10 @@ func (r *repository) addRendered(root *kustomization, data []byte) {
 	originals := map[string][]object{}
 	for i := range objects {
 		moveToOrigin(&objects[i], included, originals)
+	}
+	if r.isUnlistedPolicySet(root, objects) {
+		r.addUnlisted(root.dir, objects)
+		return
 	}
 	p := r.newPart(root.dir, objects, namespace)
 	if err != nil {

@@ -3,7 +3,8 @@
 // Input: directories with kustomizations, charts and plain manifests. Output: one report.
 //
 // The package finds the parts (scan.go), renders them (kustomize.go, chart.go), and joins those that can be in one
-// cluster (groups.go). Whatever it leaves out becomes a gap (gaps.go).
+// cluster (groups.go). Whatever it leaves out becomes a gap (gaps.go), including what no kustomization lists
+// (unlisted.go).
 //
 // A chart that tests .Capabilities for anything but a stable built-in kind becomes a gap, and so do the parts that
 // maxFullGroups keeps out of a group.
@@ -56,11 +57,14 @@ type repository struct {
 	destinations   []destination
 	deployed       []destination             // like destinations, with those that supply no namespace
 	chartReleases  map[string]render.Release // of the local charts that a kustomization installs, by absolute directory
+	isArgument     map[string]bool           // the paths that the user named, by absolute path
+	isCommentedOut map[string]bool           // the entries in the comments of kustomizations, by absolute path
 
 	parts           []*part
 	gaps            []gap
 	summary         lint.Repository
-	isUnlisted      map[string]bool  // the files with policies that the kustomization beside them does not list
+	unlisted        []*part          // what no kustomization lists, and nothing else applies
+	isPlain         map[string]bool  // the files that are applied without a renderer
 	invalidPolicies map[string]error // by source, so that the overlays of one base share an entry
 	// isUsedElsewhere has the files and directories, by absolute path, that an environment which was not rendered may
 	// use.
@@ -97,8 +101,9 @@ func Lint(ctx context.Context, s manifest.Source) (Result, error) {
 	defer func() { _ = os.RemoveAll(tempDir) }()
 	r := &repository{
 		source: s, tempDir: tempDir, kustomizations: map[string]*kustomization{}, invalidPolicies: map[string]error{},
-		chartReleases: map[string]render.Release{}, isUnlisted: map[string]bool{}, isUsedElsewhere: map[string]bool{},
-		runner: render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
+		chartReleases: map[string]render.Release{}, isPlain: map[string]bool{}, isUsedElsewhere: map[string]bool{},
+		isCommentedOut: map[string]bool{},
+		runner:         render.Runner{Timeout: renderTimeout, Env: isolatedEnvironment(tempDir)},
 	}
 	r.source.Paths, r.source.Stdin = nil, nil
 	found, err := r.scan(s.Paths)
@@ -165,6 +170,7 @@ func (r *repository) check(ctx context.Context) (Result, error) {
 	}
 	report, notRead := merger.Report(), describeGaps(gaps)
 	report.SkippedChecks, report.Repository = slices.Concat(notRead, describeIsolation(gaps), report.SkippedChecks), &r.summary
+	r.warnOfUnlistedPolicies(&report)
 	slices.Sort(r.summary.RenderedPaths)
 	slices.Sort(r.summary.Alternatives)
 	slices.SortFunc(r.summary.Groups, slices.Compare)
@@ -246,7 +252,7 @@ func (r *repository) policyDirectories(parts []*part) map[policy.Name]string {
 		}
 		for _, o := range p.objects {
 			if name := (policy.Name{Namespace: o.key.namespace, Name: o.key.name}); o.Kind == "NetworkPolicy" {
-				if all[name] = dir; r.isUnlisted[o.File] {
+				if all[name] = dir; r.isPlain[o.File] && render.KustomizationIn(dir) != "" {
 					all[name] = "" // the kustomization would install a new policy without this one
 				}
 			}

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cli/internal/input"
-	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/internal/render"
 )
 
@@ -22,11 +21,13 @@ type contents struct {
 	skippedPaths           []string // hidden files, templates and linked directories
 }
 
-// scan walks the paths. It also collects r.destinations.
+// scan walks the paths. It also collects r.isArgument and r.destinations.
 func (r *repository) scan(paths []string) (c contents, err error) {
 	seen := map[string]bool{}
+	r.isArgument = map[string]bool{}
 	for _, path := range paths {
 		root := filepath.Clean(path)
+		r.isArgument[absolute(root)] = true
 		if isDirectory(root) {
 			path = root + string(filepath.Separator) // WalkDir then follows a symbolic link
 		}
@@ -95,20 +96,26 @@ func (r *repository) addPlainFiles(files []string) {
 		if !bytes.Contains(data, []byte("apiVersion")) && !policyText.Match(data) {
 			continue
 		}
-		namespace := cmp.Or(r.destinationOf(filepath.Dir(name)).Namespace, r.source.Namespace)
-		objects, g := r.parseFile(name, data, namespace)
-		if g.isRelevant() {
-			r.gaps = append(r.gaps, g.withReason("files that are templates or invalid", name))
+		if r.isUnlisted(name) {
+			objects, _ := parseObjects(name, data) // an error in a file that is not applied does no harm
+			r.addUnlisted(name, objects)
+			continue
 		}
-		if p := r.newPart(name, objects, namespace); len(p.objects) > 0 {
-			parts = append(parts, p)
-		} else {
-			r.gaps = append(r.gaps, p.gaps...)
+		r.isPlain[name] = true
+		for _, namespace := range r.namespacesOf(filepath.Dir(name)) {
+			objects, g := r.parseFile(name, data, namespace)
+			if g.isRelevant() {
+				r.gaps = append(r.gaps, g.withReason("files that are templates or invalid", name))
+			}
+			if p := r.newPart(name, objects, namespace); len(p.objects) > 0 {
+				parts = append(parts, p)
+			} else {
+				r.gaps = append(r.gaps, p.gaps...)
+			}
 		}
 	}
 	r.overrideNamespaces(parts)
 	r.rejectReusedNames(parts)
-	r.noteUnlistedPolicies(parts)
 	r.parts = append(r.parts, joinDirectories(parts)...)
 }
 
@@ -143,19 +150,6 @@ func (r *repository) rejectReusedNames(files []*part) {
 	}
 }
 
-// noteUnlistedPolicies names the files with policies that the kustomization beside them may have forgotten.
-func (r *repository) noteUnlistedPolicies(files []*part) {
-	var unlisted []string
-	for _, file := range files {
-		if slices.ContainsFunc(file.objects, object.isPolicy) && render.KustomizationIn(filepath.Dir(file.path)) != "" {
-			unlisted, r.isUnlisted[file.path] = append(unlisted, file.path), true
-		}
-	}
-	if len(unlisted) > 0 {
-		r.summary.Assumptions = append(r.summary.Assumptions, "policies are applied although no kustomization lists them: "+phrase.ListWithOthers(unlisted, maxPaths))
-	}
-}
-
 // addSkippedFiles adds a gap for each file or linked directory with objects, unless they were read by another path.
 func (r *repository) addSkippedFiles(paths []string, isRead map[string]bool) {
 	for _, path := range paths {
@@ -164,8 +158,10 @@ func (r *repository) addSkippedFiles(paths []string, isRead map[string]bool) {
 			files = filesBelow(path, func(name string) bool { return input.HasManifestExtension(filepath.Base(name)) })
 		}
 		files = slices.DeleteFunc(files, func(name string) bool { return isRead[absolute(name)] })
-		if g := gapOfFiles(files, fallbackNamespaces{r.source.Namespace, allNamespaces}); g.isRelevant() {
-			r.gaps = append(r.gaps, g.withReason("hidden files, templates and linked directories", path))
+		for _, namespace := range r.namespacesOf(filepath.Dir(path)) {
+			if g := gapOfFiles(files, fallbackNamespaces{namespace, allNamespaces}); g.isRelevant() {
+				r.gaps = append(r.gaps, g.withReason("hidden files, templates and linked directories", path))
+			}
 		}
 	}
 }

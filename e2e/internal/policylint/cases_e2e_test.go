@@ -147,7 +147,7 @@ func denialCases(ips addresses) []denialCase {
 // package lint.
 func TestEveryCodeThatPredictsADenialHasACase(t *testing.T) {
 	// A finding with one of these codes has neither a connection nor an edit.
-	got := []string{"DependsOnReceivingNode", "LabelWithoutValue", "MisspelledNamespace", "MisspelledPeerKey", "PriorityConflict"}
+	got := []string{"DependsOnReceivingNode", "LabelWithoutValue", "MisspelledNamespace", "MisspelledPeerKey", "PriorityConflict", "UnlistedPolicy"}
 	for _, o := range exposureCases() {
 		got = append(got, o.code)
 	}

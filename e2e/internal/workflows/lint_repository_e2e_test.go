@@ -90,6 +90,35 @@ func sharedBaseCases() map[string]repositoryCase {
 	}
 }
 
+// unlistedCases have an application that works only if the policy "allow" is applied.
+func unlistedCases() map[string]repositoryCase {
+	with := func(entries string, files map[string]string) map[string]string {
+		files["app/kustomization.yaml"], files["app/all.yaml"] = "resources:\n- all.yaml\n"+entries, shopApps+"---\n"+shopDeny
+		return files
+	}
+	policySet := func(dir, kind string) map[string]string {
+		return map[string]string{dir + "/kustomization.yaml": "{kind: " + kind + ", resources: [allow.yaml]}", dir + "/allow.yaml": shopAllow}
+	}
+	unlisted := func(path string) []string {
+		return []string{"AddressDenied", "UnlistedPolicy: NetworkPolicy allow is not applied, because no kustomization lists " + path}
+	}
+	const flux = "{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: a, namespace: flux}, spec: {path: ./app/net}}"
+	applied := []string{"No findings in 2 policies.\n"}
+	return map[string]repositoryCase{
+		"an unlisted file":                      {with("# - allow.yaml", map[string]string{"app/allow.yaml": shopAllow}), 1, unlisted("app/allow.yaml")},
+		"an unlisted kustomization":             {with("", policySet("app/net", "Kustomization")), 1, unlisted("app/net")},
+		"a kustomization that is commented out": {with("# - ../net", policySet("net", "Kustomization")), 1, unlisted("net")},
+		"a Component that is commented out":     {with("components:\n# - ../net", policySet("net", "Component")), 1, unlisted("net")},
+		"a listed Component":                    {with("components: [net]", policySet("app/net", "Component")), 0, applied},
+		"a kustomization beside another":        {with("", policySet("net", "Kustomization")), 0, applied},
+		"a kustomization that Flux applies":     {withFile(with("", policySet("app/net", "Kustomization")), "flux.yaml", flux), 0, applied},
+		"a policy beside a kustomization that only Argo CD applies": {map[string]string{
+			"base/kustomization.yaml": "resources: [apps.yaml]", "base/apps.yaml": shopApps, "base/deny.yaml": shopDeny,
+			"argo.yaml": "{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: a}, spec: {source: {path: base, directory: {include: deny.yaml}}}}",
+		}, 1, []string{"Fix: create this policy, and apply it only together with NetworkPolicy deny"}},
+	}
+}
+
 func renderingCases() map[string]repositoryCase {
 	return map[string]repositoryCase{
 		"overlays": {map[string]string{
@@ -109,9 +138,6 @@ func renderingCases() map[string]repositoryCase {
 		"a rule that only one overlay needs": {overlaysWithDevClient(), 1, []string{"Fix: in a patch in dev, add to spec.ingress of NetworkPolicy dev/allow"}},
 		"a rule that only one overlay of a cluster needs": {
 			withFile(overlaysWithDevClient(), "kustomization.yaml", "resources: [dev, prod]"), 1, []string{"Fix: in a patch in the current directory, add to"}},
-		"a policy that its kustomization does not list": {map[string]string{
-			"base/kustomization.yaml": "resources: [apps.yaml]", "base/apps.yaml": shopApps, "base/deny.yaml": shopDeny,
-		}, 1, []string{"Fix: create this policy, and apply it only together with NetworkPolicy deny", "no kustomization lists them: base/deny.yaml"}},
 		"the base of an overlay that fails": {map[string]string{
 			"base/kustomization.yaml": "resources: [all.yaml]", "base/all.yaml": shopApps + "---\n" + shopDeny,
 			"prod/kustomization.yaml": "{resources: [../base], patches: [{patch: 'hunter2: ['}]}",
@@ -207,7 +233,7 @@ func TestLintRendersARepositoryWithoutSideEffects(t *testing.T) {
 	plugin := filepath.Join(bin, "plugin")
 	fixture.MustDo(t, "write the plugin", os.WriteFile(plugin, []byte("#!/bin/sh\ntouch "+plugin+".ran\n"), 0o700))
 
-	for _, cases := range []map[string]repositoryCase{renderingCases(), sharedBaseCases(), isolationCases(), capabilityCases(t), switchCases(), fluxCases(), schemaCases()} {
+	for _, cases := range []map[string]repositoryCase{renderingCases(), sharedBaseCases(), unlistedCases(), isolationCases(), capabilityCases(t), switchCases(), fluxCases(), schemaCases()} {
 		for name, tt := range cases {
 			dir, temp, files := t.TempDir(), t.TempDir(), fstest.MapFS{}
 			for name, text := range tt.files {
