@@ -3,6 +3,7 @@ package agent
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,7 +27,10 @@ func TestFailingAPIConnectionsAreReportedUntilAResponseArrives(t *testing.T) {
 	}
 	api.failingSince = api.failingSince.Add(-problems.Of(agentapi.CodeAPIServerUnreachable).Grace - time.Second)
 	if get(down.URL); len(api.problems()) != 1 {
-		t.Errorf("after lasting failures: got %v since %s, want one problem", api.problems(), api.failingSince)
+		t.Fatalf("after lasting failures: got %v since %s, want one problem", api.problems(), api.failingSince)
+	}
+	if p := api.problems()[0]; !strings.Contains(p.Detail, "connection refused") {
+		t.Errorf("got the detail %q, want it to have the error", p.Detail)
 	}
 	if get(up.URL); len(api.problems()) != 0 {
 		t.Errorf("after a response: got %v, want no problem", api.problems())

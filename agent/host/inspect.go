@@ -69,7 +69,7 @@ func (t *taskRunner) inspectKernel(f *nodetask.Facts) {
 	f.KubeRouterChains, err = hasKubeRouterChains()
 	f.KubeRouterError = errorText(err)
 	mode, err := wireguard.DetectMode()
-	f.KernelWireGuard = err == nil && mode == wireguard.Kernel
+	f.KernelWireGuard, f.WireGuardError = mode == wireguard.Kernel, errorText(err)
 	tun, err := os.OpenFile(t.hostPath("/dev/net/tun"), os.O_RDWR, 0)
 	if f.TUNError = errorText(err); err == nil {
 		_ = tun.Close()
@@ -117,7 +117,8 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 			f.Routes = append(f.Routes, nodetask.Route{To: to, Interface: names[r.LinkIndex], Connected: subnets[to]})
 		}
 	}
-	return nil
+	f.RemoteHosts, err = t.remoteHosts(names)
+	return err
 }
 
 // reversePathConflict names a rule of another firewall that would break node encryption in an IP family, or returns "".

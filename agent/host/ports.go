@@ -3,6 +3,7 @@ package host
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
+	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl"
 
 	"github.com/kithnet/kith/cni"
@@ -35,6 +37,9 @@ func (t *taskRunner) checkPorts(wanted, installed cni.ReservedPorts) (free, busy
 		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.ConfigKey}
 		socket, err := startResponder(port)
 		if err != nil {
+			if !errors.Is(err, unix.EADDRINUSE) {
+				port.Error = err.Error()
+			}
 			if !ofAgent {
 				busy = append(busy, port)
 			}

@@ -1,9 +1,12 @@
 package host
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -50,30 +53,34 @@ func probePeer(ctx context.Context, peer nodetask.Peer) nodetask.Path {
 	if isRoutedIntoTunnel(peer.Address) {
 		return nodetask.Path{Node: peer.Node, Tunneled: true}
 	}
-	open := make([]bool, len(peer.Ports))
+	errs := make([]error, len(peer.Ports))
 	var group sync.WaitGroup
 	for i, port := range peer.Ports {
-		group.Go(func() { open[i] = portResponds(ctx, peer, port, 0) })
+		group.Go(func() { errs[i] = probePort(ctx, peer, port, 0) })
 	}
 	group.Wait()
 	path := nodetask.Path{Node: peer.Node}
 	var udp []nodetask.Port
 	for i, port := range peer.Ports {
-		if !open[i] {
+		if errs[i] != nil {
+			// The rest of the error has a source port, which would keep the CLI from grouping the nodes.
+			if errno, ok := errors.AsType[syscall.Errno](errs[i]); ok {
+				port.Error, path.NoRoute = errno.Error(), path.NoRoute || errno == unix.ENETUNREACH
+			}
 			path.BlockedPorts = append(path.BlockedPorts, port)
 		} else if port.Protocol == "udp" {
 			udp = append(udp, port)
 		}
 	}
-	if len(udp) > 0 && peer.MTU > 0 && !portResponds(ctx, peer, udp[0], peer.MTU) {
+	if len(udp) > 0 && peer.MTU > 0 && probePort(ctx, peer, udp[0], peer.MTU) != nil {
 		path.LostMTU = peer.MTU
 	}
 	return path
 }
 
-// portResponds reports whether a port responds within probeTimeout. A UDP request is padded to an IP packet of the
+// probePort returns an error unless a port responds within probeTimeout. A UDP request is padded to an IP packet of the
 // given size, and is not fragmented.
-func portResponds(ctx context.Context, peer nodetask.Peer, port nodetask.Port, size int) bool {
+func probePort(ctx context.Context, peer nodetask.Peer, port nodetask.Port, size int) (failure error) {
 	headers, level, option := 28, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER
 	if peer.Address.Is6() {
 		headers, level, option = 48, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER
@@ -85,12 +92,12 @@ func portResponds(ctx context.Context, peer nodetask.Peer, port nodetask.Port, s
 	address := netip.AddrPortFrom(peer.Address, port.Number).String()
 	if port.Protocol == "tcp" {
 		dialer.LocalAddr = &net.TCPAddr{IP: peer.Source.AsSlice()}
-		return acceptsConnections(ctx, dialer, address)
+		return probeTCP(ctx, dialer, address)
 	}
 	dialer.LocalAddr = &net.UDPAddr{IP: peer.Source.AsSlice()}
 	conn, err := dialer.DialContext(ctx, "udp", address)
 	if err != nil {
-		return false
+		return err
 	}
 	defer func() { _ = conn.Close() }()
 	// All attempts share the socket, so that a late reply from a busy node counts.
@@ -98,25 +105,31 @@ func portResponds(ctx context.Context, peer nodetask.Peer, port nodetask.Port, s
 	for range probeTimeout / probeInterval {
 		next := time.Now().Add(probeInterval)
 		_ = conn.SetDeadline(next)
-		_, _ = conn.Write(request) // a local firewall can fail the write; treat that like a missing reply
-		if n, err := conn.Read(reply); err == nil && string(reply[:n]) == probeReply {
-			return true
+		_, writeErr := conn.Write(request) // a local firewall can fail the write
+		n, err := conn.Read(reply)
+		if err == nil && string(reply[:n]) == probeReply {
+			return nil
+		} else if err = cmp.Or(writeErr, err); !os.IsTimeout(err) { // ICMP errors are rate-limited, so keep the last
+			failure = err
 		}
 		time.Sleep(time.Until(next))
 	}
-	return false
+	return cmp.Or(failure, os.ErrDeadlineExceeded)
 }
 
-// acceptsConnections retries a refused connection, because the peer's responder may still be starting.
-func acceptsConnections(ctx context.Context, dialer net.Dialer, address string) bool {
+// probeTCP retries a refused connection, because the peer's responder may still be starting.
+func probeTCP(ctx context.Context, dialer net.Dialer, address string) (failure error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		if conn, err := dialer.DialContext(ctx, "tcp", address); err == nil {
+		conn, err := dialer.DialContext(ctx, "tcp", address)
+		if err == nil {
 			_ = conn.Close()
-			return true
+			return nil
+		} else if !os.IsTimeout(err) {
+			failure = err
 		}
 		time.Sleep(probeInterval)
 	}
-	return false
+	return cmp.Or(failure, ctx.Err())
 }

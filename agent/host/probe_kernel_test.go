@@ -3,11 +3,15 @@
 package host
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os/exec"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/internal/kithtest"
@@ -31,7 +35,7 @@ func TestResponderRepliesFromProbedAddress(t *testing.T) {
 		}
 		defer socket.Close()
 		for source, address := range map[string]string{"192.0.2.1": "192.0.2.2", "fd00::1": "fd00::2"} {
-			if peer := (nodetask.Peer{Source: netip.MustParseAddr(source), Address: netip.MustParseAddr(address)}); !portResponds(t.Context(), peer, port, 0) {
+			if peer := (nodetask.Peer{Source: netip.MustParseAddr(source), Address: netip.MustParseAddr(address)}); probePort(t.Context(), peer, port, 0) != nil {
 				t.Errorf("got no reply from %s", address)
 			}
 		}
@@ -67,6 +71,22 @@ func TestPortsOfRunningAgentAreNeitherBusyNorProbed(t *testing.T) {
 			free, busy := (&taskRunner{Request: request}).checkPorts(ports(1001, 1002, 1003, 1004), ports(1001, 1002))
 			if got := fmt.Sprint(numbers(free), numbers(busy)); got != want {
 				t.Errorf("%+v: got free and busy ports %s, want %s", request, got, want)
+			}
+		}
+	})
+}
+
+func TestFailedProbeKeepsItsError(t *testing.T) {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
+		runSetupScript(t, "ip link set lo up")
+		for _, tt := range []struct {
+			protocol, address string
+			want              error
+		}{{"udp", "192.0.2.1", unix.ENETUNREACH}, {"tcp", "192.0.2.1", unix.ENETUNREACH}, {"tcp", "127.0.0.1", unix.ECONNREFUSED}} {
+			ctx, cancel := context.WithTimeout(t.Context(), probeInterval)
+			err := probePort(ctx, nodetask.Peer{Address: netip.MustParseAddr(tt.address)}, nodetask.Port{Protocol: tt.protocol, Number: 1}, 0)
+			if cancel(); !errors.Is(err, tt.want) {
+				t.Errorf("%s to %s: got %v, want %v", tt.protocol, tt.address, err, tt.want)
 			}
 		}
 	})

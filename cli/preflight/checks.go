@@ -18,6 +18,7 @@ import (
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/problems"
+	"github.com/kithnet/kith/internal/supernet"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -64,6 +65,7 @@ func (c *clusterFacts) evaluate() Report {
 			c.checkLeftovers(f, n)
 		}
 		c.checkLocalNetworks(f, n, podRanges)
+		c.checkRemoteHosts(f, n)
 	}
 	r := Report{Nodes: len(c.nodes), Previous: previous, Problems: f.sorted()}
 	r.Passed = r.errorCount() == 0
@@ -131,8 +133,10 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 		bounds.ReservedRanges = append(bounds.ReservedRanges, overlay.Reserve(server, "the API server"))
 	}
 	var nodes []overlay.Node
+	ranges, hasIPInRanges := slices.Concat(c.mergedPodCIDRs(), bounds.ServiceCIDRs), map[string]bool{}
 	for _, n := range c.nodes {
 		nodes = append(nodes, n.Node)
+		hasIPInRanges[n.Name] = slices.ContainsFunc(slices.Concat(n.InternalIPs, n.ExternalIPs), func(ip netip.Addr) bool { return supernet.AnyContains(ranges, ip) })
 		if len(n.RequestedPodCIDRs) == 0 && n.hasSupportedPlatform() {
 			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes. "+
@@ -140,7 +144,10 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 		}
 	}
 	for _, p := range overlay.Grant(bounds, nodes, nil).Problems {
-		if p.Kind != overlay.NoPodCIDR {
+		if p.Kind == overlay.AddressRefused && !hasIPInRanges[p.Node] {
+			f.addError(agentapi.CodeNodeAddressRefused, p.Node, p.Detail,
+				"Give each kubelet its own IP with --node-ip; in VirtualBox, that of the host-only adapter. If a machine is gone, delete its Node.")
+		} else if p.Kind != overlay.NoPodCIDR {
 			f.addError(problems.PreflightPodCIDRRejected, p.Node, p.Detail,
 				"Pod CIDRs must lie within the configuration's podCIDRs, and must not overlap each other, Services or node addresses.")
 		}
@@ -177,7 +184,8 @@ func (c *clusterFacts) checkKernel(f findings, n *node) {
 	}
 	switch implementation := c.cfg.WireGuard.Implementation; {
 	case implementation == config.ImplementationKernel && !facts.KernelWireGuard:
-		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "the kernel has no WireGuard support (CONFIG_WIREGUARD)", "Load the module wireguard, or set wireguard.implementation to auto.")
+		f.addError(problems.PreflightKernelFeatureMissing, n.Name, cmp.Or(facts.WireGuardError, "the kernel has no WireGuard support (CONFIG_WIREGUARD)"),
+			"Load the module wireguard, or set wireguard.implementation to auto.")
 	case facts.TUNError != "" && (implementation == config.ImplementationUserspace || !facts.KernelWireGuard):
 		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "wireguard-go is needed, but cannot run: "+facts.TUNError,
 			"Use kernel WireGuard, load the module tun, or install with Helm and userspaceWireGuard.privileged=true.")

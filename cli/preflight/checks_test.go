@@ -86,6 +86,13 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 		{"warning NodeUnsupported", "windows", func(_ *clusterFacts, n *node) { n.info.OperatingSystem, n.facts = "windows", nil }},
 		{"error PodCIDRMissing", "", func(_ *clusterFacts, n *node) { n.RequestedPodCIDRs = nil }},
 		{"error PodCIDRRejected", "10.244.1.0/24", func(s *clusterFacts, n *node) { n.RequestedPodCIDRs = s.nodes[1].RequestedPodCIDRs }},
+		{"error NodeAddressRefused", "--node-ip", func(s *clusterFacts, n *node) { n.InternalIPs = s.nodes[1].InternalIPs }},
+		{"error NodeAddressRefused", "--node-ip", func(_ *clusterFacts, n *node) { n.InternalIPs[0] = netip.MustParseAddr("127.0.1.1") }},
+		{"error PodCIDRRejected", "it is in pod CIDR", func(s *clusterFacts, _ *node) { s.nodes[1].InternalIPs[0] = netip.MustParseAddr("10.244.0.9") }},
+		{"error KernelFeatureMissing", "not permitted", func(s *clusterFacts, _ *node) {
+			s.cfg.WireGuard.Implementation, s.nodes = config.ImplementationKernel, s.nodes[:1]
+			s.nodes[0].facts.WireGuardError = "operation not permitted"
+		}},
 		{"error KernelVersion", "5.4.0", func(_ *clusterFacts, n *node) { n.info.KernelVersion = "5.4.0-200-generic" }},
 		{"error RuntimeVersion", "cri-o 1.23.1", func(_ *clusterFacts, n *node) { n.info.ContainerRuntimeVersion = "cri-o://1.23.1" }},
 		{"error KernelFeatureMissing", "CONFIG_NFT_CT", func(_ *clusterFacts, n *node) { n.facts.NftablesError = "CONFIG_NFT_CT" }},

@@ -29,6 +29,7 @@ type clusterFacts struct {
 	version          string
 	addresses        overlay.ClusterAddresses
 	nodes            []*node
+	podIPs           map[netip.Addr]bool // of the pods that are not on the host network
 	pluginDaemonSets []PluginDaemonSet
 	// policies maps a resource, such as networkpolicies.networking.k8s.io, to the names of its objects.
 	policies map[string][]string
@@ -111,6 +112,7 @@ func (c *clusterFacts) readNodes(ctx context.Context, client *cluster.Client) er
 		n := &node{Node: overlaykube.ToMeshNode(&nodes[i]), info: nodes[i].Status.NodeInfo, k3sArgs: nodes[i].Annotations[k3sArgsAnnotation]}
 		c.nodes, byName[n.Name] = append(c.nodes, n), n
 	}
+	c.podIPs = map[netip.Addr]bool{}
 	return client.EachPod(ctx, "", func(p *corev1.Pod) {
 		n := byName[p.Spec.NodeName]
 		switch {
@@ -119,6 +121,10 @@ func (c *clusterFacts) readNodes(ctx context.Context, client *cluster.Client) er
 			n.hasAgent, n.agentReady, n.agentCreated = true, cluster.PodReady(p), p.CreationTimestamp.Time
 		case !p.Spec.HostNetwork && p.Status.PodIP != "":
 			n.pods = append(n.pods, p.Namespace+"/"+p.Name)
+			for _, podIP := range p.Status.PodIPs {
+				ip, _ := netip.ParseAddr(podIP.IP)
+				c.podIPs[ip] = true
+			}
 			ip, _ := netip.ParseAddr(p.Status.PodIP)
 			if !slices.ContainsFunc(n.RequestedPodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(ip) }) {
 				n.podsOutsideCIDR++

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -120,7 +121,9 @@ func (c *clusterFacts) underlayMTU(n *node) int {
 func (c *clusterFacts) checkPorts(f findings, n *node) {
 	for _, p := range n.facts.BusyPorts {
 		remedy := fmt.Sprintf("Find it with \"ss -lntup\" and stop it, or change %s.", p.Setting)
-		if n.hasAgent && (c.configChanged.IsZero() || c.configChanged.After(n.agentCreated)) {
+		if p.Error != "" {
+			f.addError(problems.PreflightPortInUse, n.Name, "cannot bind "+portName(p)+": "+p.Error, "Correct that error, or change "+p.Setting+".")
+		} else if n.hasAgent && (c.configChanged.IsZero() || c.configChanged.After(n.agentCreated)) {
 			// This is only a warning, because an error would block the return to the previous configuration after an
 			// interrupted change.
 			f.addWarning(problems.PreflightPortInUse, n.Name, "another process, or an agent with an earlier configuration, uses "+portName(p), "If it is not kith-agent: "+remedy)
@@ -140,6 +143,7 @@ func (c *clusterFacts) checkProbeResults(f findings, n *node) {
 		i := slices.IndexFunc(c.nodes, func(other *node) bool { return other.Name == path.Node })
 		switch {
 		case i < 0 || c.nodes[i].responderPod == "":
+		case c.isSharedNodeIP(c.nodes[i].facts.Underlay): // checkPodCIDRs reports the cause
 		case path.Tunneled:
 			f.addWarning(problems.PreflightPortsUnchecked, n.Name, "the new ports were not probed where traffic between nodes uses Kith's tunnel (encryptNodes or sites)", firewallRemedy)
 		case n.isInSiteOf(c.nodes[i]):
@@ -154,16 +158,31 @@ func (c *clusterFacts) checkProbeResults(f findings, n *node) {
 	}
 	for _, path := range hubPaths {
 		for _, p := range path.BlockedPorts {
-			add(problems.PreflightPortBlocked, n.Name, fmt.Sprintf("%s of hub %s is unreachable from these nodes", portName(p), path.Node),
-				"Allow the port from all sites, and check the hub's annotation "+overlay.EndpointAnnotation+".")
+			detail, remedy := describeBlockedPort(path, p, "hub", "Allow the port from all sites.")
+			add(problems.PreflightPortBlocked, n.Name, detail, remedy+" Check the hub's annotation "+overlay.EndpointAnnotation+".")
 		}
 	}
 }
 
+// isSharedNodeIP reports whether ip is the InternalIP of several Nodes.
+func (c *clusterFacts) isSharedNodeIP(ip netip.Addr) bool {
+	hasIP := func(n *node) bool { return slices.Contains(n.InternalIPs, ip) }
+	return slices.ContainsFunc(c.nodes[slices.IndexFunc(c.nodes, hasIP)+1:], hasIP)
+}
+
+// describeBlockedPort returns what the probe of a port saw, and the remedy. role is "node" or "hub".
+func describeBlockedPort(path nodetask.Path, p nodetask.Port, role, remedyForFirewall string) (detail, remedy string) {
+	detail = strings.TrimSuffix(fmt.Sprintf("%s of %s %s is unreachable from these nodes: %s", portName(p), role, path.Node, p.Error), ": ")
+	if path.NoRoute {
+		return detail, "Add a route to that " + role + "'s IP."
+	}
+	return detail, remedyForFirewall
+}
+
 func checkNeighborPath(f findings, n *node, path nodetask.Path) {
 	for _, p := range path.BlockedPorts {
-		f.addError(problems.PreflightPortBlocked, n.Name, fmt.Sprintf("%s of node %s is unreachable from these nodes", portName(p), path.Node),
-			"Allow the port between all nodes, in host firewalls and security groups. Nodes that NAT separates need different "+overlay.SiteLabel+" labels.")
+		detail, remedy := describeBlockedPort(path, p, "node", "Allow the port between all nodes, in host firewalls and security groups.")
+		f.addError(problems.PreflightPortBlocked, n.Name, detail, remedy+" Nodes that NAT separates need different "+overlay.SiteLabel+" labels.")
 	}
 	if path.LostMTU > 0 {
 		f.addWarning(problems.PreflightMTU, n.Name, fmt.Sprintf("packets of %d bytes from these nodes do not reach node %s", path.LostMTU, path.Node),

@@ -30,12 +30,26 @@ func checkProblems(t *testing.T, s *clusterFacts, want, detail string) {
 
 func TestPortProblemsDependOnWhatWasObserved(t *testing.T) {
 	ports := []nodetask.Port{{Protocol: "udp", Number: 52000, Setting: "wireguard.port"}}
+	withError := func(text string) []nodetask.Port {
+		return []nodetask.Port{{Protocol: "udp", Number: 52000, Error: text}}
+	}
 	blocked, now := nodetask.Path{Node: "n1", BlockedPorts: ports}, time.Now()
 	for _, tt := range []struct {
 		want, detail string
 		change       func(s *clusterFacts, n, peer *node)
 	}{
 		{"error PortBlocked", "52000 of node n1", func(_ *clusterFacts, n, _ *node) { n.probeResults = []nodetask.Path{blocked} }},
+		{"error PortBlocked", "these nodes: network is unreachable\n  Nodes:  n0\n  Remedy: Add a route", func(_ *clusterFacts, n, _ *node) {
+			n.probeResults = []nodetask.Path{{Node: "n1", NoRoute: true, BlockedPorts: withError("network is unreachable")}}
+		}},
+		{"error PortBlocked", "these nodes: connection refused\n  Nodes:  n0\n  Remedy: Allow the port", func(_ *clusterFacts, n, _ *node) {
+			n.probeResults = []nodetask.Path{{Node: "n1", BlockedPorts: withError("connection refused")}}
+		}},
+		{"error NodeAddressRefused", "--node-ip", func(_ *clusterFacts, n, peer *node) { // the shared IP explains the failed probe
+			peer.InternalIPs, peer.facts.Underlay = n.InternalIPs, n.facts.Underlay
+			n.probeResults = []nodetask.Path{blocked}
+		}},
+		{"error PortInUse", "cannot bind UDP port 52000: permission denied", func(_ *clusterFacts, n, _ *node) { n.facts.BusyPorts = withError("permission denied") }},
 		{"warning PortsUnchecked", "OutOfpods", func(_ *clusterFacts, n, _ *node) { n.noteProbeError(errors.New("OutOfpods")) }},
 		{"warning PortsUnchecked", "tunnel", func(_ *clusterFacts, n, _ *node) { n.probeResults = []nodetask.Path{{Node: "n1", Tunneled: true}} }},
 		{"error NodeUnreachable", "n1", func(_ *clusterFacts, n, peer *node) { // the peer died during the probes
@@ -69,7 +83,7 @@ func TestNodesProbeOnlyPublicPortsOfHubsInOtherSites(t *testing.T) {
 		n.facts.ListeningPorts = []nodetask.Port{{Protocol: "udp", Number: 51821, Setting: "wireguard.port"}, {Protocol: "udp", Number: 7950, Setting: "gossip.port"}}
 	}
 	s.nodes[1].Endpoint = "203.0.113.10:40000"
-	if peers := s.peersToProbe(0); len(peers) != 1 || fmt.Sprint(peers[0].Address, peers[0].Ports) != "203.0.113.10 [{udp 40001 wireguard.port}]" {
+	if peers := s.peersToProbe(0); len(peers) != 1 || fmt.Sprint(peers[0].Address, peers[0].Ports) != "203.0.113.10 [{udp 40001 wireguard.port }]" {
 		t.Errorf("got %+v, want the hub's second public port", peers)
 	}
 	if peers := s.peersToProbe(1); len(peers) > 0 {

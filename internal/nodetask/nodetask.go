@@ -93,6 +93,7 @@ type Facts struct {
 	// OptionalErrors describes missing kernel features that Kith can run without.
 	OptionalErrors  []string `json:"optionalErrors,omitempty"`
 	KernelWireGuard bool     `json:"kernelWireGuard"`
+	WireGuardError  string   `json:"wireGuardError,omitempty"` // why KernelWireGuard is unknown
 	TUNError        string   `json:"tunError,omitempty"`
 	IPv6            bool     `json:"ipv6"`
 	KubeProxy       bool     `json:"kubeProxy"`
@@ -109,7 +110,10 @@ type Facts struct {
 	// it lists only the routes that overlap them. MoreRoutes means that another page follows.
 	Routes     []Route `json:"routes,omitempty"`
 	MoreRoutes bool    `json:"moreRoutes,omitempty"`
-	BusyPorts  []Port  `json:"busyPorts,omitempty"`
+	// RemoteHosts lists some of the IPs in the request's PodCIDRs with which the node has an active TCP connection,
+	// other than through Kith's interfaces. Those with the widest route come first.
+	RemoteHosts []netip.Addr `json:"remoteHosts,omitempty"`
+	BusyPorts   []Port       `json:"busyPorts,omitempty"`
 	// ListeningPorts lists the WireGuard and gossip ports that are free, so that they can be probed.
 	ListeningPorts []Port `json:"listening,omitempty"`
 
@@ -147,6 +151,8 @@ type Port struct {
 	Number   uint16 `json:"number"`
 	// Setting is the configuration key that sets the port.
 	Setting string `json:"setting"`
+	// Error is why a busy port cannot be bound, unless it is in use, or why a probe failed, unless it timed out.
+	Error string `json:"error,omitempty"`
 }
 
 // Runtime is the container runtime's CNI configuration.
@@ -173,6 +179,8 @@ type Peer struct {
 type Path struct {
 	Node         string `json:"node"`
 	BlockedPorts []Port `json:"blocked,omitempty"`
+	// NoRoute means that a probe failed with ENETUNREACH.
+	NoRoute bool `json:"noRoute,omitempty"`
 	// Tunneled means that nothing was probed, because the installed Kith routes the peer's address into its tunnel.
 	Tunneled bool `json:"tunneled,omitempty"`
 	// LostMTU is set to Peer.MTU if small packets arrive but packets of that size are lost. Otherwise it is zero.

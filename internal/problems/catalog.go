@@ -58,6 +58,7 @@ var agentProblems = []Entry{
 		Meaning: "The agent's connections to the API server fail.",
 		Effect:  "New pods cannot start on the node, and policy changes do not reach it. If kube-proxy's rules are missing, all Services fail there.",
 		Remedy:  "If the API server is up, check kube-proxy on this node. Restart it after nft flush ruleset.",
+		Advice:  "If the node has no route to the address, add one for the Service range, or a default route.",
 	},
 	{
 		Code: CodeNodeUnreachable, Severity: agentapi.SeverityError,

@@ -148,7 +148,7 @@ var nodeTrafficProblems = []Entry{
 		Code: agentapi.CodeDuplicateNodeAddress, Severity: agentapi.SeverityWarning, ErrorIf: agentapi.CauseTrafficLost,
 		Meaning: "Two Nodes have the same IP. `TrafficLost` applies within one site, as when a new node reuses the IP of a dead Node.",
 		Effect:  "Traffic to the address reaches only the node that had it first, or neither, if it uses the tunnel. Traffic between pods is not affected.",
-		Remedy:  "Give every node in every site its own IP, or delete the Node that no longer exists.",
+		Remedy:  "Give every node in every site its own IP (the kubelet's --node-ip), or delete the Node that no longer exists.",
 	},
 	{
 		Code: CodeSiteMismatch, Severity: agentapi.SeverityError,

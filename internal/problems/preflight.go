@@ -11,6 +11,7 @@ const (
 	PreflightMountPropagation       agentapi.Code = "MountPropagation"
 	PreflightPodCIDRMissing         agentapi.Code = "PodCIDRMissing"
 	PreflightPodCIDRRejected        agentapi.Code = "PodCIDRRejected"
+	PreflightPodCIDRCoversHost      agentapi.Code = "PodCIDRCoversHost"
 	PreflightServiceCIDRReserved    agentapi.Code = "ServiceCIDRReserved"
 	PreflightRouteConflict          agentapi.Code = "RouteConflict"
 	PreflightKubeProxyMissing       agentapi.Code = "KubeProxyMissing"
@@ -79,6 +80,16 @@ var preflightProblems = []Entry{
 		Meaning:      "A pod CIDR overlaps another, the Service range or a node address, or lies outside `podCIDRs`.",
 		Advice:       "Correct the range, and let the Node register again.",
 		AfterInstall: agentapi.CodePodCIDRRefused,
+	},
+	{
+		Code: PreflightPodCIDRCoversHost, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "A host that is [connected to a node](cluster-changes.md#preflight), such as your machine, has an IP in a pod CIDR, so Kith would lock it out; a warning if no Node has that part of the pod range yet.",
+		Advice:  "Use another pod range. If the host needs no access, disconnect it or pass `--skip-preflight`.",
+	},
+	{
+		Code: agentapi.CodeNodeAddressRefused, Severity: agentapi.SeverityError,
+		Meaning: "Two Nodes have the same IP, as with VirtualBox's NAT adapter, or a Node's IP is not routable.",
+		Advice:  "Give each kubelet its own `--node-ip`, or delete the Node whose machine is gone.",
 	},
 	{
 		Code: PreflightServiceCIDRReserved, Severity: agentapi.SeverityError, SeverityVaries: true,
@@ -174,13 +185,13 @@ var preflightProblems = []Entry{
 	},
 	{
 		Code: PreflightPortInUse, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "Another process has bound one of [Kith's ports](../install/requirements.md#ports); a warning if it may be an agent that started with an earlier configuration.",
-		Advice:  "Stop it, or change the port.",
+		Meaning: "One of [Kith's ports](../install/requirements.md#ports) cannot be bound, usually because another process has it; a warning if it may be an agent that started with an earlier configuration.",
+		Advice:  "Stop that process, or change the port.",
 	},
 	{
 		Code: PreflightPortBlocked, Severity: agentapi.SeverityError, SeverityVaries: true,
 		Meaning: "A WireGuard or gossip port is unreachable from another node; a warning for a hub if the node reaches another hub.",
-		Advice:  "Open it in [firewalls](../operations/firewalls.md) and security groups.",
+		Advice:  "Open it in [firewalls](../operations/firewalls.md) and security groups. If the network is unreachable, add a route.",
 	},
 	{
 		Code: PreflightPortsUnchecked, Severity: agentapi.SeverityWarning,

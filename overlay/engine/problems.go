@@ -34,7 +34,7 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	case overlay.AddressReused:
 		d.Code, d.Cause = agentapi.CodeDuplicateNodeAddress, agentapi.CauseTrafficLost
 		d.Effect = "Pods' traffic to the address, and with encryptNodes the nodes' too, reaches only the node that had it first, or neither, except on the exempt ports."
-		d.Remedy = "Run `kubectl delete node` for the Node whose machine no longer exists. If both exist, give each its own IP."
+		d.Remedy = "Run `kubectl delete node` for the Node whose machine no longer exists. If both exist, give each its own IP, and set its kubelet's --node-ip."
 	case overlay.EndpointRefused, overlay.NoEndpoint:
 		d.Code = agentapi.CodePeerEndpointUnusable
 	case overlay.ClaimMissing:

@@ -1,0 +1,68 @@
+//go:build kernel
+
+package host
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/internal/nodetask"
+)
+
+// connectFrom opens a TCP connection from each IP to a listener of the current namespace, until the test ends. The IPs
+// are local only meanwhile, so afterwards the listener's sockets look like those of remote clients.
+func connectFrom(t *testing.T, ips ...string) {
+	t.Helper()
+	listener, err := net.ListenTCP("tcp", nil) // dual-stack, as the API server's
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { listener.Close() })
+	for _, ip := range ips {
+		source, server := netip.MustParseAddr(ip), netip.MustParseAddr("127.0.0.1")
+		if source.Is6() {
+			server = netip.IPv6Loopback()
+		}
+		runSetupScript(t, "ip address add "+ip+" dev lo nodad")
+		conn, err := new(net.Dialer).DialTCP(t.Context(), "tcp", netip.AddrPortFrom(source, 0), netip.AddrPortFrom(server, listener.Addr().(*net.TCPAddr).AddrPort().Port()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		runSetupScript(t, fmt.Sprintf("ip address delete %s/%d dev lo", ip, source.BitLen()))
+	}
+}
+
+func TestFactsListConnectedHostsInPodRange(t *testing.T) {
+	kithtest.InNamespace(t, kithtest.NewNamespace(t), func() {
+		runSetupScript(t, `ip link add eth0 type veth peer name kith0; for link in lo eth0 kith0; do ip link set $link up; done
+			ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.2; ip -6 route add default dev eth0
+			ip route add 192.168.0.0/24 via 192.0.2.3; ip route add 192.168.2.0/24 dev kith0; ip route add blackhole 192.168.3.0/24`)
+		check := func(want string) {
+			t.Helper()
+			var f nodetask.Facts
+			task := &taskRunner{Request: nodetask.Request{PodCIDRs: kithtest.Prefixes("192.168.0.0/16", "fd00:244::/56")}}
+			if err := task.inspectNetwork(&f); err != nil {
+				t.Fatal(err)
+			}
+			if got := fmt.Sprint(f.RemoteHosts[:min(len(f.RemoteHosts), 3)]); got != want || len(f.RemoteHosts) > maxRemoteHosts {
+				t.Errorf("got %v, want at most %d hosts, starting with %s", f.RemoteHosts, maxRemoteHosts, want)
+			}
+		}
+		const outsideRange, viaKith, withoutRoute, local = "198.51.100.7", "192.168.2.7", "192.168.3.7", "192.168.4.7"
+		connectFrom(t, outsideRange, viaKith, withoutRoute, local)
+		runSetupScript(t, "ip address add "+local+" dev lo")
+		check("[]")
+
+		connectFrom(t, "192.168.1.20", "192.168.1.20", "fd00:244::20")
+		check("[192.168.1.20 fd00:244::20]")
+
+		for i := range maxRemoteHosts { // the pods of another plugin
+			connectFrom(t, fmt.Sprint("192.168.0.", 1+i))
+		}
+		check("[192.168.1.20 fd00:244::20 192.168.0.1]")
+	})
+}
