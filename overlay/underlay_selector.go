@@ -27,8 +27,21 @@ type UnderlaySelector struct {
 	CIDRs     []netip.Prefix // the IP must be in one of these CIDRs
 	// Reaches is the configured destination (underlay.reaches), as it appears in error messages. Sources are the source
 	// IPs of the routes to that destination. If Reaches is set, the selected IP must be in Sources.
-	Reaches string
-	Sources []netip.Addr
+	Reaches  string
+	Sources  []netip.Addr
+	RouteErr error // why Sources is incomplete
+}
+
+// SourceAddresses returns the distinct source IPs of the routes to the given destinations, and the last error.
+func SourceAddresses(to []netip.Addr, sourceTo func(netip.Addr) (netip.Addr, error)) (sources []netip.Addr, lastErr error) {
+	for _, addr := range to {
+		if own, err := sourceTo(addr); err != nil {
+			lastErr = err
+		} else if !slices.Contains(sources, own) {
+			sources = append(sources, own)
+		}
+	}
+	return sources, lastErr
 }
 
 // Select returns a global unicast IP from local that matches s. Among the matching IPs, it returns the first that is in
@@ -77,7 +90,9 @@ func (s UnderlaySelector) String() string {
 	if len(s.CIDRs) > 0 {
 		parts = append(parts, fmt.Sprint("underlay.cidrs ", s.CIDRs))
 	}
-	if s.Reaches != "" {
+	if s.RouteErr != nil {
+		parts = append(parts, fmt.Sprintf("underlay.reaches %s (source addresses %v: %v)", s.Reaches, s.Sources, s.RouteErr))
+	} else if s.Reaches != "" {
 		parts = append(parts, fmt.Sprintf("underlay.reaches %s (source addresses %v)", s.Reaches, s.Sources))
 	}
 	return strings.Join(parts, " and ")

@@ -157,10 +157,8 @@ func (t *taskRunner) selectUnderlayAddr(localAddrs []overlay.InterfaceAddr) (net
 	if addr, err := netip.ParseAddr(choice.Reaches); err == nil {
 		targets = []netip.Addr{addr}
 	}
-	for _, target := range targets {
-		if source, err := new(wireguard.Interfaces).SourceTo(target); err == nil {
-			choice.Sources = append(choice.Sources, source)
-		}
+	if choice.Reaches != "" {
+		choice.Sources, choice.RouteErr = overlay.SourceAddresses(targets, new(wireguard.Interfaces).SourceTo)
 	}
 	return choice.Select(localAddrs, t.InternalIPs)
 }

@@ -80,8 +80,12 @@ func describeUnreadyPod(pod *corev1.Pod) string {
 		if w := c.State.Waiting; w != nil && w.Message != "" {
 			return fmt.Sprintf("container %s is waiting: %s: %s", c.Name, w.Reason, phrase.OneLine(w.Message))
 		}
+		if exit := c.State.Terminated; exit != nil && exit.ExitCode != 0 && pod.Status.Message == "" {
+			return fmt.Sprintf("container %s of pod %s exited with code %d", c.Name, pod.Name, exit.ExitCode)
+		}
 	}
-	return "the pod of DaemonSet " + pod.Labels[nameLabel] + " is starting"
+	// The kubelet sets a message if it rejects or evicts the pod.
+	return strings.TrimSuffix(fmt.Sprintf("the pod of DaemonSet %s is not ready (%s): %s", pod.Labels[nameLabel], pod.Status.Phase, phrase.OneLine(pod.Status.Message)), ": ")
 }
 
 // hasFailed reports whether one of a pod's containers has crashed or cannot be created.

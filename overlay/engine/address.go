@@ -117,7 +117,8 @@ func (l *LocalNode) fallbackAddress() (netip.Addr, error) {
 		return netip.Addr{}, err
 	}
 	servers := l.APIServers()
-	for _, addr := range slices.Concat(l.advertisedAddresses(), sourceAddresses(servers, l.Interfaces.SourceTo)) {
+	sources, _ := overlay.SourceAddresses(servers, l.Interfaces.SourceTo) // the error below names the missing route
+	for _, addr := range slices.Concat(l.advertisedAddresses(), sources) {
 		assigned := slices.ContainsFunc(local, func(p overlay.InterfaceAddr) bool {
 			return p.Addr == addr && !strings.HasPrefix(p.Interface, l.InterfacePrefix)
 		})
@@ -137,7 +138,7 @@ func (l *LocalNode) configuredAddress(self overlay.Node) (netip.Addr, error) {
 		to, err := l.ResolveReaches()
 		switch {
 		case err == nil:
-			choice.Sources = sourceAddresses(to, l.Interfaces.SourceTo)
+			choice.Sources, choice.RouteErr = overlay.SourceAddresses(to, l.Interfaces.SourceTo)
 		case len(claimed) > 0 && !l.Nodes.HasSynced(): // keep the previous IP while the API server is unavailable
 			choice.Sources = claimed
 		default:
@@ -170,17 +171,6 @@ func (l *LocalNode) interfaceAddresses() ([]netip.Addr, error) {
 		out[i] = p.Addr
 	}
 	return out, err
-}
-
-// sourceAddresses returns the distinct source IPs of the routes to the given destinations.
-func sourceAddresses(to []netip.Addr, source func(netip.Addr) (netip.Addr, error)) []netip.Addr {
-	var out []netip.Addr
-	for _, addr := range to {
-		if own, err := source(addr); err == nil && !slices.Contains(out, own) {
-			out = append(out, own)
-		}
-	}
-	return out
 }
 
 // internalAddress returns the node's InternalIP. If no interface has that IP, as when the node's IP has changed but the

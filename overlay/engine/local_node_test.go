@@ -94,6 +94,7 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 		"underlay.interface nosuch":         {Interface: "nosuch"},
 		"underlay.cidrs [203.0.113.0/24]":   {CIDRs: kithtest.Prefixes("203.0.113.0/24")},
 		"underlay.reaches 127.0.0.1":        {Reaches: "127.0.0.1"},
+		"(source addresses []: no route)":   {Reaches: "203.0.113.1"},
 		"underlay.family ipv4 and underlay": {Family: overlay.IPv4, Interface: "nosuch"},
 	} {
 		s := newTestLocalNode(t, choice, interfacesOnTwoNetworks())
