@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/internal/nodetask"
@@ -41,28 +42,38 @@ func TestFactsListConnectedHostsInPodRange(t *testing.T) {
 		runSetupScript(t, `ip link add eth0 type veth peer name kith0; for link in lo eth0 kith0; do ip link set $link up; done
 			ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.2; ip -6 route add default dev eth0
 			ip route add 192.168.0.0/24 via 192.0.2.3; ip route add 192.168.2.0/24 dev kith0; ip route add blackhole 192.168.3.0/24`)
-		check := func(want string) {
+		check := func(wantCount int, want ...string) {
 			t.Helper()
 			var f nodetask.Facts
 			task := &taskRunner{Request: nodetask.Request{PodCIDRs: kithtest.Prefixes("192.168.0.0/16", "fd00:244::/56")}}
 			if err := task.inspectNetwork(&f); err != nil {
 				t.Fatal(err)
 			}
-			if got := fmt.Sprint(f.RemoteHosts[:min(len(f.RemoteHosts), 3)]); got != want || len(f.RemoteHosts) > maxRemoteHosts {
-				t.Errorf("got %v, want at most %d hosts, starting with %s", f.RemoteHosts, maxRemoteHosts, want)
+			if len(f.RemoteHosts) != wantCount {
+				t.Errorf("got %v, want %d hosts", f.RemoteHosts, wantCount)
+			}
+			for _, ip := range kithtest.Addrs(want...) {
+				if _, found := f.RemoteHosts[ip]; !found {
+					t.Errorf("got %v, want %s among them", f.RemoteHosts, ip)
+				}
 			}
 		}
 		const outsideRange, viaKith, withoutRoute, local = "198.51.100.7", "192.168.2.7", "192.168.3.7", "192.168.4.7"
 		connectFrom(t, outsideRange, viaKith, withoutRoute, local)
 		runSetupScript(t, "ip address add "+local+" dev lo")
-		check("[]")
+		check(0)
 
 		connectFrom(t, "192.168.1.20", "192.168.1.20", "fd00:244::20")
-		check("[192.168.1.20 fd00:244::20]")
+		check(2, "fd00:244::20", "192.168.1.20")
 
 		for i := range maxRemoteHosts { // the pods of another plugin
 			connectFrom(t, fmt.Sprint("192.168.0.", 1+i))
 		}
-		check("[192.168.1.20 fd00:244::20 192.168.0.1]")
+		check(maxRemoteHosts, "fd00:244::20", "192.168.1.20")
+
+		runSetupScript(t, "ip route delete 192.168.0.0/24") // that plugin is removed
+		time.Sleep(50 * time.Millisecond)                   // several of the kernel's ticks
+		connectFrom(t, "192.168.1.20")
+		check(maxRemoteHosts, "192.168.1.20")
 	})
 }

@@ -133,10 +133,13 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 		bounds.ReservedRanges = append(bounds.ReservedRanges, overlay.Reserve(server, "the API server"))
 	}
 	var nodes []overlay.Node
-	ranges, hasIPInRanges := slices.Concat(c.mergedPodCIDRs(), bounds.ServiceCIDRs), map[string]bool{}
+	isPodOrServiceIP := func(ip netip.Addr) bool {
+		return c.podCIDROwner(ip) != nil || supernet.AnyContains(bounds.ServiceCIDRs, ip)
+	}
+	addresses := map[string][]netip.Addr{}
 	for _, n := range c.nodes {
 		nodes = append(nodes, n.Node)
-		hasIPInRanges[n.Name] = slices.ContainsFunc(slices.Concat(n.InternalIPs, n.ExternalIPs), func(ip netip.Addr) bool { return supernet.AnyContains(ranges, ip) })
+		addresses[n.Name] = slices.Concat(n.InternalIPs, n.ExternalIPs)
 		if len(n.RequestedPodCIDRs) == 0 && n.hasSupportedPlatform() {
 			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes. "+
@@ -144,7 +147,7 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 		}
 	}
 	for _, p := range overlay.Grant(bounds, nodes, nil).Problems {
-		if p.Kind == overlay.AddressRefused && !hasIPInRanges[p.Node] {
+		if p.Kind == overlay.AddressRefused && !slices.ContainsFunc(addresses[p.Node], isPodOrServiceIP) {
 			f.addError(agentapi.CodeNodeAddressRefused, p.Node, p.Detail,
 				"Give each kubelet its own IP with --node-ip; in VirtualBox, that of the host-only adapter. If a machine is gone, delete its Node.")
 		} else if p.Kind != overlay.NoPodCIDR {

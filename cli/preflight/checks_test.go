@@ -88,6 +88,10 @@ func TestPreflightReportsProblemForEachFault(t *testing.T) {
 		{"error PodCIDRRejected", "10.244.1.0/24", func(s *clusterFacts, n *node) { n.RequestedPodCIDRs = s.nodes[1].RequestedPodCIDRs }},
 		{"error NodeAddressRefused", "--node-ip", func(s *clusterFacts, n *node) { n.InternalIPs = s.nodes[1].InternalIPs }},
 		{"error NodeAddressRefused", "--node-ip", func(_ *clusterFacts, n *node) { n.InternalIPs[0] = netip.MustParseAddr("127.0.1.1") }},
+		{"error NodeAddressRefused", "--node-ip", func(s *clusterFacts, n *node) { // in the pod range, but in no pod CIDR
+			s.addresses.PodRanges, n.InternalIPs = kithtest.Prefixes("10.0.0.0/8"), kithtest.Addrs("10.0.2.15")
+			s.nodes[1].InternalIPs = n.InternalIPs
+		}},
 		{"error PodCIDRRejected", "it is in pod CIDR", func(s *clusterFacts, _ *node) { s.nodes[1].InternalIPs[0] = netip.MustParseAddr("10.244.0.9") }},
 		{"error KernelFeatureMissing", "not permitted", func(s *clusterFacts, _ *node) {
 			s.cfg.WireGuard.Implementation, s.nodes = config.ImplementationKernel, s.nodes[:1]

@@ -26,6 +26,7 @@ import (
 // clusterFacts is the input of the checks, gathered from the API server and the nodes.
 type clusterFacts struct {
 	cfg              config.Config
+	started          time.Time
 	version          string
 	addresses        overlay.ClusterAddresses
 	nodes            []*node
@@ -55,6 +56,7 @@ type node struct {
 
 	facts      *nodetask.Facts
 	inspectErr error
+	factsDelay time.Duration // from the start of the preflight until facts arrived
 
 	responderPod string
 	probeResults []nodetask.Path

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"go4.org/netipx"
 	"golang.org/x/sync/errgroup"
@@ -34,6 +35,7 @@ func (c *clusterFacts) inspectNodes(ctx context.Context, client *cluster.Client,
 		request.InternalIPs, request.HasAgent, request.AgentReady = n.InternalIPs, n.hasAgent, n.agentReady
 		request.PeerIPs, request.APIServerPorts = c.tunneledPeerIPs(n), c.addresses.APIServerPorts
 		n.facts, n.inspectErr = gatherFacts(ctx, runner, n.Name, nodetask.GatherFacts, request)
+		n.factsDelay = time.Since(c.started)
 	})
 	c.probePorts(ctx, runner)
 	if err := runner.DeletePods(ctx); err != nil || ctx.Err() == nil {

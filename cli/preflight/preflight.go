@@ -59,7 +59,7 @@ func Run(ctx context.Context, client *cluster.Client, o Options) (Report, error)
 	if err != nil {
 		return Report{}, err
 	}
-	s := &clusterFacts{cfg: cfg}
+	s := &clusterFacts{cfg: cfg, started: time.Now()}
 	if err := s.readCluster(ctx, client); err != nil {
 		return Report{}, err
 	}

@@ -15,22 +15,37 @@ import (
 // NAT, a proxy or an SSH tunnel changes the IP that n sees.
 func (c *clusterFacts) checkRemoteHosts(f findings, n *node) {
 	const remedy = "Use a pod range without that host's network (kubeadm: podSubnet), and let the Nodes register again."
-	for _, ip := range n.facts.RemoteHosts {
-		owner := slices.IndexFunc(c.nodes, func(other *node) bool { return supernet.AnyContains(other.RequestedPodCIDRs, ip) })
-		switch {
-		case c.podIPs[ip] || c.routesAsPodIP(n, ip):
-		case owner < 0 && supernet.AnyContains(slices.Concat(c.cfg.PodCIDRs, c.addresses.PodRanges), ip):
+	for ip, idle := range n.facts.RemoteHosts {
+		// A pod that lost its network could not close its connections. Unlike it, the CLI sends during the preflight.
+		isSilent := idle > n.factsDelay
+		switch owner := c.podCIDROwner(ip); {
+		case c.podIPs[ip] || c.isCheckedElsewhere(n, ip):
+		case owner == nil && !isSilent && supernet.AnyContains(slices.Concat(c.cfg.PodCIDRs, c.addresses.PodRanges), ip):
 			f.addWarning(problems.PreflightPodCIDRCoversHost, n.Name, fmt.Sprintf("%s is connected to these nodes, and loses access once a new Node's pod CIDR contains it", ip), remedy)
-		case owner >= 0 && !n.agentReady: // a ready agent already routes the pod CIDRs, so nothing would change
+		case owner == nil || n.agentReady: // a ready agent already routes the pod CIDRs, so nothing would change
+		case isSilent:
+			f.addWarning(problems.PreflightPodCIDRCoversHost, n.Name, fmt.Sprintf("%s has an idle connection to these nodes; unless it is a deleted pod, Kith would lock it out", ip), remedy)
+		default:
 			f.addError(problems.PreflightPodCIDRCoversHost, n.Name,
-				fmt.Sprintf("%s is connected to these nodes, but is in the pod CIDRs %s of node %s, so Kith would lock it out", ip, c.nodes[owner].RequestedPodCIDRs, c.nodes[owner].Name),
-				remedy+" If neither you nor the cluster needs that host, disconnect it or run kith install --skip-preflight.")
+				fmt.Sprintf("%s is connected to these nodes, but is in the pod CIDRs %s of node %s, so Kith would lock it out", ip, owner.RequestedPodCIDRs, owner.Name),
+				remedy+" If neither you nor the cluster needs that host, disconnect it.")
 		}
 	}
 }
 
-// routesAsPodIP reports whether n has a route to ip within a pod CIDR. Such a route belongs to the previous plugin, or
-// checkLeftovers reports it.
-func (c *clusterFacts) routesAsPodIP(n *node, ip netip.Addr) bool {
-	return slices.ContainsFunc(n.facts.Routes, func(r nodetask.Route) bool { return r.To.Contains(ip) && c.leadsIntoPodCIDR(r) })
+// podCIDROwner returns the node with a pod CIDR that contains ip, or nil.
+func (c *clusterFacts) podCIDROwner(ip netip.Addr) *node {
+	if i := slices.IndexFunc(c.nodes, func(n *node) bool { return supernet.AnyContains(n.RequestedPodCIDRs, ip) }); i >= 0 {
+		return c.nodes[i]
+	}
+	return nil
+}
+
+// isCheckedElsewhere reports whether ip is a node's, or n has a route to ip that belongs to the previous plugin or that
+// checkLeftovers or checkLocalNetworks reports.
+func (c *clusterFacts) isCheckedElsewhere(n *node, ip netip.Addr) bool {
+	isKnownRoute := func(r nodetask.Route) bool {
+		return r.To.Contains(ip) && (c.leadsIntoPodCIDR(r) || r.Connected && c.podCIDROwner(ip) == nil)
+	}
+	return slices.ContainsFunc(n.facts.Routes, isKnownRoute) || slices.ContainsFunc(c.nodes, func(other *node) bool { return slices.Contains(other.InternalIPs, ip) })
 }

@@ -8,6 +8,7 @@ package nodetask
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/kithnet/kith/internal/agentapi"
 )
@@ -110,10 +111,10 @@ type Facts struct {
 	// it lists only the routes that overlap them. MoreRoutes means that another page follows.
 	Routes     []Route `json:"routes,omitempty"`
 	MoreRoutes bool    `json:"moreRoutes,omitempty"`
-	// RemoteHosts lists some of the IPs in the request's PodCIDRs with which the node has an active TCP connection,
-	// other than through Kith's interfaces. Those with the widest route come first.
-	RemoteHosts []netip.Addr `json:"remoteHosts,omitempty"`
-	BusyPorts   []Port       `json:"busyPorts,omitempty"`
+	// RemoteHosts has some of the IPs in the request's PodCIDRs with which the node has a TCP connection, other than
+	// through Kith's interfaces. The value is the time since that host sent a segment, or 0 if that is unknown.
+	RemoteHosts map[netip.Addr]time.Duration `json:"remoteHosts,omitempty"`
+	BusyPorts   []Port                       `json:"busyPorts,omitempty"`
 	// ListeningPorts lists the WireGuard and gossip ports that are free, so that they can be probed.
 	ListeningPorts []Port `json:"listening,omitempty"`
 

@@ -83,8 +83,8 @@ var preflightProblems = []Entry{
 	},
 	{
 		Code: PreflightPodCIDRCoversHost, Severity: agentapi.SeverityError, SeverityVaries: true,
-		Meaning: "A host that is [connected to a node](cluster-changes.md#preflight), such as your machine, has an IP in a pod CIDR, so Kith would lock it out; a warning if no Node has that part of the pod range yet.",
-		Advice:  "Use another pod range. If the host needs no access, disconnect it or pass `--skip-preflight`.",
+		Meaning: "A host that is [connected to a node](cluster-changes.md#preflight), such as your machine, has an IP in a pod CIDR, so Kith would lock it out; a warning if the host is idle, or no Node has that part of the pod range yet.",
+		Advice:  "Use another pod range. If the host needs no access, disconnect it.",
 	},
 	{
 		Code: agentapi.CodeNodeAddressRefused, Severity: agentapi.SeverityError,

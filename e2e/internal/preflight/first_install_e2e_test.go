@@ -21,6 +21,7 @@ func TestFirstInstallationNamesTheCause(t *testing.T) {
 	l.Step("shared node IP", checkSharedNodeIP)
 	l.Step("no route to a node", checkNoRouteToNode)
 	l.Step("no route to the Service range", checkNoRouteToServices)
+	l.Step("connections of deleted pods", checkConnectionsOfDeletedPods)
 }
 
 // withOutsideChange runs a script in the external host's network, and another when the test ends.
@@ -82,4 +83,16 @@ func checkNoRouteToServices(c *fixture.Cluster) {
 	}
 	c.RunOnNode(1, "ip route add 10.96.0.0/16 dev eth0")
 	fixture.CheckContains(c.T, c.RunKith(0, "install", "--image", c.Image), "0 errors, 0 warnings", "Kith is ready")
+}
+
+// checkConnectionsOfDeletedPods reinstalls Kith while the API server has connections that CoreDNS could not close. Only
+// a pod on the API server's node connects from its own IP.
+func checkConnectionsOfDeletedPods(c *fixture.Cluster) {
+	c.MustKubectl("cordon", c.NodeName(1))
+	c.MustKubectl("-n", "kube-system", "rollout", "restart", "deployment/coredns")
+	c.MustKubectl("-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=180s")
+	c.MustKubectl("uncordon", c.NodeName(1))
+	c.RunKith(0, "uninstall", "--cleanup", "--yes", "--image", c.Image)
+	c.MustKubectl("-n", "kube-system", "delete", "pods", "-l", "k8s-app=kube-dns", "--force", "--grace-period=0")
+	fixture.CheckContains(c.T, c.RunKith(0, "install", "--image", c.Image), "warning PodCIDRCoversHost", "a deleted pod", "Kith is ready")
 }
