@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"encoding/json"
 	"maps"
 	"net/http"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -77,6 +79,26 @@ func TestLintReadsAClusterWithTheRightsOfOneNamespace(t *testing.T) {
 	if code, _, _ := runKith(t, "policy", "lint", "-n", "other", "--kubeconfig", kubeconfig); code != 2 {
 		t.Errorf("got exit code %d for a forbidden namespace, want 2", code)
 	}
+}
+
+func TestLintCountsAClustersClusterRoleUnlessItIsKnownToPermitNoRequest(t *testing.T) {
+	const rbac = "rbac.authorization.k8s.io/v1"
+	list := func(item string) json.RawMessage {
+		return json.RawMessage(`{"apiVersion": "v1", "kind": "List", "items": [{"apiVersion": "` + rbac + `", ` + item + `}]}`)
+	}
+	responses := map[string]any{
+		"/apis":         metav1.APIGroupList{Groups: []metav1.APIGroup{{Name: path.Dir(rbac), Versions: []metav1.GroupVersionForDiscovery{{GroupVersion: rbac, Version: "v1"}}}}},
+		"/apis/" + rbac: metav1.APIResourceList{APIResources: []metav1.APIResource{{Name: "rolebindings"}, {Name: "clusterroles"}}},
+		"/apis/" + rbac + "/rolebindings": list(`"kind": "RoleBinding", "metadata": {"name": "b", "namespace": "shop"},
+			"roleRef": {"kind": "ClusterRole", "name": "r"}, "subjects": [{"kind": "ServiceAccount", "name": "web"}]`),
+	}
+	command := func() string {
+		pod := lintObject("v1", "Pod", "web", "spec: {serviceAccountName: web, containers: [{name: c}]}")
+		return "policy lint -n shop --kubeconfig " + startClusterWithoutKith(t, pod+lintPolicy("dns", "podSelector: {}, egress: [{ports: [{port: 53, protocol: UDP}, {port: 53}]}]"), responses)
+	}
+	checkOutput(t, command(), exitDifferent, "APIServerDenied", "clusterroles")
+	responses["/apis/"+rbac+"/clusterroles"] = list(`"kind": "ClusterRole", "metadata": {"name": "r"}, "rules": [{"verbs": ["use"]}]`)
+	checkOutput(t, command(), exitReady, "No findings", "!clusterroles")
 }
 
 func TestApplyShowsNewFindingsBeforeItContactsTheAgents(t *testing.T) {

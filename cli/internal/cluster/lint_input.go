@@ -29,7 +29,7 @@ func lintResources() map[string][]string {
 		"admissionregistration.k8s.io": {"validatingwebhookconfigurations", "mutatingwebhookconfigurations"},
 		"apiregistration.k8s.io":       {"apiservices"},
 		"apiextensions.k8s.io":         {crdResource},
-		"rbac.authorization.k8s.io":    {"roles", "rolebindings", "clusterrolebindings"},
+		"rbac.authorization.k8s.io":    {"roles", "clusterroles", "rolebindings", "clusterrolebindings"},
 		"discovery.k8s.io":             {"endpointslices"},
 		"policy.networking.k8s.io":     {"adminnetworkpolicies"},
 		"cilium.io":                    {"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"},
