@@ -94,6 +94,17 @@ func TestDiffCountsAConnectionOnlyWhereItsPodsAreCertain(t *testing.T) {
 	}
 }
 
+// The workload has one placeholder, so only a change by selector describes the connections between its replicas.
+func TestDiffCallsTheUsageOfAChangeBySelectorUnknown(t *testing.T) {
+	cut := labPolicy("db", "podSelector: {matchLabels: {run: db}}, ingress: [«{from: [{podSelector: {}}], ports: [{port: 5432}]}→»]")
+	diff := diffOfEdit(t, "a.yaml", cut) + " -f " + writeShopPolicies(t, labDatabase("apps/v1 StatefulSet", "replicas: 1, "))
+	flows := " --flows " + labRecord(t, labMember(1), labMember(0))
+	checkOutput(t, diff+flows, exitDifferent, "in namespace lab: 5432/TCP (usage unknown)")
+	checkOutput(t, diff+flows+" -o markdown", exitDifferent, "| used |", "| usage unknown |")
+	checkOutput(t, diff+flows+" -o json", exitDifferent, `"incomplete": true`, `!"count"`)
+	checkOutput(t, diff, exitDifferent, "!usage unknown")
+}
+
 func TestSuggestKeepsARecordedPodApartFromThePlaceholderOfItsName(t *testing.T) {
 	input := " -f " + writeShopPolicies(t, labDatabase("apps/v1 StatefulSet", "")) + " --flows " + labRecord(t, "db run=shell", labMember(0))
 	checkOutput(t, "policy suggest --ingress lab/StatefulSet/db"+input, exitReady, "# StatefulSet/db\n", "run: shell")

@@ -1,7 +1,6 @@
 package diffcmd
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -51,7 +50,7 @@ func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
 	fmt.Fprintf(w, "**Network policy changes.** %s\n", r.summary(all))
 	if len(all) > 0 {
 		head, line := "| | pods | connections | ports | now | before |", "| --- | --- | --- | --- | --- | --- |"
-		if len(r.lineUsage) > 0 {
+		if r.lineUsage != nil {
 			head, line = head+" used |", line+" --- |"
 		}
 		fmt.Fprintf(w, "\n%s\n%s\n%s", head, line, strings.Join(rows, ""))
@@ -78,8 +77,8 @@ func (r DiffReport) markdownRow(c Change) string {
 		ports += "; stays allowed: " + strings.Join(kept, "; ")
 	}
 	cells := []string{strings.Join(c.Subjects, ", "), c.Peer(), ports, strings.Join(now, "; "), strings.Join(before, "; ")}
-	if len(r.lineUsage) > 0 {
-		cells = append(cells, cmp.Or(c.Usage(), "usage unknown"))
+	if r.lineUsage != nil {
+		cells = append(cells, c.Usage())
 	}
 	for i, cell := range cells {
 		cells[i] = output.EscapeMarkdown(cell)

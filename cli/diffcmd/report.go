@@ -43,9 +43,9 @@ type Change struct {
 	Ports        string        `json:"ports"`
 	Ranges       []portRange   `json:"ranges"`
 	Causes       []changeCause `json:"causes"`
-	Count        *uint64       `json:"count,omitempty"` // number of recorded connections; nil without flow records
+	Count        *uint64       `json:"count,omitempty"` // number of recorded connections; nil if they were not counted
 	Last         *time.Time    `json:"last,omitempty"`
-	// Incomplete is true if flow records are missing or ambiguous, so that the real number may be higher than Count.
+	// Incomplete is true if flow records are missing, ambiguous or not counted, so that the real number may exceed Count.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// BySelector is true if Subjects and Peers are label selectors instead of names of pods. In that case only the
 	// subjects' policies for Direction were evaluated, and the peers' policies were not.
@@ -120,7 +120,11 @@ func (r DiffReport) changes() []Change {
 	for _, s := range r.result.Selectors {
 		out = append(out, newSelectorChange(s))
 	}
-	return append(out, slices.Concat(r.serviceChanges, r.firewallChanges, r.gatewayChanges)...)
+	out = append(out, slices.Concat(r.serviceChanges, r.firewallChanges, r.gatewayChanges)...)
+	for i := len(r.result.Lines); i < len(out); i++ {
+		out[i].Incomplete = r.lineUsage != nil // only lines are counted
+	}
+	return out
 }
 
 // withoutRepeats omits each change by selector that reads like an earlier change, or like a part of one. Only the
@@ -221,10 +225,10 @@ func (c Change) Peer() string {
 // Usage describes the recorded connections that the change affects. It returns "" if no flow records were given.
 func (c Change) Usage() string {
 	switch {
+	case c.Incomplete && (c.Count == nil || *c.Count == 0):
+		return "usage unknown"
 	case c.Count == nil:
 		return ""
-	case *c.Count == 0 && c.Incomplete:
-		return "usage unknown"
 	case *c.Count == 0:
 		return "no recorded use"
 	}
