@@ -23,6 +23,11 @@ func argoApplication(name, source, namespace string) string {
 	return lintObject("argoproj.io/v1alpha1", "Application", "argocd/"+name, "spec: {source: {"+source+"}, destination: {namespace: "+namespace+"}}")
 }
 
+func argoApplicationSet(generator, path, namespace string) string {
+	return lintObject("argoproj.io/v1alpha1", "ApplicationSet", "argocd/all",
+		"spec: {generators: ["+generator+"], template: {spec: {source: {path: '"+path+"'}, destination: {namespace: '"+namespace+"'}}}}")
+}
+
 // The kustomization is not rendered. Its namespace keeps it from hiding the findings of the plain manifests.
 func TestLintAppliesNoPolicyThatAKustomizationOmits(t *testing.T) {
 	allow := lintPolicy("allow", "podSelector: {}, ingress: [{from: [{podSelector: {}}]}]")
@@ -50,6 +55,8 @@ func TestLintAppliesNoPolicyThatAKustomizationOmits(t *testing.T) {
 		"a path of Argo CD":           {file: "k/net/allow.yaml", other: argoApplication("a", "path: repo/k/net", "shop"), want: applied},
 		"a templated path":            {file: "k/net/allow.yaml", other: argoApplication("a", "path: 'repo/{{app}}/net'", "shop"), want: applied},
 		"a file of Argo CD":           {other: argoApplication("a", "path: repo/k, directory: {include: allow.yaml}", "shop"), want: applied},
+		"a variable of Flux":          {file: "k/net/allow.yaml", other: strings.Replace(flux, "./repo/k/net", "'./repo/k/${ENV}'", 1), want: applied},
+		"a pattern for directories":   {other: argoApplicationSet("{git: {directories: [{path: 'repo/*/*'}]}}", "{{path}}", "shop"), want: unlisted},
 		"a kustomization of Argo CD":  {other: argoApplication("a", "path: repo/k", "shop"), want: unlisted},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -83,10 +90,8 @@ func TestLintWarnsOfAnUnlistedPolicyInEveryFormat(t *testing.T) {
 
 func TestLintPutsPlainManifestsIntoTheirDestination(t *testing.T) {
 	withoutNamespace := strings.NewReplacer("namespace: shop, ", "").Replace
-	set := func(generator, namespace string) string {
-		return lintObject("argoproj.io/v1alpha1", "ApplicationSet", "argocd/all",
-			"spec: {generators: ["+generator+"], template: {spec: {source: {path: '{{path}}'}, destination: {namespace: '"+namespace+"'}}}}")
-	}
+	set := func(generator, namespace string) string { return argoApplicationSet(generator, "{{path}}", namespace) }
+	const list = "{list: {elements: [{dir: shop, team: a}, {dir: Vault_1, team: b}]}}"
 	const git = "{git: {directories: [{path: 'repo/apps/*'}]}}"
 	shop, vault := argoApplication("shop", "path: repo/apps/shop", "shop"), argoApplication("vault", "path: repo/apps/Vault_1", "vault")
 	open := func(namespace string) []string {
@@ -103,7 +108,14 @@ func TestLintPutsPlainManifestsIntoTheirDestination(t *testing.T) {
 		"a suffix of a Go template":       {set(git, "{{ .path.basenameNormalized }}-prod"), open("shop-prod")},
 		"elements of the path":            {set(git, "{{path[1]}}-{{index .path.segments 2}}"), open("apps-shop")},
 		"a matrix with another parameter": {set("{matrix: {generators: ["+git+", {clusters: {}}]}}", "{{name}}-{{path.basename}}"), open("shop")},
-		"Flux in its target namespace":    {lintObject("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "a", "spec: {path: repo/apps/shop, targetNamespace: shop}"), open("shop")},
+		"a list":                          {argoApplicationSet(list, "repo/apps/{{dir}}", "team-{{ .team }}"), open("team-a")},
+		"an excluded directory": {
+			set("{git: {directories: [{path: 'repo/apps/*'}, {path: 'repo/apps/s*', exclude: true}]}}", "x-{{path.basename}}") + shop,
+			append(open("shop"), "!x-shop"),
+		},
+		"an app of apps":               {argoApplication("root", "path: repo/apps", "argocd"), []string{"AddressDenied: Deployment default/web"}},
+		"a recursive Application":      {argoApplication("all", "path: repo/apps, directory: {recurse: true}", "shop"), []string{"AddressDenied: Deployment shop/web"}},
+		"Flux in its target namespace": {lintObject("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "a", "spec: {path: repo/apps/shop, targetNamespace: shop}"), open("shop")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, got := lintTree(t, map[string]string{

@@ -19,20 +19,23 @@ import (
 
 // destination says where Flux or Argo CD installs the directories that match a pattern.
 type destination struct {
-	pattern string // relative to the root of the repository
+	pattern  string   // relative to the root of the repository
+	excluded []string // the patterns of an ApplicationSet's exceptions
 	render.Release
 	// overrides is set for the targetNamespace of a Flux Kustomization. Other destinations only supply a missing
 	// namespace.
 	overrides bool
-	// lacksNamespace means that the namespace is unknown, or the path is a template, so that the destination only shows what is
-	// deployed.
+	// lacksNamespace means that the namespace is unknown or the path is a template, so that the destination only shows
+	// what is deployed.
 	lacksNamespace bool
 	// appliesFiles means that Argo CD applies the files, even if they belong to a kustomization.
 	appliesFiles bool
+	// isShallow means that Argo CD ignores the subdirectories of a directory without a kustomization.
+	isShallow bool
 }
 
 var (
-	templateText = regexp.MustCompile(`\{\{.*?\}\}`)
+	templateText = regexp.MustCompile(`\{\{.*?\}\}|\$\{.*?\}`)
 	// pathParameter matches a parameter of an ApplicationSet for a directory's name, or for the element of its path with
 	// the captured index.
 	pathParameter = regexp.MustCompile(`\{\{[^}]*path(?:\.basename|\[(\d+)\]|\.segments (\d+))[^}]*\}\}`)
@@ -52,66 +55,82 @@ func fillPathParameters(template string, names []string) string {
 	return strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(filled), "-") // as basenameNormalized does
 }
 
-// findDestinations collects r.destinations from the objects of Flux and Argo CD in the files.
+// fillListParameters fills in the parameters that an element of an ApplicationSet's list defines.
+func fillListParameters(template string, element *yaml.Node) string {
+	return templateText.ReplaceAllStringFunc(template, func(parameter string) string {
+		return cmp.Or(textAt(element, strings.Trim(parameter, "{}. ")), parameter)
+	})
+}
+
+// findDestinations collects r.destinations and r.wildcards from the objects of Flux and Argo CD in the files.
 func (r *repository) findDestinations(files []string) {
+	r.destinations = map[string][]destination{}
 	for _, name := range files {
 		data, _ := input.ReadFile(name, input.MaxDocument) // addPlainFiles or kustomize reports the error
 		if bytes.Contains(data, []byte("argoproj.io/")) || bytes.Contains(data, []byte("toolkit.fluxcd.io/")) {
 			objects, _ := parseObjects(name, data)
 			for _, o := range objects {
-				r.destinations = append(r.destinations, destinationsOf(o)...)
+				for _, d := range destinationsOf(o) {
+					if r.destinations[d.pattern] == nil && strings.ContainsAny(d.pattern, "*?[") {
+						r.wildcards = append(r.wildcards, d.pattern)
+					}
+					r.destinations[d.pattern] = append(r.destinations[d.pattern], d)
+				}
 			}
 		}
 	}
-	// Lint checks a path once. If Flux applies it to several namespaces, the objects keep their own.
-	r.deployed = slices.Clone(r.destinations)
-	r.destinations = slices.DeleteFunc(r.destinations, func(d destination) bool { return d.lacksNamespace })
-	for i, d := range r.destinations {
-		if slices.ContainsFunc(r.deployed, func(other destination) bool { return other.pattern == d.pattern && other.Namespace != d.Namespace }) {
-			r.destinations[i].overrides = false
+	// If Flux applies a path to several namespaces, the objects keep their own.
+	for _, all := range r.destinations {
+		for i, d := range all {
+			all[i].overrides = d.overrides && !slices.ContainsFunc(all, func(other destination) bool { return other.Namespace != d.Namespace })
 		}
 	}
 }
 
 func destinationsOf(o object) (all []destination) {
-	appliesFiles := false
-	add := func(path *yaml.Node, name, namespace string) {
+	d := destination{overrides: o.Kind == "Kustomization"}
+	add := func(path, name, namespace string) {
 		isUnsetForChart := namespace == "" && o.Kind == "HelmRelease"
 		isKnown := namespaceName.MatchString(namespace) || pathParameter.MatchString(namespace) || isUnsetForChart
-		pattern := filepath.Clean(strings.TrimPrefix(templateText.ReplaceAllString(path.Value, "*"), "/"))
-		isTemplate := templateText.MatchString(path.Value)
-		if pattern != "." && (!isTemplate || pattern != "*") {
-			all = append(all, destination{
-				pattern: pattern, Release: render.Release{Name: name, Namespace: namespace},
-				overrides: o.Kind == "Kustomization", lacksNamespace: !isKnown || isTemplate, appliesFiles: appliesFiles,
-			})
+		isTemplate := templateText.MatchString(path)
+		d.pattern = filepath.Clean(strings.TrimPrefix(templateText.ReplaceAllString(path, "*"), "/"))
+		d.Release, d.lacksNamespace = render.Release{Name: name, Namespace: namespace}, !isKnown || isTemplate
+		if d.pattern != "." && (!isTemplate || d.pattern != "*") {
+			all = append(all, d)
 		}
 	}
 	text := func(path string) string { return textAt(o.Node, path) }
 	switch o.Kind {
 	case "Application":
 		for _, source := range slices.Concat(nodesAt(o.Node, "spec.source"), nodesAt(o.Node, "spec.sources")) {
-			appliesFiles = textAt(source, "directory.recurse") == "true" || textAt(source, "directory.include")+textAt(source, "directory.exclude") != ""
-			for _, path := range nodesAt(source, "path") {
-				add(path, cmp.Or(textAt(source, "helm.releaseName"), text("metadata.name")), text("spec.destination.namespace"))
-			}
+			isRecursive := textAt(source, "directory.recurse") == "true"
+			d.appliesFiles = isRecursive || textAt(source, "directory.include")+textAt(source, "directory.exclude") != ""
+			d.isShallow = !isRecursive && child(source, "plugin") == nil
+			add(textAt(source, "path"), cmp.Or(textAt(source, "helm.releaseName"), text("metadata.name")), text("spec.destination.namespace"))
 		}
 	case "ApplicationSet":
-		for _, field := range []string{"generators.git.directories", "generators.matrix.generators.git.directories", "template.spec.source", "template.spec.sources"} {
-			for _, path := range nodesAt(o.Node, "spec."+field+".path") {
-				add(path, "", text("spec.template.spec.destination.namespace"))
+		namespace := text("spec.template.spec.destination.namespace")
+		sources := slices.Concat(nodesAt(o.Node, "spec.template.spec.source"), nodesAt(o.Node, "spec.template.spec.sources"))
+		for _, element := range nodesAt(o.Node, "spec.generators.list.elements") {
+			for _, source := range sources {
+				add(fillListParameters(textAt(source, "path"), element), "", fillListParameters(namespace, element))
 			}
+		}
+		directories := slices.Concat(nodesAt(o.Node, "spec.generators.git.directories"), nodesAt(o.Node, "spec.generators.matrix.generators.git.directories"))
+		for _, entry := range directories {
+			if textAt(entry, "exclude") == "true" {
+				d.excluded = append(d.excluded, filepath.Clean(textAt(entry, "path")))
+			}
+		}
+		for _, entry := range slices.Concat(directories, sources) {
+			add(textAt(entry, "path"), "", namespace)
 		}
 	case "Kustomization":
-		for _, path := range nodesAt(o.Node, "spec.path") {
-			add(path, "", text("spec.targetNamespace"))
-		}
+		add(text("spec.path"), "", text("spec.targetNamespace"))
 	case "HelmRelease":
-		for _, path := range nodesAt(o.Node, "spec.chart.spec.chart") {
-			if strings.Contains(path.Value, "/") { // otherwise it is the name of a chart in a Helm repository
-				name := render.FluxReleaseName(text("spec.releaseName"), text("spec.targetNamespace"), text("metadata.name"))
-				add(path, name, cmp.Or(text("spec.targetNamespace"), text("metadata.namespace")))
-			}
+		if path := text("spec.chart.spec.chart"); strings.Contains(path, "/") { // otherwise it names a chart in a Helm repository
+			name := render.FluxReleaseName(text("spec.releaseName"), text("spec.targetNamespace"), text("metadata.name"))
+			add(path, name, cmp.Or(text("spec.targetNamespace"), text("metadata.namespace")))
 		}
 	}
 	return all
@@ -125,13 +144,14 @@ func (r *repository) destinationsAt(dir string) (all []destination) {
 		return []destination{{Release: release}}
 	}
 	for names, up := pathElements(pathInCheckout(dir)), "."; len(names) > 0 && all == nil; names, up = names[:len(names)-1], filepath.Join(up, "..") {
-		for _, d := range r.destinations {
-			if matches, _ := filepath.Match(d.pattern, filepath.Join(names...)); !matches {
+		for _, d := range r.deployersOf(filepath.Join(names...)) {
+			isPlainParent := up != "." && render.KustomizationIn(filepath.Join(absolute(dir), up)) == ""
+			if d.lacksNamespace || d.isShallow && isPlainParent {
 				continue
 			}
 			if d.Namespace = fillPathParameters(d.Namespace, names); d.Namespace == "" || namespaceName.MatchString(d.Namespace) {
 				// Flux applies the subdirectories only of a path that has no kustomization.
-				d.overrides = d.overrides && (up == "." || render.KustomizationIn(filepath.Join(absolute(dir), up)) == "")
+				d.overrides = d.overrides && (up == "." || isPlainParent)
 				all = append(all, d)
 			}
 		}
@@ -150,13 +170,20 @@ func (r *repository) namespacesOf(dir string) (all []string) {
 	return sortedSet(all)
 }
 
-// deployersOf returns the destinations of exactly this directory, including those without a namespace.
+// deployersOf returns the destinations of exactly this directory, including those without a namespace. dir is a result
+// of pathInCheckout.
 func (r *repository) deployersOf(dir string) []destination {
-	path := pathInCheckout(dir)
-	return slices.DeleteFunc(slices.Clone(r.deployed), func(d destination) bool {
-		matches, _ := filepath.Match(d.pattern, path)
-		return !matches
-	})
+	matches := func(pattern string) bool {
+		isMatch, _ := filepath.Match(pattern, dir) // an invalid pattern matches nothing
+		return isMatch
+	}
+	all := slices.Clone(r.destinations[dir])
+	for _, pattern := range r.wildcards {
+		if matches(pattern) {
+			all = append(all, r.destinations[pattern]...)
+		}
+	}
+	return slices.DeleteFunc(all, func(d destination) bool { return slices.ContainsFunc(d.excluded, matches) })
 }
 
 // HasDestinations reports whether Flux or Argo CD gives a namespace to any file of a source.

@@ -85,7 +85,7 @@ func (r *repository) addKustomizations(ctx context.Context, dirs []string) (used
 		}
 		// A base outside the scanned directories may have any other overlays.
 		isOutside := !isScanned[absolute(k.dir)]
-		isUncheckedEnvironment := !slices.Contains(r.summary.RenderedPaths, k.dir) && len(r.deployersOf(k.dir)) > 0
+		isUncheckedEnvironment := !slices.Contains(r.summary.RenderedPaths, k.dir) && len(r.deployersOf(pathInCheckout(k.dir))) > 0
 		if k.err != nil {
 			r.markUsedElsewhere(k.mayInclude(all)...)
 		} else if failures[k] != nil || isOutside || isUncheckedEnvironment {
@@ -153,7 +153,7 @@ func (r *repository) addUnrendered(k *kustomization, err error) {
 		parsed, _ := r.parseFile(name, data, unset)
 		objects = append(objects, parsed...)
 	}
-	mayBeAddedByDeployer := k.isComponent && len(r.deployed) > 0
+	mayBeAddedByDeployer := k.isComponent && len(r.destinations) > 0
 	if !mayBeAddedByDeployer && r.isUnlistedPolicySet(k, objects) {
 		r.addUnlisted(k.dir, objects)
 		return

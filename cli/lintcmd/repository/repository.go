@@ -54,8 +54,8 @@ type repository struct {
 	runner  render.Runner
 
 	kustomizations map[string]*kustomization // by absolute directory
-	destinations   []destination
-	deployed       []destination             // like destinations, with those that supply no namespace
+	destinations   map[string][]destination  // by pattern
+	wildcards      []string                  // the patterns that can match several directories
 	chartReleases  map[string]render.Release // of the local charts that a kustomization installs, by absolute directory
 	isArgument     map[string]bool           // the paths that the user named, by absolute path
 	isCommentedOut map[string]bool           // the entries in the comments of kustomizations, by absolute path

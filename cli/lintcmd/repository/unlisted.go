@@ -21,7 +21,8 @@ func (r *repository) isUnlisted(path string) bool {
 		} else if k != nil && each != path {
 			isBelowKustomization = true
 		}
-		if slices.ContainsFunc(r.deployersOf(each), func(d destination) bool { return !isBelowKustomization || d.appliesFiles }) {
+		appliesPath := func(d destination) bool { return !isBelowKustomization || d.appliesFiles }
+		if isDirectory(each) && slices.ContainsFunc(r.deployersOf(pathInCheckout(each)), appliesPath) {
 			return false
 		}
 		if r.isArgument[absolute(each)] || each == filepath.Dir(each) {
@@ -31,10 +32,14 @@ func (r *repository) isUnlisted(path string) bool {
 }
 
 // isUnlistedPolicySet reports whether a kustomization that nothing applies only adds policies to another. One with other
-// objects, or with a base, may be an application or an environment of its own.
+// objects, or with a base outside its directory, may be an application or an environment of its own.
 func (r *repository) isUnlistedPolicySet(k *kustomization, objects []object) bool {
 	hasOnlyPolicies := len(objects) > 0 && !slices.ContainsFunc(objects, func(o object) bool { return !o.isPolicy() })
-	return hasOnlyPolicies && len(k.includes) == 0 && !k.lacksObjects && !k.isIncluded && r.isUnlisted(k.dir)
+	hasBase := slices.ContainsFunc(withIncluded(k), func(each *kustomization) bool {
+		path, _ := filepath.Rel(absolute(k.dir), absolute(each.dir)) // both paths are absolute
+		return !filepath.IsLocal(path)
+	})
+	return hasOnlyPolicies && !hasBase && !k.lacksObjects && !k.isIncluded && r.isUnlisted(k.dir)
 }
 
 // addUnlisted records a file or directory that is not applied, and its policies.

@@ -105,8 +105,11 @@ func unlistedCases() map[string]repositoryCase {
 	const flux = "{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: a, namespace: flux}, spec: {path: ./app/net}}"
 	applied := []string{"No findings in 2 policies.\n"}
 	return map[string]repositoryCase{
-		"an unlisted file":                      {with("# - allow.yaml", map[string]string{"app/allow.yaml": shopAllow}), 1, unlisted("app/allow.yaml")},
-		"an unlisted kustomization":             {with("", policySet("app/net", "Kustomization")), 1, unlisted("app/net")},
+		"an unlisted file":          {with("# - allow.yaml", map[string]string{"app/allow.yaml": shopAllow}), 1, unlisted("app/allow.yaml")},
+		"an unlisted kustomization": {with("", policySet("app/net", "Kustomization")), 1, unlisted("app/net")},
+		"an unlisted kustomization of others": {
+			with("", withFile(policySet("app/net/web", "Kustomization"), "app/net/kustomization.yaml", "resources: [web]")), 1, unlisted("app/net"),
+		},
 		"a kustomization that is commented out": {with("# - ../net", policySet("net", "Kustomization")), 1, unlisted("net")},
 		"a Component that is commented out":     {with("components:\n# - ../net", policySet("net", "Component")), 1, unlisted("net")},
 		"a listed Component":                    {with("components: [net]", policySet("app/net", "Component")), 0, applied},
