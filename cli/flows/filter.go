@@ -63,7 +63,12 @@ func (v View) newFilter(ctx context.Context, r lookup.Resolver) (f *filter, err 
 
 // matches reports whether r is selected. It does not compare r's time.
 func (f *filter) matches(r flow.Record) bool {
-	return f.always(&r) && (r.Lost > 0 || slices.ContainsFunc(f.conditions, func(m flow.Matcher) bool { return !m(&r) }) == f.inverted)
+	return r.Lost > 0 && f.always(&r) || f.matchesConnection(&r)
+}
+
+// matchesConnection is like matches for a record that reports no loss.
+func (f *filter) matchesConnection(r *flow.Record) bool {
+	return f.always(r) && slices.ContainsFunc(f.conditions, func(m flow.Matcher) bool { return !m(r) }) == f.inverted
 }
 
 // addPlainFields adds the fields of q that every agent evaluates exactly.

@@ -13,10 +13,18 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestNamespaces is a regular expression for the names of the namespaces that `kith test` creates.
-const TestNamespaces = `^kith-test-[a-z0-9]{5}$`
+// testNamespacePrefix begins the names of the namespaces that `kith test` creates.
+const testNamespacePrefix = "kith-test"
 
-var testNamespacePattern = regexp.MustCompile(TestNamespaces)
+var testNamespacePattern = regexp.MustCompile(`^` + testNamespacePrefix + `-[a-z0-9]{5}$`)
+
+// IsTestNamespace reports whether `kith test` has created the namespace.
+func IsTestNamespace(name string) bool {
+	return strings.HasPrefix(name, testNamespacePrefix) && testNamespacePattern.MatchString(name)
+}
+
+// MentionsTests reports whether a filter asks for the namespaces of `kith test`.
+func MentionsTests(filter string) bool { return strings.Contains(filter, testNamespacePrefix) }
 
 // newHiddenRecordMatcher returns a function that reports whether a record should be hidden, because it involves a `kith
 // test` namespace that has been deleted. Nothing is hidden if v.IncludeTests is set or the query mentions such a
@@ -24,12 +32,12 @@ var testNamespacePattern = regexp.MustCompile(TestNamespaces)
 func (v View) newHiddenRecordMatcher(ctx context.Context, client *cluster.Client) func(flow.Record) bool {
 	q := v.Query
 	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")
-	if v.IncludeTests || strings.Contains(filters, "kith-test") {
+	if v.IncludeTests || MentionsTests(filters) {
 		return func(flow.Record) bool { return false }
 	}
 	cache := map[string]bool{}
 	deleted := func(p flow.Endpoint) bool {
-		if p.Owner == nil || !testNamespacePattern.MatchString(p.Namespace) {
+		if p.Owner == nil || !IsTestNamespace(p.Namespace) {
 			return false
 		}
 		if _, known := cache[p.Namespace]; !known {

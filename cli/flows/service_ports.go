@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/cli/internal/cluster"
+	"github.com/kithnet/kith/cli/internal/lookup"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -31,28 +32,53 @@ func (v View) restoreServicePorts(ctx context.Context, client *cluster.Client, r
 		services[service] = object
 		return object
 	}
-	for i, r := range records {
-		viaPort := r
-		viaPort.Service = netip.AddrPortFrom(r.Service.Addr(), v.Query.Port)
-		if v.Query.Port == 0 || v.filter.matches(viaPort) == v.filter.matches(r) {
-			continue
-		}
-		for service := range strings.FieldsSeq(r.Summary.Services) {
-			usesPort := false
-			if object := read(service); object != nil {
-				usesPort = slices.ContainsFunc(object.Spec.Ports, func(p corev1.ServicePort) bool { return forwards(p, viaPort) })
-			} else if port, known := standardPort(service, r.Destination.Port); known {
-				usesPort = port == v.Query.Port
-			} else {
-				unread = append(unread, service)
-			}
-			if usesPort {
-				records[i] = viaPort
-			}
-		}
+	for i := range records {
+		var unknown []string
+		records[i], unknown = v.withServicePort(records[i], read)
+		unread = append(unread, unknown...)
 	}
 	slices.Sort(unread)
 	return slices.Compact(unread)
+}
+
+// servicePortMatcher returns a matcher for the history's records that match only through the port of their Service. It
+// lists the Services at once, so that matching sends no requests.
+func (v View) servicePortMatcher(ctx context.Context, r lookup.Resolver) flow.Matcher {
+	services := map[string]*corev1.Service{}
+	add := func(s *corev1.Service) error { services[s.Namespace+"/"+s.Name] = s; return nil }
+	if v.Query.Port != 0 && r.Client != nil && cluster.EachItem(ctx, r.Client.API.CoreV1().Services("").List, metav1.ListOptions{}, add) != nil {
+		_ = cluster.EachItem(ctx, r.Client.API.CoreV1().Services(r.Namespace).List, metav1.ListOptions{}, add) // the pods' ports still match
+	}
+	return func(stored *flow.Record) bool {
+		if stored.Summary == nil || v.Query.Port == 0 {
+			return false
+		}
+		restored, _ := v.withServicePort(*stored, func(name string) *corev1.Service { return services[name] })
+		return v.filter.matches(restored)
+	}
+}
+
+// withServicePort is restoreServicePorts for one record. read returns nil for a Service that cannot be read.
+func (v View) withServicePort(r flow.Record, read func(service string) *corev1.Service) (restored flow.Record, unread []string) {
+	restored, viaPort := r, r
+	viaPort.Service = netip.AddrPortFrom(r.Service.Addr(), v.Query.Port)
+	if v.Query.Port == 0 || v.filter.matches(viaPort) == v.filter.matches(r) {
+		return r, nil
+	}
+	for service := range strings.FieldsSeq(r.Summary.Services) {
+		usesPort := false
+		if object := read(service); object != nil {
+			usesPort = slices.ContainsFunc(object.Spec.Ports, func(p corev1.ServicePort) bool { return forwards(p, viaPort) })
+		} else if port, known := standardPort(service, r.Destination.Port); known {
+			usesPort = port == v.Query.Port
+		} else {
+			unread = append(unread, service)
+		}
+		if usesPort {
+			restored = viaPort
+		}
+	}
+	return restored, unread
 }
 
 // standardPort returns the Service port that leads to targetPort, for the Services of the API server and of cluster

@@ -46,13 +46,13 @@ const truncatedNames = `[...document.querySelectorAll(".item span")].filter((e) 
 
 // checkApplicationMap checks that the map uses the window, fits into it, and shows ports.
 func (b *browser) checkApplicationMap(what string) {
-	b.t.Helper()
+	b.T.Helper()
 	b.checkLinesAvoidBoxes(what)
-	b.expect(what+": the boxes span most of the window", `(() => {
+	b.Expect(what+": the boxes span most of the window", `(() => {
 		const boxes = [...document.querySelectorAll(".item")].map((e) => e.getBoundingClientRect());
 		return Math.max(...boxes.map((r) => r.right)) - Math.min(...boxes.map((r) => r.left)) > 0.8 * innerWidth;
 	})()`, "true")
-	b.expect(what+": the map fits and has ports", `document.querySelector(".area").scrollHeight <= document.querySelector(".area").clientHeight && !!document.querySelector(".ports")`, "true")
+	b.Expect(what+": the map fits and has ports", `document.querySelector(".area").scrollHeight <= document.querySelector(".area").clientHeight && !!document.querySelector(".ports")`, "true")
 }
 
 func testMapOf15Workloads(t *testing.T, b *browser) {
@@ -62,22 +62,22 @@ func testMapOf15Workloads(t *testing.T, b *browser) {
 		mailer>smtp.example.com:587 report>postgres:5432 !search>postgres:5432`)
 	c := applicationCluster(connections...)
 	openPage(t, b, c, 1360, 800)
-	b.await(fmt.Sprint(lineCount, " === ", len(connections)))
-	b.expect("ports of postgres", `document.querySelector("[data-item$='/postgres'] .ports").textContent`, "5432")
-	b.expect("folded boxes", boxNames+`.match(/coredns|prometheus/)`, "<nil>")
-	b.expect("truncated names", truncatedNames, "")
+	b.Await(fmt.Sprint(lineCount, " === ", len(connections)))
+	b.Expect("ports of postgres", `document.querySelector("[data-item$='/postgres'] .ports").textContent`, "5432")
+	b.Expect("folded boxes", boxNames+`.match(/coredns|prometheus/)`, "<nil>")
+	b.Expect("truncated names", truncatedNames, "")
 	b.checkApplicationMap("15 workloads")
 
 	pooled := allowedFlow(c.pastFlows[len(c.pastFlows)-1].Source, c.pastFlows[2].Destination, 8081)
 	pooled.Open = true
 	c.liveFlows <- pooled
-	b.await(fmt.Sprint(lineCount, " === ", len(connections)+1))
-	b.eval(`document.querySelector("#unfolded").click()`)
-	b.await(fmt.Sprint(lineCount, " === ", len(connections)+1+2*15))
+	b.Await(fmt.Sprint(lineCount, " === ", len(connections)+1))
+	b.Eval(`document.querySelector("#unfolded").click()`)
+	b.Await(fmt.Sprint(lineCount, " === ", len(connections)+1+2*15))
 	b.checkLinesAvoidBoxes("with DNS and monitoring")
-	b.pressKeys("3")
-	b.expect("an open connection is listed as a new flow", mainText+`.includes("8081")`, "false")
-	b.checkNoPageErrors()
+	b.PressKeys("3")
+	b.Expect("an open connection is listed as a new flow", mainText+`.includes("8081")`, "false")
+	b.CheckNoPageErrors()
 }
 
 // testMapOf50Workloads uses five tiers of ten workloads, in which each workload calls up to two of the next tier.
@@ -92,7 +92,7 @@ func testMapOf50Workloads(t *testing.T, b *browser) {
 		}
 	}
 	openPage(t, b, applicationCluster(connections...), 1440, 900)
-	b.await(`document.querySelectorAll(".item").length === 51`)
+	b.Await(`document.querySelectorAll(".item").length === 51`)
 	b.checkApplicationMap("50 workloads")
-	b.checkNoPageErrors()
+	b.CheckNoPageErrors()
 }

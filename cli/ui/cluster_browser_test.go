@@ -8,8 +8,11 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/kithnet/kith/cli/flows"
+	"github.com/kithnet/kith/cli/internal/lookup"
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/why"
@@ -17,7 +20,11 @@ import (
 
 // fakeCluster supplies the UI with fixed data.
 type fakeCluster struct {
-	inventory Inventory
+	mu           sync.Mutex // guards the next three fields
+	inventory    Inventory
+	inventoryErr error
+	sources      Sources
+
 	pastFlows []flow.Record
 	liveFlows chan flow.Record
 	// summarized makes Mesh return summaries for all nodes but one, as it does for agents that respond slowly.
@@ -32,16 +39,38 @@ func (c *fakeCluster) History(_ context.Context, namespace string) (History, err
 	return History{UnavailableReason: "namespace " + namespace + " has no traffic history"}, nil
 }
 
-func (c *fakeCluster) Inventory(context.Context) (Inventory, error) { return c.inventory, nil }
+func (c *fakeCluster) Inventory(context.Context) (Inventory, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.inventory, c.inventoryErr
+}
 
-func (c *fakeCluster) Follow(ctx context.Context, onRecord func(flow.Record), _ func(string)) error {
+func (c *fakeCluster) Sources() Sources {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sources
+}
+
+// change modifies the cluster while a page reads it.
+func (c *fakeCluster) change(modify func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	modify()
+}
+
+func (c *fakeCluster) ResolveFilter(ctx context.Context, text, namespace string) []flows.Term {
+	return flows.ResolveTerms(ctx, lookup.Resolver{Namespace: namespace}, text)
+}
+
+func (c *fakeCluster) Follow(ctx context.Context, onRecord func(flow.Record)) {
 	for _, r := range c.pastFlows {
 		onRecord(r)
 	}
+	c.change(func() { c.sources.IsLoading = false })
 	for {
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case r := <-c.liveFlows:
 			onRecord(r)
 		}
@@ -97,21 +126,15 @@ func sampleMesh() Mesh {
 	return m
 }
 
-func (c *fakeCluster) Denied(_ context.Context, policy string) (Denials, error) {
-	if c.inventory.NoLiveFlows != "" {
-		return Denials{UnavailableReason: c.inventory.NoLiveFlows}, nil
-	}
-	out := Denials{Records: []flow.Record{}, NodeErrors: []string{}}
-	for _, r := range c.pastFlows {
-		if r.Verdict == flow.Denied && (r.Policy == policy || strings.Contains(fmt.Sprint(r.IsolatedBy), policy)) {
-			out.Records = append(out.Records, r)
-		}
-	}
-	return out, nil
+func (c *fakeCluster) Repair(_ context.Context, denial flow.Record) (string, error) {
+	return "# for " + denial.Source.Workload, nil
 }
 
 func (c *fakeCluster) Trace(_ context.Context, from, to string) (Trace, error) {
 	pod, _, _ := strings.Cut(to, ":")
+	if strings.Contains(from, "backup") {
+		return Trace{}, why.ErrNotFound
+	}
 	return Trace{
 		From: from, To: to, Verdict: why.Blocked, Summary: "does not get through",
 		Hops: []Hop{
@@ -207,7 +230,7 @@ func asDenied(r flow.Record, w flow.Decision) flow.Record {
 
 // shopCluster returns the cluster of a small online shop, with allowed, denied and audited flows.
 func shopCluster() *fakeCluster {
-	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "production", HiddenWhenEmpty: "^kith-test-"}}
+	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "production"}}
 	outside := func(a string) flow.Endpoint { return flow.Endpoint{Address: netip.MustParseAddr(a)} }
 	ingress := c.addWorkload("ingress", "DaemonSet/envoy", 3)
 	web, api, cart := c.addWorkload("shop", "Deployment/web", 4), c.addWorkload("shop", "Deployment/api", 3), c.addWorkload("shop", "Deployment/cart", 2)

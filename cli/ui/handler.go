@@ -12,10 +12,9 @@ import (
 	"net/http"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
+	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -34,27 +33,19 @@ const maxManifestBytes = 1 << 20
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", serveAsset)
-	mux.HandleFunc("GET /events", s.serveEvents)
+	handleJSON(mux, "GET /view", s.readView)
 	handleJSON(mux, "GET /inventory", func(r *http.Request) (any, error) {
-		all, err := s.cluster.Inventory(r.Context())
-		return struct {
-			Inventory
-			SupportsDryRun bool `json:"rehearses"` // the page hides dry runs and suggestions without it
-		}{all, true}, err
+		inventory, err := s.cluster.Inventory(r.Context())
+		if err == nil {
+			s.inventory.Store(&inventory)
+		}
+		return inventory, err
 	})
 	handleJSON(mux, "GET /mesh", s.readMesh)
 	handleJSON(mux, "GET /node", func(r *http.Request) (any, error) {
 		return s.cluster.NodeReport(r.Context(), r.URL.Query().Get("name"))
 	})
-	handleJSON(mux, "GET /history", func(r *http.Request) (any, error) {
-		return s.cluster.History(r.Context(), r.URL.Query().Get("namespace"))
-	})
-	handleJSON(mux, "GET /why", func(r *http.Request) (any, error) {
-		return s.cluster.Trace(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
-	})
-	handleJSON(mux, "GET /denied", func(r *http.Request) (any, error) {
-		return s.cluster.Denied(r.Context(), r.URL.Query().Get("policy"))
-	})
+	handleJSON(mux, "GET /why", s.explain)
 	handleJSON(mux, "GET /suggest", func(r *http.Request) (any, error) {
 		return s.cluster.Suggest(r.Context(), r.URL.Query().Get("workload"), flow.Direction(r.URL.Query().Get("end")))
 	})
@@ -145,50 +136,12 @@ func handleJSON(mux *http.ServeMux, pattern string, fetch func(*http.Request) (a
 			text, err = json.Marshal(v)
 		}
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadGateway)
+			http.Error(w, cluster.WithoutURLs(err).Error(), http.StatusBadGateway)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(text) // fails only if the browser has disconnected
 	})
-}
-
-// eventBatchInterval is the minimum time between two batches of entries. Together with maxBatchEntries, it limits the
-// rate at which the page receives entries, so that it stays responsive during a flood of flows.
-const eventBatchInterval = 200 * time.Millisecond
-
-// serveEvents streams log entries as server-sent events. A browser that reconnects resumes at its Last-Event-ID.
-func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Type", "text/event-stream")
-	position, _ := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 64) // 0, the beginning, if the header is absent
-	// entries before position until are the backlog, which is sent without pausing between batches
-	known, until := position > 0, s.log.nextPosition()
-	flush := http.NewResponseController(w).Flush
-	for {
-		batch, next, missed, more := s.log.readFrom(position)
-		if missed > 0 && known {
-			batch = append([]logEntry{{Record: flow.Record{
-				Time: time.Now(), Lost: missed, LossCause: "the browser was disconnected or could not keep up",
-			}}}, batch...)
-		}
-		known, position = true, next
-		text, err := json.Marshal(batch)
-		if err == nil {
-			_, err = fmt.Fprintf(w, "id: %d\ndata: %s\n\n", position, text)
-		}
-		if err != nil || flush() != nil {
-			return
-		}
-		if position < until {
-			continue
-		}
-		select {
-		case <-more:
-		case <-r.Context().Done():
-			return
-		}
-		time.Sleep(eventBatchInterval)
-	}
 }
 
 // readMesh summarizes all reports if any is a summary, as a slow agent's may be. The page shows only one of the forms.

@@ -1,18 +1,15 @@
 package ui
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"net"
-	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/kithnet/kith/cli/flows"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -25,11 +22,6 @@ func (idleCluster) Inventory(context.Context) (Inventory, error) {
 func (idleCluster) Mesh(context.Context) (Mesh, error) { return Mesh{}, errors.New("no node answers") }
 func (idleCluster) Trace(_ context.Context, from, to string) (Trace, error) {
 	return Trace{From: from, To: to}, nil
-}
-func (idleCluster) Denied(context.Context, string) (Denials, error) { return Denials{}, nil }
-func (idleCluster) Follow(ctx context.Context, _ func(flow.Record), _ func(string)) error {
-	<-ctx.Done()
-	return nil
 }
 
 // TestHandlerRejectsCrossOriginAndUnauthorizedRequests checks that only local, same-origin requests with the token are
@@ -121,85 +113,54 @@ func TestDryRunEndpointRequiresSameOriginAndLimitsBodySize(t *testing.T) {
 	}
 }
 
-// TestSlowBrowserIsNotifiedOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls
-// behind is told how many records it missed.
-func TestSlowBrowserIsNotifiedOfDroppedRecords(t *testing.T) {
-	s := New(idleCluster{})
-	for range 3 * maxLogEntries {
-		s.log.addRecord(flow.Record{Node: "n", Source: flow.Endpoint{Owner: &flow.Owner{Labels: map[string]string{"app": "web"}}}})
-	}
-	if len(s.log.entries) != maxLogEntries || s.log.entries[0].Source.Labels != nil {
-		t.Errorf("got %d retained records, want %d without labels", len(s.log.entries), maxLogEntries)
-	}
-	if first := readEvents(t, s, "", 1); len(first) != maxBatchEntries || first[0].Lost != 0 {
-		t.Errorf("a new browser gets %d records, %d missing", len(first), first[0].Lost)
-	}
-	back := readEvents(t, s, fmt.Sprint(maxLogEntries), 1)
-	if back[0].Lost != maxLogEntries || back[0].LossCause == "" || len(back) != maxBatchEntries+1 {
-		t.Errorf("reconnected browser: got %+v, want a record of the lost entries", back[0].Record)
-	}
-	s.log.addMessage("n does not answer")
-	if all := readEvents(t, s, fmt.Sprint(3*maxLogEntries), 1); len(all) != 1 || all[0].Message != "n does not answer" {
-		t.Errorf("got newest entries %+v, want only the message", all)
-	}
-}
-
-// readEvents connects to the event stream with the header Last-Event-ID set to lastEventID, reads eventCount
-// server-sent events, and returns their entries.
-func readEvents(t *testing.T, s *Server, lastEventID string, eventCount int) (all []logEntry) {
-	t.Helper()
-	server := httptest.NewServer(s.Handler())
-	defer server.Close()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL+"/"+s.token+"/events", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.Header.Set("Last-Event-ID", lastEventID)
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = response.Body.Close() }()
-	lines := bufio.NewScanner(response.Body)
-	lines.Buffer(nil, 1<<20)
-	for eventCount > 0 && lines.Scan() {
-		if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
-			eventCount--
-			var some []logEntry
-			if err := json.Unmarshal([]byte(data), &some); err != nil {
-				t.Fatal(err)
-			}
-			all = append(all, some...)
-		}
-	}
-	cancel()
-	return all
-}
-
-// TestServeReturnsOnCancelWithOpenStream checks that Serve returns when its context is canceled, even while a browser
-// streams events.
-func TestServeReturnsOnCancelWithOpenStream(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, ended := New(idleCluster{}), make(chan error)
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() { ended <- s.Serve(ctx, l) }()
-	response, err := http.Get(s.URL(l.Addr()) + "events")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = response.Body.Close() }()
-	cancel()
+func (idleCluster) History(ctx context.Context, _ string) (History, error) {
 	select {
-	case err := <-ended:
-		if err != nil {
-			t.Error(err)
+	case <-ctx.Done():
+	case <-time.After(time.Minute):
+	}
+	return History{}, errors.New("timed out")
+}
+
+func (idleCluster) ResolveFilter(context.Context, string, string) []flows.Term {
+	time.Sleep(time.Minute)
+	return nil
+}
+
+func (idleCluster) Sources() Sources { return Sources{APIServerOutage: &Outage{Cause: "it hangs"}} }
+
+func TestViewDoesNotWaitForAHangingAPIServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := New(idleCluster{}), time.Now()
+		read := func() view {
+			v, _ := s.readView(httptest.NewRequest("GET", "/view?filter=shop", nil))
+			return v.(view)
 		}
-	case <-time.After(30 * time.Second):
-		t.Error("Serve did not return after its context was canceled")
+		if v := read(); v.Sources.APIServerOutage == nil || v.History != nil || !v.IsFilterPending || time.Since(start) > 2*firstLoadWait {
+			t.Errorf("got %+v after %s, want the outage, a pending history and a pending filter at once", v, time.Since(start))
+		}
+		time.Sleep(time.Minute + time.Second)
+		if v := read(); v.HistoryError != "timed out" || v.IsFilterPending {
+			t.Errorf("got the history error %q and a pending filter: %t, want the late answers", v.HistoryError, v.IsFilterPending)
+		}
+		time.Sleep(time.Hour) // ends the next load
+	})
+}
+
+func TestOnlyDeletedTestNamespacesAreHidden(t *testing.T) {
+	const namespace = "kith-test-b2c4d"
+	r := &flow.Record{Source: flow.Endpoint{Owner: &flow.Owner{Namespace: namespace, Pod: "a"}}}
+	for name, c := range map[string]struct {
+		key       filterKey
+		inventory Inventory
+		want      bool
+	}{
+		"deleted":         {},
+		"running":         {inventory: Inventory{Namespaces: []string{namespace}}, want: true},
+		"--include-tests": {inventory: Inventory{IncludeTests: true}, want: true},
+		"in the filter":   {key: filterKey{text: "ns:kith-test-*"}, want: true},
+	} {
+		if got := scopeMatcher(c.key, &c.inventory)(r); got != c.want {
+			t.Errorf("%s: got shown: %t, want %t", name, got, c.want)
+		}
 	}
 }

@@ -13,8 +13,8 @@ import (
 // checkLinesAvoidBoxes measures the rendered map. A line must start and end at its own boxes, stay on the map, and keep
 // two pixels from all other workloads and namespaces, and from the namespaces' titles.
 func (b *browser) checkLinesAvoidBoxes(what string) {
-	b.t.Helper()
-	b.expect(what+": misplaced lines", `(() => {
+	b.T.Helper()
+	b.Expect(what+": misplaced lines", `(() => {
 		const origin = document.querySelector(".lines").getBoundingClientRect(), faults = [];
 		const boxOf = (e, name, inset = 0) => {
 			const r = e.getBoundingClientRect();
@@ -94,35 +94,35 @@ func testLinesAvoidBoxes(t *testing.T, b *browser) {
 		"wide namespaces":                               graphCluster(3, 150, randomEdges(150, 110)),
 	} {
 		t.Run(name, func(t *testing.T) {
-			b.t = t
+			b.T = t
 			openPage(t, b, c, 1440, 900)
-			b.await(fmt.Sprint(`document.querySelectorAll(".line").length === `, len(c.pastFlows)))
+			b.Await(fmt.Sprint(`document.querySelectorAll(".line").length === `, len(c.pastFlows)))
 			b.checkLinesAvoidBoxes("wide window")
-			b.resize(600, 500)
-			b.await(`document.querySelector(".ground").offsetWidth <= 600`)
+			b.Resize(600, 500)
+			b.Await(`document.querySelector(".ground").offsetWidth <= 600`)
 			b.checkLinesAvoidBoxes("narrow window")
 		})
 	}
-	b.t = t
-	b.checkNoPageErrors()
+	b.T = t
+	b.CheckNoPageErrors()
 }
 
 // testMapIsStable checks that new connections between existing workloads move no box, and that the focus moves no line.
 func testMapIsStable(t *testing.T, b *browser) {
 	c := graphCluster(2, 6, [][2]int{{0, 2}, {2, 4}, {4, 1}, {3, 5}, {0, 4}})
 	openPage(t, b, c, 1440, 900)
-	b.await(`document.querySelectorAll(".line").length === 5`)
+	b.Await(`document.querySelectorAll(".line").length === 5`)
 	const boxes = `[...document.querySelectorAll(".item, .group")].map((e) => e.style.cssText).join()`
-	before := b.eval(boxes)
+	before := b.Eval(boxes)
 	for _, r := range c.pastFlows {
 		c.liveFlows <- allowedFlow(r.Destination, r.Source, 81)
 	}
-	b.await(`document.querySelectorAll(".line").length === 10`)
-	b.expect("boxes after new connections", boxes, before)
+	b.Await(`document.querySelectorAll(".line").length === 10`)
+	b.Expect("boxes after new connections", boxes, before)
 	const lines = `[...document.querySelectorAll(".line[data-from$='app-2'] .touch")].map((e) => e.getAttribute("d")).join()`
-	before = b.eval(lines)
-	b.eval(`document.querySelector("[data-item$='app-2']").click()`)
-	b.await(`document.querySelectorAll(".line").length === 4`)
-	b.expect("lines of the selected workload", lines, before)
+	before = b.Eval(lines)
+	b.Eval(`document.querySelector("[data-item$='app-2']").click()`)
+	b.Await(`document.querySelectorAll(".line").length === 4`)
+	b.Expect("lines of the selected workload", lines, before)
 	b.checkLinesAvoidBoxes("after new connections")
 }

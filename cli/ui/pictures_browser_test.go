@@ -44,52 +44,52 @@ func takePictures(t *testing.T, b *browser) {
 	const connections, deniedLines = 12, `document.querySelectorAll(".line.denied").length`
 	save := func(name string) {
 		t.Helper()
-		b.eval(`document.activeElement.blur(); new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))`)
-		b.expect(name+": truncated names", truncatedNames, "")
-		if err := os.WriteFile(filepath.Join("../../docs/pictures", name+".png"), b.screenshot(), 0o644); err != nil {
+		b.Eval(`document.activeElement.blur(); new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))`)
+		b.Expect(name+": truncated names", truncatedNames, "")
+		if err := os.WriteFile(filepath.Join("../../docs/pictures", name+".png"), b.Screenshot(), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b.resize(1360, 640)
-	b.setColorScheme("dark")
-	b.call("Page.navigate", map[string]any{"url": *adminURL}, nil)
-	b.await(fmt.Sprint(lineCount, " >= ", connections, " && ", deniedLines, ` === 2 && document.querySelector(".line.audited")`))
+	b.Resize(1360, 640)
+	b.SetColorScheme("dark")
+	b.Call("Page.navigate", map[string]any{"url": *adminURL}, nil)
+	b.Await(fmt.Sprint(lineCount, " >= ", connections, " && ", deniedLines, ` === 2 && document.querySelector(".line.audited")`))
 	save("map-dark")
 
-	b.setColorScheme("light")
-	b.choose("namespace", "shop")
-	b.await(`document.querySelector(".coverage").textContent.includes("History covers")`)
+	b.SetColorScheme("light")
+	b.Choose("namespace", "shop")
+	b.Await(`document.querySelector(".coverage").textContent.includes("History covers")`)
 	save("map-light")
 
-	b.choose("namespace", "data")
-	b.await(deniedLines + ` === 1`)
-	b.eval(`document.querySelector(".line.denied .touch").dispatchEvent(new MouseEvent("click", { bubbles: true }))`)
-	b.await(`document.querySelector("aside .way") && document.querySelector(".copied pre")`)
+	b.Choose("namespace", "data")
+	b.Await(deniedLines + ` === 1`)
+	b.Eval(`document.querySelector(".line.denied .touch").dispatchEvent(new MouseEvent("click", { bubbles: true }))`)
+	b.Await(`document.querySelector("aside .way") && document.querySelector(".copied pre")`)
 	// The window ends below the last hop, so that the panel cuts no box.
-	height, err := strconv.Atoi(b.eval(`Math.ceil(document.querySelector("aside .way").getBoundingClientRect().bottom) + 14`))
+	height, err := strconv.Atoi(b.Eval(`Math.ceil(document.querySelector("aside .way").getBoundingClientRect().bottom) + 14`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.resize(1360, height)
-	b.eval(`document.querySelector(".area").scrollLeft = document.querySelector("aside").offsetWidth / 2`)
+	b.Resize(1360, height)
+	b.Eval(`document.querySelector(".area").scrollLeft = document.querySelector("aside").offsetWidth / 2`)
 	save("why-light")
 
-	b.resize(1360, 640)
-	b.choose("namespace", "")
-	b.pressKeys("Escape", "4")
-	b.await(`document.querySelectorAll(".matrix td.good").length === 6`)
+	b.Resize(1360, 640)
+	b.Choose("namespace", "")
+	b.PressKeys("Escape", "4")
+	b.Await(`document.querySelectorAll(".matrix td.good").length === 6`)
 	save("mesh-light")
 
-	b.pressKeys("6")
-	b.await(`document.querySelector("#manifests")`)
-	b.eval(fmt.Sprintf(`Object.assign(document.querySelector("#manifests"), {value: %q}).dispatchEvent(new Event("input"))`, editedPolicy))
-	b.await(`!document.querySelector("main .tools button").disabled`)
-	b.eval(`document.querySelector("main .tools button").click()`)
-	b.await(`/Would be denied.*orders.*Would be allowed.*search/s.test(` + mainText + `)`)
+	b.PressKeys("6")
+	b.Await(`document.querySelector("#manifests")`)
+	b.Eval(fmt.Sprintf(`Object.assign(document.querySelector("#manifests"), {value: %q}).dispatchEvent(new Event("input"))`, editedPolicy))
+	b.Await(`!document.querySelector("main .tools button").disabled`)
+	b.Eval(`document.querySelector("main .tools button").click()`)
+	b.Await(`/Would be denied.*orders.*Would be allowed.*search/s.test(` + mainText + `)`)
 	save("try-light")
 
-	b.call("Page.navigate", map[string]any{"url": *viewerURL}, nil)
-	b.await(fmt.Sprint(lineCount, " >= ", connections))
+	b.Call("Page.navigate", map[string]any{"url": *viewerURL}, nil)
+	b.Await(fmt.Sprint(lineCount, " >= ", connections))
 	save("history-light")
-	b.checkNoPageErrors()
+	b.CheckNoPageErrors()
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/cli/ui/traffic"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -19,18 +20,20 @@ func shopHistory() History {
 	h := History{Since: now.Add(-12 * 24 * time.Hour), Until: now.Add(-20 * time.Minute), PrecisionSeconds: 6 * 3600, Gaps: []HistoryGap{
 		{From: now.Add(-50 * time.Hour), Until: now.Add(-49 * time.Hour), Node: "node-2", Cause: "the agent was restarting, down or not recording"},
 	}}
-	workload := func(namespace, name string) HistoryPeer {
-		return HistoryPeer{Namespace: namespace, Workload: name, Target: namespace + "/" + name}
+	workload := func(namespace, name string) flow.Endpoint {
+		return flow.Endpoint{Owner: &flow.Owner{Namespace: namespace, Pod: name, Workload: name}, Summary: &flow.EndpointSummary{}}
 	}
-	add := func(hoursAgo int, verdict flow.Verdict, from, to HistoryPeer, port uint16) {
+	var records []flow.Record
+	add := func(hoursAgo int, verdict flow.Verdict, from, to flow.Endpoint, port uint16) {
 		to.Port = port
-		e := HistoryEntry{
-			FirstSeen: h.Since, Time: now.Add(time.Duration(-hoursAgo) * time.Hour), End: flow.Egress, Verdict: verdict, Protocol: "TCP", Source: from, Destination: to,
+		r := flow.Record{
+			Summary: &flow.Summary{First: h.Since}, Time: now.Add(time.Duration(-hoursAgo) * time.Hour), Direction: flow.Egress, Verdict: verdict,
+			Protocol: "TCP", Source: from, Destination: to,
 		}
-		if to.Namespace == "shop" {
-			e.End = flow.Ingress
+		if to.PodNamespace() == "shop" {
+			r.Direction = flow.Ingress
 		}
-		h.Entries = append(h.Entries, e)
+		records = append(records, r)
 	}
 	web, api, cart := workload("shop", "Deployment/web"), workload("shop", "Deployment/api"), workload("shop", "Deployment/cart")
 	add(100, flow.Allowed, workload("shop", "CronJob/report"), workload("data", "StatefulSet/postgres"), 5432)
@@ -39,9 +42,10 @@ func shopHistory() History {
 	add(4, flow.Allowed, web, api, 8080)
 	add(3, flow.Allowed, api, cart, 8080)
 	add(3, flow.Allowed, api, workload("shop", "Deployment/search"), 8080)
-	add(2, flow.Allowed, api, HistoryPeer{APIServer: true}, 6443)
+	add(2, flow.Allowed, api, flow.Endpoint{APIServer: true, Summary: &flow.EndpointSummary{Name: "API server"}}, 6443)
 	add(2, flow.Allowed, cart, workload("data", "StatefulSet/postgres"), 5432)
-	add(1, flow.Allowed, workload("shop", "Deployment/mailer"), HistoryPeer{Domain: "smtp.example.com"}, 587)
+	add(1, flow.Allowed, workload("shop", "Deployment/mailer"), flow.Endpoint{Domain: "smtp.example.com", Summary: &flow.EndpointSummary{Name: "smtp.example.com"}}, 587)
+	h.Entries = traffic.NewHistory(records)
 	return h
 }
 
@@ -56,31 +60,31 @@ func testScope(t *testing.T, b *browser) {
 	c.histories = map[string]History{"shop": shopHistory()}
 	c.pastFlows[8].Time = time.Now().Add(-2 * time.Hour) // checkout → ledger
 	openPage(t, b, c, 1360, 800)
-	b.choose("namespace", "payments")
-	b.await(`document.querySelector(".coverage").textContent.includes("payments has no traffic history")`)
-	b.expect("boxes of payments", boxNames, "192.0.2.80,api,checkout,ledger,prometheus")
-	b.expect("lines of payments", lineCount, "4")
-	b.expect("denials of payments", `document.querySelector("nav .count").textContent`, "1")
-	b.choose("range", "3600")
-	b.expect("lines of the last hour", lineCount, "3")
-	b.pressKeys("3")
-	b.expect("flows of the last hour", `document.querySelectorAll("tbody tr").length`, "4")
+	b.Choose("namespace", "payments")
+	b.Await(`document.querySelector(".coverage").textContent.includes("payments has no traffic history")`)
+	b.Expect("boxes of payments", boxNames, "192.0.2.80,api,checkout,ledger,prometheus")
+	b.Expect("lines of payments", lineCount, "4")
+	b.Expect("denials of payments", `document.querySelector("nav .count").textContent`, "1")
+	b.Choose("range", "3600")
+	b.Expect("lines of the last hour", lineCount, "3")
+	b.PressKeys("3")
+	b.Expect("flows of the last hour", `document.querySelectorAll("tbody tr").length`, "4")
 
-	url := b.eval(`location.href`)
-	b.call("Page.navigate", map[string]any{"url": "about:blank"}, nil)
-	b.call("Page.navigate", map[string]any{"url": url}, nil)
-	b.await(`document.querySelectorAll("tbody tr").length === 4`)
-	b.expect("scope after a reload", `[...document.querySelectorAll("select")].map((e) => e.value).join()`, "payments,3600")
+	url := b.Eval(`location.href`)
+	b.Call("Page.navigate", map[string]any{"url": "about:blank"}, nil)
+	b.Call("Page.navigate", map[string]any{"url": url}, nil)
+	b.Await(`document.querySelectorAll("tbody tr").length === 4`)
+	b.Expect("scope after a reload", `[...document.querySelectorAll("select")].map((e) => e.value).join()`, "payments,3600")
 
-	b.pressKeys("1")
-	b.choose("namespace", "shop")
-	b.await(`document.querySelector("[data-item='control plane|API server']")`)
-	b.expect("a live and a stored connection are one line", `document.querySelectorAll(".line[data-from$='/web'][data-to$='/api']").length`, "1")
-	b.expect("live and stored denials", `document.querySelectorAll(".line.denied").length`, "3")
+	b.PressKeys("1")
+	b.Choose("namespace", "shop")
+	b.Await(`document.querySelector("[data-item='control plane|API server']")`)
+	b.Expect("a live and a stored connection are one line", `document.querySelectorAll(".line[data-from$='/web'][data-to$='/api']").length`, "1")
+	b.Expect("live and stored denials", `document.querySelectorAll(".line.denied").length`, "3")
 	b.checkLinesAvoidBoxes("live records and history")
-	b.choose("namespace", "")
-	b.expect("boxes of all namespaces", `document.querySelectorAll(".item").length`, "18")
-	b.checkNoPageErrors()
+	b.Choose("namespace", "")
+	b.Expect("boxes of all namespaces", `document.querySelectorAll(".item").length`, "18")
+	b.CheckNoPageErrors()
 }
 
 // namespaceUserCluster returns shopCluster as a user with access to only the namespace shop sees it.
@@ -99,35 +103,35 @@ func namespaceUserCluster() *fakeCluster {
 func testNamespaceUser(t *testing.T, b *browser) {
 	c := namespaceUserCluster()
 	openPage(t, b, c, 1360, 800)
-	b.expect("boxes", boxNames, "API server,api,cart,envoy,mailer,postgres,prometheus,report,search,smtp.example.com,web")
-	b.expect("namespaces", `[...document.querySelectorAll("#namespace option")].map((e) => e.textContent).join()`, "shop")
-	b.expect("coverage", `/^History covers .+ to .+1 gap.+on node-2: the agent was restarting/s.test(document.querySelector(".coverage").textContent)`, "true")
+	b.Expect("boxes", boxNames, "API server,api,cart,envoy,mailer,postgres,prometheus,report,search,smtp.example.com,web")
+	b.Expect("namespaces", `[...document.querySelectorAll("#namespace option")].map((e) => e.textContent).join()`, "shop")
+	b.Expect("coverage", `/^History covers .+ to .+1 gap.+on node-2: the agent was restarting/s.test(document.querySelector(".coverage").textContent)`, "true")
 	b.checkLinesAvoidBoxes("history")
-	b.choose("range", "300")
-	b.expect("lines that may have recurred in the last 5 minutes", lineCount, "8")
-	b.expect("gaps in the last 5 minutes", `document.querySelectorAll(".coverage details").length`, "0")
-	b.eval(`document.querySelector("[data-item$='/prometheus']").click()`)
-	b.expect("a peer in another namespace", `/may not list/.test(document.querySelector("aside").textContent) && !/not restricted/.test(document.body.textContent)`, "true")
-	b.eval(`document.querySelector("aside button.row").click()`)
-	b.await(`document.querySelector("aside .way") && document.querySelector("aside h2").textContent.endsWith("→ shop/Deployment/cart:9090/TCP")`)
-	b.pressKeys("Escape", "Escape", "4")
-	b.await(mainText + `.includes("unknown: missing RBAC permission")`)
-	b.pressKeys("5")
-	b.await(mainText + `.includes("Not read: ClusterNetworkPolicies") && !` + mainText + `.includes("all traffic is allowed")`)
+	b.Choose("range", "300")
+	b.Expect("lines that may have recurred in the last 5 minutes", lineCount, "8")
+	b.Expect("gaps in the last 5 minutes", `document.querySelectorAll(".coverage details").length`, "0")
+	b.Eval(`document.querySelector("[data-item$='/prometheus']").click()`)
+	b.Expect("a peer in another namespace", `/may not list/.test(document.querySelector("aside").textContent) && !/not restricted/.test(document.body.textContent)`, "true")
+	b.Eval(`document.querySelector("aside button.row").click()`)
+	b.Await(`document.querySelector("aside .way") && document.querySelector("aside h2").textContent.endsWith("→ shop/Deployment/cart:9090/TCP")`)
+	b.PressKeys("Escape", "Escape", "4")
+	b.Await(mainText + `.includes("unknown: missing RBAC permission")`)
+	b.PressKeys("5")
+	b.Await(mainText + `.includes("Not read: ClusterNetworkPolicies") && !` + mainText + `.includes("all traffic is allowed")`)
 
 	t.Run("without a history", func(t *testing.T) {
-		b.t = t
+		b.T = t
 		c := namespaceUserCluster()
 		c.histories = nil
 		servePage(t, b, c)
-		b.await(`document.querySelector(".coverage [role=alert]")?.textContent.includes("Traffic is unknown")`)
+		b.Await(`document.querySelector(".coverage [role=alert]")?.textContent.includes("Traffic is unknown")`)
 		for _, tab := range []string{"2", "3"} {
-			b.pressKeys(tab)
-			b.expect("tab "+tab, mainText+`.includes("Unknown, because there is no history")`, "true")
+			b.PressKeys(tab)
+			b.Expect("tab "+tab, mainText+`.includes("Unknown, because there is no history")`, "true")
 		}
 	})
-	b.t = t
-	b.checkNoPageErrors()
+	b.T = t
+	b.CheckNoPageErrors()
 }
 
 // testTablesSplitNoWord checks that no time, header or word spans two lines, and that no text overlaps the next cell.
@@ -156,17 +160,17 @@ func testTablesSplitNoWord(t *testing.T, b *browser) {
 		return faults;
 	}).join()`
 	for _, width := range []int{1440, 1024, 700} {
-		b.resize(width, 900)
+		b.Resize(width, 900)
 		for _, tab := range []string{"2", "4", "3"} {
-			b.pressKeys(tab)
-			b.await(`document.querySelector("main tbody tr")`)
-			b.expect(fmt.Sprintf("tab %s at %d px", tab, width), faults, "")
+			b.PressKeys(tab)
+			b.Await(`document.querySelector("main tbody tr")`)
+			b.Expect(fmt.Sprintf("tab %s at %d px", tab, width), faults, "")
 		}
-		b.expect(fmt.Sprintf("Flows scrolls sideways at %d px", width), `document.querySelector("main").scrollWidth > innerWidth`, fmt.Sprint(width < 1024))
-		b.expect(fmt.Sprintf("the header fits in %d px", width), `document.documentElement.scrollWidth <= innerWidth`, "true")
+		b.Expect(fmt.Sprintf("Flows scrolls sideways at %d px", width), `document.querySelector("main").scrollWidth > innerWidth`, fmt.Sprint(width < 1024))
+		b.Expect(fmt.Sprintf("the header fits in %d px", width), `document.documentElement.scrollWidth <= innerWidth`, "true")
 	}
-	b.expect("Service name", mainText+`.includes("via Service data/postgres")`, "true")
-	b.checkNoPageErrors()
+	b.Expect("Service name", mainText+`.includes("via Service data/postgres")`, "true")
+	b.CheckNoPageErrors()
 }
 
 // testIPFamilies checks that an allowed IPv4 connection does not hide an earlier denial over IPv6, and that the denial
@@ -181,11 +185,11 @@ func testIPFamilies(t *testing.T, b *browser) {
 	for _, records := range [][]flow.Record{{ipv6, ipv4}, {ipv6}} {
 		c := &fakeCluster{liveFlows: c.liveFlows, histories: c.histories, inventory: c.inventory, pastFlows: records}
 		openPage(t, b, c, 1360, 800)
-		b.choose("namespace", "shop")
-		b.await(boxNames + `.includes("report")`)
-		b.pressKeys("2")
-		b.expect("denied ports", `[...document.querySelectorAll("tbody td:nth-child(4)")].map((e) => e.textContent).join()`, "9090/TCP/IPv6")
-		b.pressKeys("3")
-		b.await(mainText + `.includes("9090 TCP/IPv6")`)
+		b.Choose("namespace", "shop")
+		b.Await(boxNames + `.includes("report")`)
+		b.PressKeys("2")
+		b.Expect("denied ports", `[...document.querySelectorAll("tbody td:nth-child(5)")].map((e) => e.textContent).join()`, "9090/TCP/IPv6")
+		b.PressKeys("3")
+		b.Await(mainText + `.includes("9090/TCP/IPv6")`)
 	}
 }

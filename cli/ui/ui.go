@@ -1,13 +1,14 @@
 // Package ui serves the read-only web UI of `kith ui` on the user's own machine.
 //
 // Input: a [Cluster], which supplies the same data as the other commands. Output: static files (from the directory
-// "page", with no build step), JSON responses, and flow records as server-sent events.
+// "page", with no build step), and JSON responses. The page polls one view of the traffic, which the server has
+// already grouped and filtered.
 //
 // Invariants:
 //   - Nothing in the cluster is changed.
 //   - A request is served only if its Host is local, it is same-origin, and its path contains the access token.
 //   - The page loads resources only from this server.
-//   - Only a bounded number of recent flow records is retained. A slow reader is told how many it missed.
+//   - A view names the sources that do not answer, and does not wait for them.
 //
 // Out of scope: how the cluster is accessed, and with which credentials (package uibackend).
 package ui
@@ -18,10 +19,13 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kithnet/kith/cli/flows"
+	"github.com/kithnet/kith/cli/ui/traffic"
 	"github.com/kithnet/kith/internal/agentapi"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/why"
@@ -42,18 +46,21 @@ type stateReader interface {
 }
 
 type flowReader interface {
-	// Follow streams flow records until ctx is done. It calls onRecord for each record, and warn with a message about
-	// each node that does not respond.
-	Follow(ctx context.Context, onRecord func(flow.Record), warn func(string)) error
-	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
-	Denied(ctx context.Context, policy string) (Denials, error)
-	// History returns the traffic history of a namespace.
+	// Follow calls onRecord, possibly concurrently, for the agents' stored and new flow records, until ctx is done.
+	Follow(ctx context.Context, onRecord func(flow.Record))
+	// Sources returns what Follow currently lacks. It does not block.
+	Sources() Sources
+	// History returns the traffic history of a namespace, or of all if namespace is empty.
 	History(ctx context.Context, namespace string) (History, error)
+	// ResolveFilter looks up the names in a filter. namespace is their default, or empty for all.
+	ResolveFilter(ctx context.Context, text, namespace string) []flows.Term
 }
 
 type analyzer interface {
 	// Trace traces a connection. from and to have the syntax of the arguments of `kith why`.
 	Trace(ctx context.Context, from, to string) (Trace, error)
+	// Repair returns policies, as YAML, that would allow the connection of a recorded denial.
+	Repair(ctx context.Context, denial flow.Record) (string, error)
 	// DryRun evaluates the policies in manifests against the recorded flows, without applying them.
 	DryRun(ctx context.Context, manifests string) (DryRunResult, error)
 	// Suggest returns least-privilege policies, as YAML, that allow a workload's recorded flows in one direction.
@@ -66,8 +73,10 @@ type Inventory struct {
 	Cluster  string   `json:"cluster"` // name of the kubeconfig context
 	Pods     []Pod    `json:"pods"`
 	Policies []Policy `json:"policies"`
-	// HiddenWhenEmpty is a regular expression for namespaces whose flows are shown only while they have pods.
-	HiddenWhenEmpty string `json:"hiddenWhenEmpty,omitempty"`
+	// IncludeTests also shows the flows of deleted `kith test` namespaces.
+	IncludeTests bool `json:"-"`
+	// LabelSets shows which pods of a recorded denial have been replaced.
+	LabelSets traffic.Pods `json:"-"`
 	// Namespaces are the choices of the namespace picker, and Namespace is the initial one, or empty for all.
 	Namespaces []string `json:"namespaces,omitempty"`
 	Namespace  string   `json:"namespace,omitempty"`
@@ -130,14 +139,6 @@ type Node struct {
 	Report *agentapi.Report `json:"report,omitempty"`
 }
 
-// Denials holds records of denied flows. NodeErrors has a message for each node that did not respond.
-type Denials struct {
-	Records    []flow.Record `json:"records"`
-	NodeErrors []string      `json:"silent"`
-	// UnavailableReason explains why the denials are unknown. If it is set, the other fields are empty.
-	UnavailableReason string `json:"unavailable,omitempty"`
-}
-
 // Trace holds a connection's verdict and the hops on its path.
 type Trace struct {
 	From    string      `json:"from"`
@@ -150,6 +151,8 @@ type Trace struct {
 	RecentRecords []string `json:"seen,omitempty"`
 	// SuggestedPolicies has the policies that would allow the connection, as YAML.
 	SuggestedPolicies string `json:"suggested,omitempty"`
+	// NoPathReason is set if no packet would be sent, because one end has no running pod.
+	NoPathReason string `json:"-"`
 }
 
 // Hop is one step of a Trace.
@@ -182,13 +185,20 @@ type Section struct {
 
 // Server serves the web UI for one cluster.
 type Server struct {
-	cluster Cluster
-	token   string
-	log     *flowLog
+	cluster   Cluster
+	token     string
+	table     traffic.Table
+	inventory atomic.Pointer[Inventory] // the latest that a page has loaded
+	histories cache[string, *History]   // by namespace
+	filters   cache[filterKey, []flows.Term]
 }
 
 // New returns a Server for c, with a new random access token.
-func New(c Cluster) *Server { return &Server{cluster: c, token: rand.Text(), log: newFlowLog()} }
+func New(c Cluster) *Server {
+	s := &Server{cluster: c, token: rand.Text()}
+	s.inventory.Store(&Inventory{})
+	return s
+}
 
 // URL returns the page's URL, including the access token, for a server that listens on at.
 func (s *Server) URL(at net.Addr) string { return "http://" + at.String() + "/" + s.token + "/" }
@@ -198,10 +208,13 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
 	server := &http.Server{
 		Handler: s.Handler(), ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 64 << 10,
-		// request contexts derive from ctx, so the event streams end on shutdown
+		// request contexts derive from ctx, so that queries of the cluster end on shutdown
 		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
-	group.Go(func() error { return s.cluster.Follow(ctx, s.log.addRecord, s.log.addMessage) })
+	group.Go(func() error {
+		s.cluster.Follow(ctx, s.table.Add)
+		return nil
+	})
 	group.Go(func() error {
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			return err

@@ -122,7 +122,7 @@ func unhealthyConditions(o *corev1.Node) string {
 
 func convertPod(o *corev1.Pod) why.Pod {
 	p := why.Pod{
-		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Labels: o.Labels,
+		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Labels: o.Labels, IsDeleted: o.DeletionTimestamp != nil,
 		Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork, UnreachableReason: unreachableReason(o), NotReadyReason: containerFailure(o),
 	}
 	if owner := metav1.GetControllerOf(o); owner != nil {

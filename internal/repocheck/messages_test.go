@@ -26,7 +26,6 @@ var otherTextReaders = map[string]string{
 	"cli/install/uninstall_cleanup.go": "the CLI",
 	"diffcmd.hostNetworkChanges":       "the CLI",
 	"cluster.followNode":               "anyone; it only skips a repetition",
-	"uibackend.Follow":                 "anyone; it only skips a repetition",
 	"cli.explainNotFound":              "the CLI",
 	"suggest.classifyTraffic":          "the CLI",
 	"suggest.addOmission":              "the CLI; it only skips a repetition",

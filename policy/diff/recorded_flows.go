@@ -196,7 +196,7 @@ func (s *RecordedFlow) namespaceDeleted(evaluators [numVersions]*flowEvaluator) 
 
 // uncertaintyReason returns the reason why the flow cannot be evaluated, or "" if it can.
 func (s *RecordedFlow) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string {
-	if protocolNumber(s.Protocol) < 0 {
+	if flow.ProtocolNumber(s.Protocol) < 0 {
 		return "protocol " + s.Protocol + " is not known"
 	}
 	for _, p := range []flow.Endpoint{s.Source, s.Destination} {
@@ -228,15 +228,6 @@ func (s *RecordedFlow) policiesUnchanged(evaluators [numVersions]*flowEvaluator)
 		}
 	}
 	return true
-}
-
-func protocolNumber(name string) int {
-	for n := range 256 {
-		if (flow.Connection{Protocol: uint8(n)}).ProtocolName() == name {
-			return n
-		}
-	}
-	return -1
 }
 
 // candidateGuesses returns the plausible combinations of domain name and port name for the flow.
@@ -358,7 +349,7 @@ func (e *flowEvaluator) decide(s *RecordedFlow, g flowGuess) policy.Verdict {
 // minimalCluster returns the flow of s, and a cluster with only the objects needed to evaluate it.
 func (e *flowEvaluator) minimalCluster(s *RecordedFlow, g flowGuess) (policy.Cluster, policy.Flow) {
 	f := policy.Flow{
-		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(protocolNumber(s.Protocol)),
+		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(flow.ProtocolNumber(s.Protocol)),
 		Port: s.Destination.Port, Hairpin: s.hairpin,
 	}
 	c := policy.Cluster{APIServer: e.cluster.APIServer}

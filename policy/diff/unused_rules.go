@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // RuleRef identifies a rule of a policy.
@@ -18,7 +19,7 @@ type RuleRef struct {
 func UsedRules(c policy.Cluster, flows []*RecordedFlow) map[RuleRef]bool {
 	used, e := map[RuleRef]bool{}, newFlowEvaluator(c)
 	for _, s := range flows {
-		if s.CannotRecur || protocolNumber(s.Protocol) < 0 {
+		if s.CannotRecur || flow.ProtocolNumber(s.Protocol) < 0 {
 			continue
 		}
 		for _, variant := range s.variants(e) {

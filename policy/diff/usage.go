@@ -61,7 +61,7 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 			}
 		}
 		if len(covered) == 0 && s.MayChange() { // the pods are not in r, or differ from those that r has
-			protocol := identity.Protocol(protocolNumber(s.Protocol))
+			protocol := identity.Protocol(flow.ProtocolNumber(s.Protocol))
 			for i, l := range r.Lines {
 				out[i].Incomplete = out[i].Incomplete || l.hasPort(protocol, s.Destination.Port)
 			}
@@ -72,7 +72,7 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 
 // possibleFlows returns the connections between endpoints of r that s may be.
 func (r Result) possibleFlows(s *RecordedFlow, endpoints map[string][]*Endpoint) (all []Flow) {
-	number := protocolNumber(s.Protocol)
+	number := flow.ProtocolNumber(s.Protocol)
 	if number < 0 {
 		return nil
 	}

@@ -223,6 +223,16 @@ func (c Connection) ProtocolName() string {
 	return strconv.Itoa(int(c.Protocol))
 }
 
+// ProtocolNumber returns the number of the protocol that a record names, or -1 for another text.
+func ProtocolNumber(name string) int {
+	for n := range 256 {
+		if (Connection{Protocol: uint8(n)}).ProtocolName() == name {
+			return n
+		}
+	}
+	return -1
+}
+
 // KernelEvent is the kernel's verdict for one direction of a connection: a dropped packet, or an accepted first
 // packet.
 type KernelEvent struct {

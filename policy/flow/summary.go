@@ -110,4 +110,8 @@ type Coverage struct {
 	Evicted bool `json:"evicted,omitempty"`
 	// Problem, if not empty, is the reason why allowed connections are missing regardless of Since.
 	Problem string `json:"problem,omitempty"`
+	// DenialsSince is like Since for denials, which have their own memory.
+	DenialsSince time.Time `json:"denialsSince,omitzero"`
+	// Records is the number of stored records that follow in the response. A follower has all of them after that many.
+	Records int `json:"records,omitempty"`
 }

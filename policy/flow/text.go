@@ -21,7 +21,7 @@ func (r Record) String() string {
 		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, cmp.Or(r.Verdict, "firewall"), r.LossCause)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.stringWithPort(), Total{Protocol: r.Protocol, IPv6: r.IsIPv6()}.ProtocolText(), r.decisionText())
+	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.stringWithPort(), Total{Protocol: r.Protocol, IPv6: r.IsIPv6()}.ProtocolText(), r.DecisionText())
 	if r.Count > 1 {
 		fmt.Fprintf(&b, " ×%d", r.Count)
 	}
@@ -80,8 +80,9 @@ func (r Record) Wide() string {
 	return strings.Join(append(parts, "recorded by "+r.Node), "; ")
 }
 
-// decisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
-func (r Record) decisionText() string {
+// DecisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
+// DecisionText returns the verdict with its direction and policies.
+func (r Record) DecisionText() string {
 	switch {
 	case r.Verdict == Reset && r.Direction == Egress:
 		return "reset sent to the client: " + r.ResetCause

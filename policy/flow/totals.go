@@ -43,7 +43,7 @@ func (t *Totals) Add(r Record) {
 	if t.Lost += r.Lost; r.Lost > 0 || r.Stray != "" {
 		return
 	}
-	key := Total{Source: r.Source.aggregateName(), Destination: r.Destination.aggregateName(), Protocol: r.Protocol, IPv6: r.IsIPv6(), Decision: r.decisionText()}
+	key := Total{Source: r.Source.aggregateName(), Destination: r.Destination.aggregateName(), Protocol: r.Protocol, IPv6: r.IsIPv6(), Decision: r.DecisionText()}
 	if r.Destination.Port > 0 {
 		key.Destination += ":" + strconv.Itoa(int(r.Destination.Port))
 	}

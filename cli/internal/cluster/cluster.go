@@ -335,5 +335,5 @@ func (c *Client) ExecStream(ctx context.Context, at ContainerKey, command []stri
 	if line := phrase.FirstLine(stderr.String()); err != nil && line != "" {
 		err = errors.New(line)
 	}
-	return err
+	return WithoutURLs(err)
 }

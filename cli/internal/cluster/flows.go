@@ -33,7 +33,7 @@ func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 	}
 	_ = group.Wait() // the goroutines always return nil
 	all = slices.Concat(perAgent...)
-	copyServices(len(all), func(i int) *flow.Record { return &all[i] })
+	flow.CopyServices(len(all), func(i int) *flow.Record { return &all[i] })
 	all = slices.DeleteFunc(all, func(r flow.Record) bool { return isDuplicate(r, agents, failed) })
 	flow.Sort(all)
 	return all, failed
@@ -83,7 +83,7 @@ func (c *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follo
 		case r := <-records:
 			m.add(r, time.Now())
 		case now := <-flush.C:
-			copyServices(len(m.buffered), func(i int) *flow.Record { return &m.buffered[i].Record })
+			flow.CopyServices(len(m.buffered), func(i int) *flow.Record { return &m.buffered[i].Record })
 			for _, r := range m.popReady(now) {
 				if isDuplicate(r, agents, nil) {
 					continue

@@ -1,60 +1,23 @@
 // The views that are lists.
 
-import { html, ago, clock, Name, Sign } from "./parts.js";
-import { afterColon, auditInWords, auditOf, decidedBy, familySuffix, nameOf, targets } from "./model.js";
+import { html, ago, clock, More, Name, Sign } from "./parts.js";
+import { auditInWords, shortOf } from "./model.js";
+import { NoRecords } from "./notices.js";
 
 const mostRows = 300;
 
-// NoRecords explains an empty list. Without live records or a history, the traffic is unknown.
-function NoRecords({ model, state, text }) {
-  if (!model.noLiveFlows || state.history?.model) return html`<p class="empty">${text}</p>`;
-  return html`<p class="empty" role="status">${state.history ? `Unknown, because there is no history to show. ${model.noLiveFlows}` : "Reading the history …"}</p>`;
-}
-
-// Peers are the cells of a record's client and server.
-const Peers = ({ record: r }) => html`<td><${Name} of=${nameOf(r.source)} /></td>
-  <td><${Name} of=${nameOf(r.destination)} />${r.serviceName && html`<small>via Service <${Name} of=${r.serviceName} /></small>`}</td>`;
-
-// Denied is what is denied now: a line for each port of each pair of workloads.
-export function Denied({ denied, act, model, view, matches, state }) {
-  if (!state.connected && !model.seen && !model.noLiveFlows) return html`<p class="empty" role="status">Querying the agents …</p>`;
-  const audited = view.connections(matches).filter(auditOf).reverse();
-  if (!denied.length && !audited.length) return html`<${NoRecords} model=${model} state=${state} text="No recorded denials match the namespace, time range and filter." />`;
-  return html`${denied.length > 0 && html`<${Now} denied=${denied} act=${act} />`}${audited.length > 0 && html`<${Audited} ports=${audited} act=${act} suggests=${model.rehearses} />`}`;
-}
-
-// Audited is what would change if policies in audit mode were enforced, and the way to policies that keep it as it is.
-function Audited({ ports, act, suggests }) {
-  const subject = (r) => r[r.end === "egress" ? "source" : "destination"];
-  return html`<h2>Verdicts that policies in audit mode would change</h2><table class="list audited"><thead><tr><th>Last seen</th><th>From</th><th>To</th><th>Port</th><th>Would be</th><th><span class="hidden">More</span></th></tr></thead>
-    <tbody>${ports.slice(0, mostRows).map((port) => {
-      const r = auditOf(port), of = subject(r), workload = `${of.namespace}/${of.workload || `Pod/${of.pod}`}`;
-      return html`<tr key=${port.edge.id + port.name}><td class="unbroken">${ago(r.at)}</td><${Peers} record=${r} /><td class="unbroken">${port.name}</td>
-        <td><${Sign} of=${r.audit.verdict === "denied" ? "audited" : "allowed"} /> ${auditInWords(r).replace("audit: would be ", "")}</td>
-        <td>${suggests && r.audit.verdict === "denied" && html`<button title="Generate least-privilege policies from the recorded flows" onClick=${() => act.suggest(workload, r.end)}>Suggest a policy for ${workload.split("/").pop()}</button>`}</td></tr>`;
-    })}</tbody></table>`;
-}
-
-function Now({ denied, act }) {
-  return html`<table class="list"><thead><tr><th>Last seen</th><th>From</th><th>To</th><th>Port</th><th>Count</th><th>Denied</th><th><span class="hidden">More</span></th></tr></thead>
-    <tbody>${denied.slice(0, mostRows).map(({ edge, name, record: r, counts }) => html`<tr key=${edge.id + name}>
-      <td class="unbroken">${ago(r.at)}</td><${Peers} record=${r} /><td class="unbroken">${name}</td><td class="number">${counts.denied}</td>
-      <td><${Sign} of="denied" /> at ${r.end}${afterColon(decidedBy(r))}</td>
-      <td><button onClick=${() => act.why(targets(r))}>Explain and suggest a policy</button></td></tr>`)}</tbody></table>`;
-}
-
 // Flows are the records as they come, the newest first.
-export function Flows({ model, view, state, act, matches }) {
-  const rows = [], from = state.paused || view.records();
-  for (let i = from.length - 1; i >= 0 && rows.length < mostRows; i--) if (view.includes(from[i]) && matches(from[i])) rows.push(from[i]);
+export function Flows({ view, hasLiveFlows, state, act }) {
+  const { records, recordsCut } = state.paused || view, terms = state.filter.split(" "), onlyDenied = terms.includes("denied");
   return html`<p class="tools"><button aria-pressed=${!!state.paused} aria-keyshortcuts="p" onClick=${act.hold}>${state.paused ? "Resume" : "Pause"}</button>
-      <button aria-pressed=${state.filter.includes("denied")} onClick=${() => act.filter(state.filter.includes("denied") ? state.filter.replace("denied", "").trim() : `denied ${state.filter}`)}>Only denied</button></p>
-    ${!rows.length && html`<${NoRecords} model=${model} state=${state} text="No recorded flows match the namespace, time range and filter." />`}
-    <table class="list records" hidden=${!rows.length}><thead><tr><th class="time">Time</th><th>From</th><th>To</th><th class="port">Port</th><th class="outcome">Verdict</th><th class="number">Count</th></tr></thead>
-    <tbody>${rows.map((r) => (r.lost || r.says ? html`<tr key=${r.id} class="note"><td class="unbroken">${clock(r.at)}</td><td colspan="5">${r.says || `${r.node || ""} ${r.lost} records are missing: ${r.cause}`}</td></tr>`
-      : html`<tr key=${r.id}><td class="unbroken">${clock(r.at)}</td><${Peers} record=${r} /><td class="unbroken">${r.destination.port || ""} ${r.protocol}${familySuffix(r)}${r.scan && " scan"}</td>
-        <td><button class="link" title="Why?" onClick=${() => act.why(targets(r))}><${Sign} of=${r.verdict} /> ${r.verdict} at ${r.end}</button> <${Name} of=${decidedBy(r)} />${r.firstSeen && html`<small>in the history since ${clock(Date.parse(r.firstSeen))}</small>`}${r.audit && html`<small>${auditInWords(r)}</small>`}</td><td class="number">${r.count > 1 ? r.count : ""}</td></tr>`))}</tbody></table>
-    ${rows.length === mostRows && html`<p class="empty">Only the newest ${mostRows} rows are shown. Use the filter to find others.</p>`}`;
+      <button aria-pressed=${onlyDenied} onClick=${() => act.filter(onlyDenied ? terms.filter((t) => t !== "denied").join(" ") : `denied ${state.filter}`)}>Only denied</button></p>
+    ${!records.length && !recordsCut && html`<${NoRecords} view=${view} hasLiveFlows=${hasLiveFlows} what="flows" />`}
+    <table class="list records" hidden=${!records.length}><thead><tr><th class="time">Time</th><th>From</th><th>To</th><th class="port">Port</th><th class="outcome">Verdict</th><th class="number">Count</th></tr></thead>
+    <tbody>${records.map((r) => (!r.verdict ? html`<tr class="note"><td class="unbroken">${clock(Date.parse(r.time))}</td><td colspan="5">${r.reason}</td></tr>`
+      : html`<tr key=${r.time + r.end + r.client}><td class="unbroken">${clock(Date.parse(r.time))}</td><td><${Name} of=${r.client} /></td>
+        <td data-label="→"><${Name} of=${r.server} />${r.service && html`<small>via Service <${Name} of=${r.service} /></small>`}</td><td class="unbroken">${r.port}</td>
+        <td><button class="link" title="Why?" onClick=${() => act.why(r.question)}><${Sign} of=${r.verdict} /> ${r.verdict} at ${r.end}</button> <${Name} of=${r.reason || ""} />${r.firstSeen && html`<small>in the history since ${clock(Date.parse(r.firstSeen))}</small>`}${r.audit && html`<small>${auditInWords(r)}</small>`}</td><td class="number" data-label="×">${r.count > 1 && r.count}</td></tr>`))}</tbody></table>
+    ${recordsCut && html`<p class="empty cut">This list is complete only after ${clock(Date.parse(recordsCut))}. The map and Denied also have the older connections.</p>`}`;
 }
 
 const never = (at) => !at || at.startsWith("0001");
@@ -67,8 +30,8 @@ export function Mesh({ state, act }) {
   return html`${problems.length ? html`<ul class="plain trouble">${problems.map((p) => html`<${Problem} ...${p} />`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All agents are ready and report no problems.</p>`}
     <table class="list"><thead><tr><th>Node</th><th>Device</th><th>MTU</th><th>Key generation</th><th>Last rotation</th><th>Next rotation</th><th>Pods</th><th>Policies</th><th>Version</th></tr></thead>
     <tbody>${nodes.map(({ node, report: r, error }) => html`<tr key=${node}><th scope="row"><${Sign} of=${r?.ready ? "passes" : r ? "stops" : "unclear"} /> ${node}</th>
-      ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td>${r.device.mtu}</td><td>${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
-        <td>${never(r.keys.rotated) ? "unknown" : since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
+      ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td data-label="MTU">${r.device.mtu}</td><td data-label="Key generation">${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
+        <td data-label="Last rotation">${never(r.keys.rotated) ? "unknown" : since(r.keys.rotated)}</td><td data-label="Next rotation">${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td data-label="Pods">${r.attachments}</td><td data-label="Policies">${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
     <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any relaying hub, packet loss or reduced path MTU.</p>
     ${reports.some((n) => n.report.summary) ? html`<${Summaries} reports=${reports} paths=${state.paths} act=${act} />` : html`<div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
     <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`}`;
@@ -86,8 +49,8 @@ export function Mesh({ state, act }) {
  */
 function Summaries({ reports, paths, act }) {
   return html`<table class="list summaries"><thead><tr><th>Node</th><th>Handshakes / tunnels</th><th>Unhealthy paths</th><th>Degraded paths</th><th><span class="hidden">More</span></th></tr></thead>
-    <tbody>${reports.map(({ node, report: { summary: s } }) => html`<tr key=${node}><th scope="row">${node}</th><td>${s.handshakes}/${s.tunnels}</td>
-      <td>${s.unhealthy ? `✗ ${s.unhealthy}` : 0}</td><td>${s.degraded ? `▲ ${s.degraded}` : 0}</td>
+    <tbody>${reports.map(({ node, report: { summary: s } }) => html`<tr key=${node}><th scope="row">${node}</th><td data-label="Handshakes">${s.handshakes}/${s.tunnels}</td>
+      <td data-label="Unhealthy">${s.unhealthy ? `✗ ${s.unhealthy}` : 0}</td><td data-label="Degraded">${s.degraded ? `▲ ${s.degraded}` : 0}</td>
       <td><button aria-expanded=${paths?.name === node} onClick=${() => act.paths(node)}>${paths?.name === node ? "Hide paths" : "Show paths"}</button></td></tr>
       ${paths?.name === node && html`<tr key="/paths"><td colspan="5"><${Paths} ...${paths} /></td></tr>`}`)}</tbody></table>`;
 }
@@ -121,20 +84,21 @@ function Way({ report, to }) {
   return html`<td class=${odd.length ? "odd" : "good"} title=${title}>${ms ? `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms` : "no response yet"}<small>lane ${peer.lane}</small>${peer.via && html`<small>via ${peer.via}</small>`}${odd.map((o) => html`<small>${o}</small>`)}</td>`;
 }
 
-export function Policies({ model, state, act }) {
-  const words = state.filter.toLowerCase(), { namespace } = state.scope, open = state.policy;
-  const all = model.policies.filter((p) => p.name.toLowerCase().includes(words) && (!namespace || !p.name.includes("/") || p.name.startsWith(`${namespace}/`)));
+export function Policies({ model, view, hasLiveFlows, state, act }) {
+  const hidden = new Set(view.hiddenPolicies), { namespace } = state.scope;
+  const all = model.policies.filter((p) => !hidden.has(p.name) && (!namespace || !p.name.includes("/") || p.name.startsWith(`${namespace}/`)));
   const unchecked = model.unchecked.length > 0 && html`<details class="note unchecked" open=${!model.policies.length}><summary>Policies that you may not read are not shown, and can also allow or deny traffic.</summary>
     <ul>${model.unchecked.map((text) => html`<li>Not read: ${text}</li>`)}</ul></details>`;
-  const chosen = open && model.policies.find((p) => p.name === open.name);
+  const chosen = model.policies.find((p) => p.name === state.policy);
   if (!model.policies.length) return html`${unchecked}<p class="empty">${unchecked ? "There are no policies that you may read." : "The cluster has no policies, so all traffic is allowed."}</p>`;
   return html`${unchecked}<div class="two"><ul class="plain policies">${all.map((p) => html`<li key=${p.name}><button class="row" aria-pressed=${p === chosen} onClick=${() => act.policy(p.name)}>
-      <span>${p.name}<small>${p.tier}${p.audit && ", in audit mode"}, ${p.subjects.length} ${p.subjects.length === 1 ? "pod" : "pods"}</small></span></button></li>`)}</ul>
+      <span>${p.name}<small>${p.tier}${p.audit && ", in audit mode"}, ${p.subjects.length} ${p.subjects.length === 1 ? "pod" : "pods"}</small></span></button></li>`)}
+      ${!all.length && html`<li class="empty">No policy matches the namespace and filter.</li>`}</ul>
     ${chosen ? html`<article><h2>${chosen.name}</h2><p class="muted">${chosen.tier}${chosen.audit && ", in audit mode (not enforced)"}</p>
       <${Rules} title="Ingress rules" rules=${chosen.ingress} tier=${chosen.tier} /><${Rules} title="Egress rules" rules=${chosen.egress} tier=${chosen.tier} />
-      <h3>Denied today</h3><${Today} ...${open} act=${act} />
-      <h3>Selects ${chosen.subjects.length} ${chosen.subjects.length === 1 ? "pod" : "pods"}</h3><ul class="names">${chosen.subjects.slice(0, mostRows).map((s) => html`<li key=${s}>${s}</li>`)}</ul></article>`
-    : html`<p class="empty">Select a policy to see its rules, its pods and today's denials.</p>`}</div>`;
+      <h3>Recorded denials</h3><${Denials} name=${chosen.name} view=${view} hasLiveFlows=${hasLiveFlows} act=${act} />
+      <h3>Selects ${chosen.subjects.length} ${chosen.subjects.length === 1 ? "pod" : "pods"}</h3><ul class="names">${chosen.subjects.slice(0, mostRows).map((s) => html`<li key=${s}>${s}</li>`)}</ul><${More} of=${chosen.subjects} shown=${mostRows} /></article>`
+    : html`<p class="empty">Select a policy to see its rules, its pods and its denials.</p>`}</div>`;
 }
 
 function Rules({ title, rules, tier }) {
@@ -143,29 +107,24 @@ function Rules({ title, rules, tier }) {
     <p class="muted">${tier === "NetworkPolicy" ? "Other traffic is denied unless another policy allows it." : "Other traffic is evaluated by the next policies."}</p>`;
 }
 
-// Today is what a policy has denied since midnight, equal ones as one.
-function Today({ denials, error, act }) {
-  if (error) return html`<p class="error">${error}</p>`;
-  if (!denials) return html`<p class="muted" role="status">Querying the agents …</p>`;
-  if (denials.unavailable) return html`<p class="note">${denials.unavailable}</p>`;
-  const groups = new Map();
-  for (const r of denials.records) {
-    const key = `${nameOf(r.source)} → ${nameOf(r.destination)} ${r.destination.port || ""} ${r.protocol}`, g = groups.get(key) || { key, times: 0 };
-    groups.set(key, { ...g, record: r, times: g.times + r.count });
-  }
-  return html`${denials.silent.map((s) => html`<p class="error">${s}</p>`)}
-    ${!groups.size && html`<p>No recorded denials.</p>`}
-    <ul class="plain">${[...groups.values()].reverse().slice(0, mostRows).map((g) => html`<li key=${g.key}><button class="row" title="Why?" onClick=${() => act.why(targets(g.record))}>
-      <${Sign} of="denied" /><span>${g.key}<small>${g.times} times, last at ${clock(Date.parse(g.record.time))}</small></span></button></li>`)}</ul>`;
+// Denials is what a policy has denied, equal ones as one.
+function Denials({ name, view, hasLiveFlows, act }) {
+  if (!hasLiveFlows) return html`<p class="note">Unknown: the history does not record which policy denied a connection, and you may not query the agents.</p>`;
+  if (view.policy !== name) return html`<p class="muted" role="status">Reading the records …</p>`;
+  const all = view.policyDenials.toReversed();
+  if (!all.length) return html`<${NoRecords} view=${view} hasLiveFlows=${hasLiveFlows} what="denials" />`;
+  return html`<ul class="plain">${all.slice(0, mostRows).map(({ id, denial: r }) => html`<li key=${id}><button class="row" title="Why?" onClick=${() => act.why(r.question)}>
+      <${Sign} of="denied" /><span>${id.split("\t", 2).map(shortOf).join(" → ")} ${r.port}<small>${r.count} times, last at ${clock(Date.parse(r.time))}</small></span></button></li>`)}</ul><${More} of=${all} shown=${mostRows} />`;
 }
 
 // Try says what policies would do, before anybody applies them.
 export function Try({ model, state, act }) {
-  const { result, error } = state.rehearsal || {}, go = () => act.rehearse(state.manifests);
+  const { result, error, manifests = state.manifests } = state.rehearsal || {}, outdated = (result || error) && manifests !== state.manifests, go = () => act.rehearse(state.manifests);
   return html`<div class="two even"><div><h2><label for="manifests">Policy manifests (YAML or JSON)</label></h2>
       <textarea id="manifests" spellcheck="false" value=${state.manifests} onInput=${(e) => act.write(e.target.value)} onKeyDown=${(e) => e.key === "Enter" && e.ctrlKey && go()}></textarea>
       <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>Evaluate</button><span class="muted">Nothing is applied.${model.defaultNamespace && ` The default namespace is ${model.defaultNamespace}.`}</span></p></div>
-    <div>${error && html`<p class="error" role="alert">${error}</p>`}
+    <div class=${outdated ? "outdated" : ""}>${outdated && html`<p class="note" role="alert">This result is out of date, because the text has changed. Evaluate it again.</p>`}
+      ${error && html`<p class="error" role="alert">${error}</p>`}
       ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "Reading the recorded flows …" : "Enter policies to see their effect on the recorded flows."}</p>`}
       ${result && html`<p class="verdict" role="status">${result.says}</p>${result.parts.map((p) => {
         const lines = html`<ul class="plain">${p.lines.map((l, i) => html`<li key=${i} class="line-of-text"><${Sign} of=${l.verdict} /><span>${l.says}${l.below?.map((b) => html`<small>${b}</small>`)}</span></li>`)}</ul>`;

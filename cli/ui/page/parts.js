@@ -2,7 +2,7 @@
 
 import { h } from "./vendor/preact.js";
 import htm from "./vendor/htm.js";
-import { afterColon, auditInWords, auditOf, decidedBy, shortOf, targets, verdictOf } from "./model.js";
+import { afterColon, auditInWords, shortOf, verdictOf } from "./model.js";
 
 export const html = htm.bind(h);
 
@@ -33,10 +33,13 @@ export const Name = ({ of }) => html`<span title=${of}>${of.split(/(?<=[/.])(?=\
 
 // Connection is a port of an edge in the details of one of its ends.
 export function Connection({ c, act }) {
-  const r = c.record, verdict = verdictOf(c), audit = auditOf(c);
-  return html`<li><button class="row" title="Why?" onClick=${() => act.why(targets(r))}>
-    <${Sign} of=${verdict} /><span>${shortOf(c.edge.from)} → ${shortOf(c.edge.to)} <b>${c.name}</b><small>${r.verdict} at ${r.end}${afterColon(decidedBy(r))}, ${ago(r.at)}</small>${audit && html`<small>${auditInWords(audit)}</small>`}</span></button></li>`;
+  const r = c.record, verdict = verdictOf(c), audit = c.audit;
+  return html`<li><button class="row" title="Why?" onClick=${() => act.why(r.question)}>
+    <${Sign} of=${verdict} /><span>${shortOf(c.from)} → ${shortOf(c.to)} <b>${r.port}</b><small>${r.verdict} at ${r.end}${afterColon(r.reason)}, ${ago(Date.parse(r.time))}</small>${audit && html`<small>${auditInWords(audit)}</small>`}</span></button></li>`;
 }
+
+// More says how many elements a list omits.
+export const More = ({ of, shown }) => of.length > shown && html`<p class="muted">${of.length - shown} more are not shown.</p>`;
 
 // Why shows the way of a connection, as `kith why` prints it.
 export function Why({ question, way, error, rehearse }) {

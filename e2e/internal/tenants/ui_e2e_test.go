@@ -36,39 +36,38 @@ func TestUIShowsHistoryToViewerOfOneNamespace(t *testing.T) {
 	url := serveUI(t, namespaceUser(t, "ui", "view"))
 	awaitPods(t, "ui")
 	serverIP := kubectl(t, "-n", "ui", "get", "pod", "db", "-o", "jsonpath={.status.podIP}")
-	type peer struct {
-		Workload  string
-		APIServer bool
-		Port      int
-	}
-	type entry struct{ Source, Destination peer }
+	type connection struct{ From, To string }
 	fixture.Eventually(t, func() error {
 		if _, err := shared.Kubectl(t.Context(), "-n", "ui", "exec", "web", "--",
 			"sh", "-c", `nc -z -w 2 $0 8080 && nc -z -w 2 $KUBERNETES_SERVICE_HOST 443`, serverIP); err != nil {
 			return err
 		}
-		var history struct {
-			Since   string
-			Entries []entry
+		var view struct {
+			History     struct{ Since string }
+			Connections []connection
 		}
-		text := requestUI(t, http.MethodGet, url+"history?namespace=ui", "")
-		fixture.Must(t, json.Unmarshal([]byte(text), &history))
-		if history.Since == "" || !slices.Contains(history.Entries, entry{peer{Workload: "Pod/web"}, peer{Workload: "Pod/db", Port: 8080}}) ||
-			!slices.ContainsFunc(history.Entries, func(e entry) bool { return e.Destination.APIServer }) {
+		text := requestUI(t, http.MethodGet, url+"view?namespace=ui", "")
+		fixture.Must(t, json.Unmarshal([]byte(text), &view))
+		if view.History.Since == "" || !slices.Contains(view.Connections, connection{"ui|Pod/web", "ui|Pod/db"}) ||
+			!slices.Contains(view.Connections, connection{"ui|Pod/web", "control plane|API server"}) {
 			return fmt.Errorf("want a period, and connections from web to db and to the API server, got %s", text)
 		}
 		return nil
 	})
 	for path, want := range map[string][]string{
-		"inventory":                     {`"namespace":"ui","name":"web"`, `"namespaces":["ui"]`, `"unchecked":[`, `"noLiveFlows":`},
-		"history?namespace=kube-system": {`"unavailable":`, "missing RBAC permission"},
-		"mesh":                          {`"unavailable":`, "missing RBAC permission"},
-		"denied?policy=ui/deny":         {`"unavailable":`},
+		"inventory": {`"namespace":"ui","name":"web"`, `"namespaces":["ui"]`, `"unchecked":[`, `"noLiveFlows":`},
+		"mesh":      {`"unavailable":`, "missing RBAC permission"},
 		"why?from=ui/Pod/web&to=ui/Pod/db:8080/TCP": {"Not checked"},
 		"suggest?workload=ui/Pod/db&end=ingress":    {"history"},
 	} {
 		fixture.CheckContains(t, requestUI(t, http.MethodGet, url+path, ""), want...)
 	}
+	fixture.Eventually(t, func() error {
+		if text := requestUI(t, http.MethodGet, url+"view?namespace=kube-system", ""); !strings.Contains(text, "missing RBAC permission") {
+			return fmt.Errorf("want the reason why another namespace has no history, got %s", text)
+		}
+		return nil
+	})
 	const defaultDeny = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: deny}\nspec: {podSelector: {}, policyTypes: [Ingress, Egress]}"
 	fixture.CheckContains(t, requestUI(t, http.MethodPost, url+"rehearse", defaultDeny), `"title":"Would be denied"`, "8080/TCP", "traffic history")
 }

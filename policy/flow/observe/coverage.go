@@ -15,9 +15,12 @@ const enforcingTimeout = 3 * time.Second
 // withCoverage returns a record with the node's coverage, followed by records and by the open connections that match.
 func (o *Observer) withCoverage(ctx context.Context, records []flow.Record, matches flow.Matcher) []flow.Record {
 	o.mu.Lock()
-	c := flow.Coverage{Since: o.startedAt, Evicted: o.allowed.ring.OldestPosition() > 0}
+	c := flow.Coverage{Since: o.startedAt, Evicted: o.allowed.ring.OldestPosition() > 0, DenialsSince: o.startedAt, Records: len(records)}
 	if c.Evicted {
 		c.Since = o.allowed.ring.OldestTime()
+	}
+	if o.denied.ring.OldestPosition() > 0 {
+		c.DenialsSince = o.denied.ring.OldestTime()
 	}
 	failure := o.errorByStream["connections"]
 	o.mu.Unlock()

@@ -37,8 +37,8 @@ func TestOpenConnectionIsReportedRegardlessOfItsRecord(t *testing.T) {
 				t.Errorf("%s: got %+v and %v, want %+v and one open connection", step, got, records, want)
 			}
 		}
-		check("recorded", time.Time{}, flow.Coverage{Since: start})
-		check("older than the query", time.Now(), flow.Coverage{Since: start})
+		check("recorded", time.Time{}, flow.Coverage{Since: start, DenialsSince: start, Records: 1})
+		check("older than the query", time.Now(), flow.Coverage{Since: start, DenialsSince: start})
 		o.mu.Lock()
 		for o.allowed.ring.OldestPosition() == 0 {
 			o.allowed.ring.AddLoss(flow.Record{Time: time.Now(), Lost: 1})
@@ -46,7 +46,15 @@ func TestOpenConnectionIsReportedRegardlessOfItsRecord(t *testing.T) {
 		o.mu.Unlock()
 		overwrittenAt := time.Now()
 		time.Sleep(time.Second)
-		check("overwritten", time.Now(), flow.Coverage{Since: overwrittenAt, Evicted: true})
+		check("overwritten", time.Now(), flow.Coverage{Since: overwrittenAt, Evicted: true, DenialsSince: start})
+		o.mu.Lock()
+		for o.denied.ring.OldestPosition() == 0 {
+			o.denied.ring.AddLoss(flow.Record{Time: time.Now(), Lost: 1})
+		}
+		o.mu.Unlock()
+		denialsOverwrittenAt := time.Now()
+		time.Sleep(time.Second)
+		check("denials overwritten", time.Now(), flow.Coverage{Since: overwrittenAt, Evicted: true, DenialsSince: denialsOverwrittenAt})
 
 		o.DumpConntrack = func(func(flow.ConntrackEntry)) error { return errors.New("no conntrack") }
 		if got, _ := readWithCoverage(t, o, time.Now()); !strings.Contains(got.Problem, "no conntrack") {

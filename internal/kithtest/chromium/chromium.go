@@ -1,6 +1,6 @@
-//go:build browser
-
-package ui
+// Package chromium controls a headless Chromium, for tests of the web UI. The module e2e does not depend on this
+// one, so it has a symbolic link to this file, which may therefore import only the standard library.
+package chromium
 
 import (
 	"bufio"
@@ -16,10 +16,10 @@ import (
 	"time"
 )
 
-// browser is a headless Chromium, controlled with the DevTools protocol over two pipes. Each message ends with a zero
+// Browser is a headless Chromium, controlled with the DevTools protocol over two pipes. Each message ends with a zero
 // byte.
-type browser struct {
-	t           *testing.T
+type Browser struct {
+	T           *testing.T // the test that fails; a subtest replaces it
 	commandPipe io.Writer
 	session     string
 
@@ -44,8 +44,8 @@ type devToolsMessage struct {
 // browserTimeout is generous, to allow for a heavily loaded machine.
 const browserTimeout = 2 * time.Minute
 
-// startBrowser starts Chromium with a blank page. It can reach only 127.0.0.1.
-func startBrowser(t *testing.T) *browser {
+// Start starts Chromium with a blank page. It can reach only 127.0.0.1.
+func Start(t *testing.T) *Browser {
 	t.Helper()
 	fromUs, toBrowser, err := os.Pipe()
 	if err != nil {
@@ -63,29 +63,29 @@ func startBrowser(t *testing.T) *browser {
 		t.Fatalf("start Debian's chromium: %v", err)
 	}
 	_, _ = fromUs.Close(), toUs.Close()
-	b := &browser{t: t, commandPipe: toBrowser, pendingReplies: map[int]chan devToolsMessage{}}
+	b := &Browser{T: t, commandPipe: toBrowser, pendingReplies: map[int]chan devToolsMessage{}}
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
 		b.readMessages(fromBrowser)
 	}()
 	t.Cleanup(func() {
-		b.call("Browser.close", nil, nil)
+		b.Call("Browser.close", nil, nil)
 		_ = cmd.Wait()
 		<-read
 		_ = toBrowser.Close()
 	})
 	var target struct{ TargetID, SessionID string }
-	b.call("Target.createTarget", map[string]any{"url": "about:blank"}, &target)
-	b.call("Target.attachToTarget", map[string]any{"targetId": target.TargetID, "flatten": true}, &target)
+	b.Call("Target.createTarget", map[string]any{"url": "about:blank"}, &target)
+	b.Call("Target.attachToTarget", map[string]any{"targetId": target.TargetID, "flatten": true}, &target)
 	b.session = target.SessionID
 	for _, domain := range []string{"Page", "Runtime", "Log", "Network"} {
-		b.call(domain+".enable", nil, nil)
+		b.Call(domain+".enable", nil, nil)
 	}
 	return b
 }
 
-func (b *browser) readMessages(from io.Reader) {
+func (b *Browser) readMessages(from io.Reader) {
 	for r := bufio.NewReader(from); ; {
 		text, err := r.ReadBytes(0)
 		if err != nil {
@@ -108,14 +108,14 @@ func (b *browser) readMessages(from io.Reader) {
 	}
 }
 
-func (b *browser) addPageError(format string, args ...any) {
+func (b *Browser) addPageError(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pageErrors = append(b.pageErrors, fmt.Sprintf(format, args...))
 }
 
 // checkEvent records an event as a page error if it is an exception, a console error or an external request.
-func (b *browser) checkEvent(m devToolsMessage) {
+func (b *Browser) checkEvent(m devToolsMessage) {
 	var p struct {
 		Type    string
 		Entry   struct{ Level, Text string }
@@ -130,12 +130,12 @@ func (b *browser) checkEvent(m devToolsMessage) {
 	}
 }
 
-// call sends a DevTools command and decodes its result. It fails the test on an error.
-func (b *browser) call(method string, params, result any) {
-	b.t.Helper()
+// Call sends a DevTools command and decodes its result. It fails the test on an error.
+func (b *Browser) Call(method string, params, result any) {
+	b.T.Helper()
 	text, err := json.Marshal(params)
 	if err != nil {
-		b.t.Fatal(err)
+		b.T.Fatal(err)
 	}
 	if params == nil {
 		text = nil
@@ -151,72 +151,86 @@ func (b *browser) call(method string, params, result any) {
 	_, err = b.commandPipe.Write(append(text, 0))
 	b.mu.Unlock()
 	if err != nil {
-		b.t.Fatalf("%s: %v", method, err)
+		b.T.Fatalf("%s: %v", method, err)
 	}
 	select {
 	case m = <-response:
 	case <-time.After(browserTimeout):
-		b.t.Fatalf("%s: timed out after %s", method, browserTimeout)
+		b.T.Fatalf("%s: timed out after %s", method, browserTimeout)
 	}
 	if m.Error != nil {
-		b.t.Fatalf("%s: %s", method, m.Error.Message)
+		b.T.Fatalf("%s: %s", method, m.Error.Message)
 	}
 	if result != nil {
 		if err := json.Unmarshal(m.Result, result); err != nil {
-			b.t.Fatalf("%s: %v", method, err)
+			b.T.Fatalf("%s: %v", method, err)
 		}
 	}
 }
 
-// eval evaluates a JavaScript expression in the page, awaits it if it is a promise, and returns its value as text.
-func (b *browser) eval(expression string) string {
-	b.t.Helper()
+// Eval evaluates a JavaScript expression in the page, awaits it if it is a promise, and returns its value as text.
+func (b *Browser) Eval(expression string) string {
+	b.T.Helper()
 	var out struct {
 		Result           struct{ Value any }
 		ExceptionDetails *struct{ Exception struct{ Description string } }
 	}
-	b.call("Runtime.evaluate", map[string]any{"expression": expression, "awaitPromise": true, "returnByValue": true}, &out)
+	b.Call("Runtime.evaluate", map[string]any{"expression": expression, "awaitPromise": true, "returnByValue": true}, &out)
 	if out.ExceptionDetails != nil {
-		b.t.Fatalf("%s: %s", expression, out.ExceptionDetails.Exception.Description)
+		b.T.Fatalf("%s: %s", expression, out.ExceptionDetails.Exception.Description)
 	}
 	return fmt.Sprint(out.Result.Value)
 }
 
-// expect fails the test unless a JavaScript expression has the wanted value.
-func (b *browser) expect(what, expression, want string) {
-	b.t.Helper()
-	if got := b.eval(expression); got != want {
-		b.t.Errorf("%s: got %s, want %s", what, got, want)
+// Expect fails the test unless a JavaScript expression has the wanted value.
+func (b *Browser) Expect(what, expression, want string) {
+	b.T.Helper()
+	if got := b.Eval(expression); got != want {
+		b.T.Errorf("%s: got %s, want %s", what, got, want)
 	}
 }
 
-// resize sets the size of the window.
-func (b *browser) resize(width, height int) {
-	b.t.Helper()
-	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}, nil)
+// Resize sets the size of the window.
+func (b *Browser) Resize(width, height int) {
+	b.T.Helper()
+	b.Call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}, nil)
 }
 
-// choose selects an option of the select element with the given ID.
-func (b *browser) choose(id, value string) {
-	b.t.Helper()
-	b.eval(fmt.Sprintf(`Object.assign(document.getElementById(%q), {value: %q}).dispatchEvent(new Event("change"))`, id, value))
+// Choose selects an option of the select element with the given ID, and waits for the result.
+func (b *Browser) Choose(id, value string) {
+	b.T.Helper()
+	b.Eval(fmt.Sprintf(`Object.assign(document.getElementById(%q), {value: %q}).dispatchEvent(new Event("change"))`, id, value))
+	b.awaitView()
 }
 
-// await waits until a JavaScript expression is true, and fails the test on a timeout.
-func (b *browser) await(expression string) {
-	b.t.Helper()
-	if got := b.eval(fmt.Sprintf(`new Promise((done) => {
+// Filter replaces the text of the page's filter.
+func (b *Browser) Filter(text string) {
+	b.T.Helper()
+	b.Eval(fmt.Sprintf(`Object.assign(document.getElementById("filter"), {value: %q}).dispatchEvent(new Event("input"))`, text))
+	b.awaitView()
+}
+
+// awaitView waits until the page shows the selected scope and filter.
+func (b *Browser) awaitView() {
+	b.T.Helper()
+	b.Await(`document.querySelector("main").ariaBusy !== "true" && !/Looking up|Reading the history/.test(document.body.textContent)`)
+}
+
+// Await waits until a JavaScript expression is true, and fails the test on a timeout.
+func (b *Browser) Await(expression string) {
+	b.T.Helper()
+	if got := b.Eval(fmt.Sprintf(`new Promise((done) => {
 		const end = Date.now() + %d, look = () => (%s) ? done("yes") : Date.now() > end ? done(document.body.innerText) : setTimeout(look, 20);
 		look();
 	})`, (browserTimeout / 2).Milliseconds(), expression)); got != "yes" {
-		b.checkNoPageErrors()
-		b.t.Fatalf("timed out waiting for: %s\n%s", expression, got)
+		b.CheckNoPageErrors()
+		b.T.Fatalf("timed out waiting for: %s\n%s", expression, got)
 	}
 }
 
-// pressKeys presses and releases each key in turn. A key is a name such as "Enter", or a character.
-func (b *browser) pressKeys(keys ...string) {
-	b.t.Helper()
+// PressKeys presses and releases each key in turn. A key is a name such as "Enter", or a character.
+func (b *Browser) PressKeys(keys ...string) {
+	b.T.Helper()
 	codes := map[string]int{"Enter": 13, "Escape": 27, "ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40, "Tab": 9}
 	for _, key := range keys {
 		down := map[string]any{"type": "keyDown", "key": key, "windowsVirtualKeyCode": codes[key], "code": key}
@@ -225,35 +239,42 @@ func (b *browser) pressKeys(keys ...string) {
 		} else if key == "Enter" {
 			down["text"] = "\r"
 		}
-		b.call("Input.dispatchKeyEvent", down, nil)
-		b.call("Input.dispatchKeyEvent", map[string]any{"type": "keyUp", "key": key, "windowsVirtualKeyCode": codes[key]}, nil)
+		b.Call("Input.dispatchKeyEvent", down, nil)
+		b.Call("Input.dispatchKeyEvent", map[string]any{"type": "keyUp", "key": key, "windowsVirtualKeyCode": codes[key]}, nil)
 	}
 }
 
-// setColorScheme emulates the system's preferred color scheme, "dark" or "light".
-func (b *browser) setColorScheme(scheme string) {
-	b.t.Helper()
-	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
+// SetColorScheme emulates the system's preferred color scheme, "dark" or "light".
+func (b *Browser) SetColorScheme(scheme string) {
+	b.T.Helper()
+	b.Call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 }
 
-// screenshot returns a screenshot of the page as a PNG.
-func (b *browser) screenshot() []byte {
-	b.t.Helper()
+// Screenshot returns a screenshot of the page as a PNG.
+func (b *Browser) Screenshot() []byte {
+	b.T.Helper()
 	var shot struct{ Data string }
-	b.call("Page.captureScreenshot", map[string]any{"format": "png", "optimizeForSpeed": false}, &shot)
+	b.Call("Page.captureScreenshot", map[string]any{"format": "png", "optimizeForSpeed": false}, &shot)
 	png, err := base64.StdEncoding.DecodeString(shot.Data)
 	if err != nil {
-		b.t.Fatal(err)
+		b.T.Fatal(err)
 	}
 	return png
 }
 
-// checkNoPageErrors fails the test for each page error recorded so far.
-func (b *browser) checkNoPageErrors() {
-	b.t.Helper()
+// CheckNoPageErrors fails the test for each page error recorded so far.
+func (b *Browser) CheckNoPageErrors() {
+	b.T.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, text := range b.pageErrors {
-		b.t.Error(text)
+		b.T.Error(text)
 	}
+}
+
+// ForgetPageErrors discards the page errors recorded so far.
+func (b *Browser) ForgetPageErrors() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pageErrors = nil
 }

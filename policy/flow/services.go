@@ -1,22 +1,20 @@
-package cluster
+package flow
 
 import (
 	"net/netip"
-
-	"github.com/kithnet/kith/policy/flow"
 )
 
-// copyServices adds the Service to each ingress denial among n records. The denying node sees the connection only after
+// CopyServices adds the Service to each ingress denial among n records. The denying node sees the connection only after
 // DNAT, so the Service comes from the copy of the record on the client's node.
-func copyServices(n int, recordAt func(i int) *flow.Record) {
+func CopyServices(n int, recordAt func(i int) *Record) {
 	type connectionKey struct {
 		node, protocol      string
 		source, destination netip.AddrPort
 	}
-	keyOf := func(r *flow.Record) connectionKey {
+	keyOf := func(r *Record) connectionKey {
 		return connectionKey{r.Node, r.Protocol, netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port)}
 	}
-	copies := map[connectionKey]*flow.Record{}
+	copies := map[connectionKey]*Record{}
 	for i := range n {
 		if r := recordAt(i); r.FromNotice && r.Service.IsValid() {
 			copies[keyOf(r)] = r
@@ -24,7 +22,7 @@ func copyServices(n int, recordAt func(i int) *flow.Record) {
 	}
 	for i := range n {
 		r := recordAt(i)
-		if c := copies[keyOf(r)]; c != nil && !r.FromNotice && r.Verdict == flow.Denied && !r.Service.IsValid() {
+		if c := copies[keyOf(r)]; c != nil && !r.FromNotice && r.Verdict == Denied && !r.Service.IsValid() {
 			r.Service, r.ServiceName = c.Service, c.ServiceName
 		}
 	}
