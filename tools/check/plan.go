@@ -31,7 +31,7 @@ const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister pod-range inputs safeguards k3s
-	installer:full preflight rollout uninstall upgrade:full cleartext cleartext:6.12 node-encryption site-status sites:full egress firewall tenants
+	installer:full preflight rollout uninstall upgrade:full cleartext cleartext:6.12 node-encryption site-status sites:full egress firewall tenants ui-cluster
 	policy-lint addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
 
 // aloneStages lists the stages that run with no other stage. ends, faults:full and migrate measure delays, which other
@@ -147,6 +147,7 @@ func e2eStages() []stage {
 		e2eStage("egress", "egress gateways: pod starts, failover, a floating IP, overlaps, and pods behind NAT", "./internal/egress"),
 		e2eStage("firewall", "the node firewall: scans with both kube-proxy modes, lock-outs, the guide, secondary addresses, NAT and an upgrade", "./internal/firewall"),
 		e2eStage("tenants", "policies, history and previews with access to one namespace", "./internal/tenants"),
+		withChromium(e2eStage("ui-cluster", "kith ui in Chromium, through outages of the API server and of a node, and against kith flows top", "./internal/webui")),
 		e2eStage("policy-lint", "the denials that kith policy lint predicts and its fixes, also read without Kith and by a tenant", "./internal/policylint"),
 		e2eStage("addons", "suggested policies for real MetalLB, Traefik, Prometheus and metrics-server, while pods and IPs move and a namespace is created", "./internal/addons"),
 		e2eStage("databases", "suggested policies for real Patroni, Redis Sentinel and etcd, through failovers that were never recorded", "./internal/databases"),
@@ -177,6 +178,18 @@ func e2eStages() []stage {
 		e2eStage("boot", "boot protection on a node that boots systemd in a guest", "./internal/boot"),
 		e2eStage("guest-lab", "the demo and cluster tests inside a Debian guest with systemd, cgroup v2 and kernel WireGuard", "./internal/guestlab"),
 	}
+}
+
+// withChromium returns s for tests that also need a browser.
+func withChromium(s stage) stage {
+	s.needs = chromium()
+	s.prepare = func(ctx context.Context, r runner) ([]string, error) {
+		if err := requireRoot(); err != nil {
+			return nil, err
+		}
+		return prepareBrowserTests(ctx, r)
+	}
+	return s
 }
 
 // e2eStage returns a stage that runs packages of the e2e module as root. The timeout is long because Kubernetes may have

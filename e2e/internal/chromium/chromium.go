@@ -1,0 +1,1 @@
+../../../internal/kithtest/chromium/chromium.go
