@@ -46,8 +46,7 @@ func testReplicas(c *fixture.Cluster) {
 // testFinishedJob applies the suggestion for a Job that both directions deny, and runs the Job again.
 func testFinishedJob(c *fixture.Cluster) {
 	createNamespace(c, "jobs")
-	c.MustApply(strings.Replace(fixture.WebServerPod("db", c.NodeName(1)), "namespace: default", "namespace: jobs, labels: {app: db}", 1))
-	db := awaitPod(c, "jobs", "db", c.NodeName(1))
+	db := startWebServer(c, "jobs", "db", 1)
 	c.MustApply(denyAll("jobs", "", "Ingress, Egress"))
 	run := func(result string) {
 		c.MustApply(fmt.Sprintf(`{apiVersion: batch/v1, kind: Job, metadata: {name: backup, namespace: jobs}, spec: {backoffLimit: 0, template: {metadata: {labels: {app: backup}},
@@ -76,18 +75,18 @@ func testTeamMember(c *fixture.Cluster) {
 	createNamespace(c, "team")
 	createNamespace(c, "other")
 	c.MustApply(denyAll("other", "", "Ingress"))
-	client, server := startPod(c, "team", "client", 0), startPod(c, "other", "server", 1)
+	client, server := startPod(c, "team", "client", 0), startWebServer(c, "other", "server", 1)
 	c.MustKubectl("-n", "team", "create", "rolebinding", "member", "--clusterrole=view", "--serviceaccount=team:default")
 	config, err := clientcmd.LoadFromFile(c.Kubeconfig())
 	c.Must(err)
 	config.AuthInfos[config.Contexts[config.CurrentContext].AuthInfo] = &clientcmdapi.AuthInfo{Token: strings.TrimSpace(c.MustKubectl("-n", "team", "create", "token", "default"))}
 	c.CLI.Kubeconfig = filepath.Join(c.T.TempDir(), "kubeconfig")
 	c.Must(clientcmd.WriteToFile(*config, c.CLI.Kubeconfig))
-	client.awaitVerdict(c, server.ips[0], 80, false)
+	client.awaitVerdict(c, server.ips[0], 8080, false)
 	b := openUI(c, "-n", "team")
 	awaitPage(c, b, `document.querySelector(".line.denied")`)
 	c.MustKubectl("-n", "other", "delete", "networkpolicy", "deny")
-	client.awaitVerdict(c, server.ips[0], 80, true)
+	client.awaitVerdict(c, server.ips[0], 8080, true)
 	awaitPage(c, b, `document.querySelector(".line.allowed[data-to$='/server']") && !document.querySelector(".line.denied")`)
 	b.CheckNoPageErrors()
 }

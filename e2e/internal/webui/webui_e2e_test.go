@@ -65,7 +65,7 @@ func awaitPage(c *fixture.Cluster, b *chromium.Browser, expression string) {
 	})
 }
 
-// pod is a running idle pod.
+// pod is a running pod.
 type pod struct {
 	netns string
 	ips   []string
@@ -73,6 +73,12 @@ type pod struct {
 
 func startPod(c *fixture.Cluster, namespace, name string, node int) pod {
 	c.MustApply(strings.Replace(fixture.IdlePod(name, c.NodeName(node)), "namespace: default", "namespace: "+namespace, 1))
+	return awaitPod(c, namespace, name, c.NodeName(node))
+}
+
+// startWebServer starts a pod that listens on port 8080.
+func startWebServer(c *fixture.Cluster, namespace, name string, node int) pod {
+	c.MustApply(strings.Replace(fixture.WebServerPod(name, c.NodeName(node)), "namespace: default", "namespace: "+namespace+", labels: {app: "+name+"}", 1))
 	return awaitPod(c, namespace, name, c.NodeName(node))
 }
 
@@ -85,9 +91,11 @@ func awaitPod(c *fixture.Cluster, namespace, name, node string) pod {
 // dial makes one attempt at a TCP connection. An idle pod refuses a connection that the policies allow.
 func (p pod) dial(c *fixture.Cluster, ip string, port int) (isAllowed bool) {
 	c.Must(nsenter.Path(p.netns, func() error {
-		_, err := net.DialTimeout("tcp", net.JoinHostPort(ip, strconv.Itoa(port)), 900*time.Millisecond)
-		isAllowed = !os.IsTimeout(err)
-		return nil
+		conn, err := net.DialTimeout("tcp", net.JoinHostPort(ip, strconv.Itoa(port)), 900*time.Millisecond)
+		if isAllowed = !os.IsTimeout(err); err != nil {
+			return nil
+		}
+		return conn.Close()
 	}))
 	return isAllowed
 }
