@@ -2,6 +2,7 @@ package diff
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -31,8 +32,9 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 		}
 	}
 	endpoints := r.endpointsByName()
+	find := r.candidateFinder(endpoints)
 	for _, s := range flows {
-		possible, covered := r.possibleFlows(s, endpoints), map[int]int{}
+		possible, covered := r.possibleFlows(s, find), map[int]int{}
 		for _, f := range possible {
 			named, isToAssumedReplica := f, f.From != f.To && f.From.Name == f.To.Name
 			if !s.Destination.DomainExpired {
@@ -71,15 +73,16 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 }
 
 // possibleFlows returns the connections between endpoints of r that s may be.
-func (r Result) possibleFlows(s *RecordedFlow, endpoints map[string][]*Endpoint) (all []Flow) {
+func (r Result) possibleFlows(s *RecordedFlow, find func(flow.Endpoint) candidates) (all []Flow) {
 	number := flow.ProtocolNumber(s.Protocol)
 	if number < 0 {
 		return nil
 	}
-	sources, destinations := r.findEndpoints(s.Source, endpoints), r.findEndpoints(s.Destination, endpoints)
+	client, server := find(s.Source), find(s.Destination)
+	sources, destinations := client.all, server.all
 	isBetweenPods := s.Source.QualifiedPodName() != "" && s.Destination.QualifiedPodName() != ""
 	if isBetweenPods { // otherwise a pod's node matters too
-		sources, destinations = onePerGroup(sources), onePerGroup(destinations)
+		sources, destinations = client.onePerGroup, server.onePerGroup
 	}
 	for _, from := range sources {
 		for _, to := range destinations {
@@ -98,9 +101,26 @@ func (r Result) possibleFlows(s *RecordedFlow, endpoints map[string][]*Endpoint)
 	return all
 }
 
-func onePerGroup(all []*Endpoint) []*Endpoint {
-	slices.SortStableFunc(all, func(a, b *Endpoint) int { return cmp.Compare(a.groupID, b.groupID) })
-	return slices.CompactFunc(all, func(a, b *Endpoint) bool { return a.groupID == b.groupID })
+// candidates are the Endpoints that one end of a recorded flow may be.
+type candidates struct{ all, onePerGroup []*Endpoint }
+
+// candidateFinder returns findEndpoints with a cache, because the search for a deleted pod visits all its replicas.
+func (r Result) candidateFinder(endpoints map[string][]*Endpoint) func(flow.Endpoint) candidates {
+	byOwner := map[string]candidates{}
+	return func(p flow.Endpoint) candidates {
+		if p.QualifiedPodName() == "" {
+			return candidates{all: r.findEndpoints(p, endpoints)}
+		}
+		key := fmt.Sprint(*p.Owner, cmp.Or(p.Summary, &flow.EndpointSummary{}).OmittedLabels)
+		found, isKnown := byOwner[key]
+		if !isKnown {
+			found.all = r.findEndpoints(p, endpoints)
+			sorted := slices.SortedStableFunc(slices.Values(found.all), func(a, b *Endpoint) int { return cmp.Compare(a.groupID, b.groupID) })
+			found.onePerGroup = slices.CompactFunc(sorted, func(a, b *Endpoint) bool { return a.groupID == b.groupID })
+			byOwner[key] = found
+		}
+		return found
+	}
 }
 
 // findEndpoints returns the Endpoint for a flow record's endpoint. For a pod that r lacks, it returns the pods of the
@@ -159,14 +179,14 @@ func findDomainEndpoint(name string, endpoints map[string][]*Endpoint) *Endpoint
 // UnmatchedCount counts the recorded connections that LineUsage ignores because their source or destination is not a
 // known endpoint. It counts only connections that involve one of the compared namespaces.
 func (r Result) UnmatchedCount(flows []*RecordedFlow) (count uint64) {
-	endpoints, namespaces := r.endpointsByName(), map[string]bool{}
+	find, namespaces := r.candidateFinder(r.endpointsByName()), map[string]bool{}
 	for _, e := range r.Endpoints {
 		if e.Type == Pod {
 			namespaces[e.pods[1].Namespace] = true
 		}
 	}
 	for _, s := range flows {
-		unknown := len(r.findEndpoints(s.Source, endpoints)) == 0 || len(r.findEndpoints(s.Destination, endpoints)) == 0
+		unknown := len(find(s.Source).all) == 0 || len(find(s.Destination).all) == 0
 		if unknown && (namespaces[s.Source.PodNamespace()] || namespaces[s.Destination.PodNamespace()]) {
 			count += s.Count
 		}
