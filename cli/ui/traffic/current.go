@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -46,9 +47,15 @@ func outdatedEntries(row []*entry, pods Pods) map[*entry]bool {
 	type podPair struct{ client, server string }
 	pairOf := func(e *entry) podPair { return podPair{e.Source.QualifiedPodName(), e.Destination.QualifiedPodName()} }
 	outdated, isDeniedAtIngress := map[*entry]bool{}, map[podPair]bool{}
+	contradicting := map[storedKind][]*entry{} // spares comparing all pairs of a large workload's denials
 	for _, e := range row {
 		if e.Verdict == flow.Denied || e.Audit != nil {
-			outdated[e] = slices.ContainsFunc(row, func(later *entry) bool { return later.supersedes(e, pods) })
+			if _, isKnown := contradicting[e.storedKind]; !isKnown {
+				contradicting[e.storedKind] = slices.DeleteFunc(slices.Clone(row), func(other *entry) bool {
+					return other.hasOutcomeOf(e) || other.Direction != e.Direction && other.Summary == nil
+				})
+			}
+			outdated[e] = slices.ContainsFunc(contradicting[e.storedKind], func(later *entry) bool { return later.supersedes(e, pods) })
 		}
 		if e.Verdict == flow.Denied && e.Direction == flow.Ingress && !outdated[e] {
 			isDeniedAtIngress[pairOf(e)] = true
@@ -62,13 +69,10 @@ func outdatedEntries(row []*entry, pods Pods) map[*entry]bool {
 	return outdated
 }
 
-// supersedes reports whether e shows that the outcome of old, an entry of the same row, has changed.
+// supersedes reports whether e shows that the outcome of old has changed. Both are in one row, with different outcomes.
 func (e *entry) supersedes(old *entry, pods Pods) bool {
-	if !e.until.After(old.Time) || e.hasOutcomeOf(old) {
+	if !e.until.After(old.Time) {
 		return false
-	}
-	if e.Summary != nil && old.Summary == nil {
-		return false // the agents' records are more precise
 	}
 	since := e.since
 	if e.Direction != old.Direction {
@@ -82,24 +86,29 @@ func (e *entry) supersedes(old *entry, pods Pods) bool {
 			since = e.Time // it began with the denial, so its first reply came later
 		}
 	}
-	if old.Summary == nil && isSamePod(e.Source, old.Source) && isSamePod(e.Destination, old.Destination) {
-		return true
-	}
-	// A history may omit the repeats of RefreshInterval.
-	isCertainlyLater := old.Summary != nil && e.until.Sub(old.Time) > history.RefreshInterval
 	isGone := func(podLabels string) bool {
 		return podLabels != "" && old.Time.Before(pods.ListedAt) && !pods.labelSets[podLabels]
 	}
-	if old.Summary == nil && (isGone(old.clientLabels) || isGone(old.serverLabels)) {
+	areLive := old.Summary == nil && e.Summary == nil
+	if areLive && (isSameHost(e.Source, old.Source) && isSameHost(e.Destination, old.Destination) || isGone(old.clientLabels) || isGone(old.serverLabels)) {
 		return true
 	}
-	standsFor := func(newLabels, oldLabels string) bool {
-		return newLabels == oldLabels || isGone(oldLabels) || old.Summary != nil && e.Summary == nil
+	// A history may omit the repeats of RefreshInterval.
+	isLater := since.After(old.Time) || !areLive && e.until.Sub(old.Time) > history.RefreshInterval
+	standsFor := func(end, oldEnd flow.Endpoint, newLabels, oldLabels string) bool {
+		// An agent keeps a denial longer than the allowed records, so only the history may show the repair.
+		isStoredForm := e.Summary != nil && old.Summary == nil && oldLabels != "" &&
+			maps.Equal(end.Labels, history.PodEndpoint(oldEnd.Namespace, oldEnd.Pod, "", oldEnd.Labels).Labels)
+		return newLabels == oldLabels || isGone(oldLabels) || old.Summary != nil && e.Summary == nil || isStoredForm
 	}
-	return (since.After(old.Time) || isCertainlyLater) && standsFor(e.clientLabels, old.clientLabels) && standsFor(e.serverLabels, old.serverLabels)
+	return isLater && standsFor(e.Source, old.Source, e.clientLabels, old.clientLabels) && standsFor(e.Destination, old.Destination, e.serverLabels, old.serverLabels)
 }
 
-// isSamePod reports whether two ends of one row are the same pod, or are no pods.
-func isSamePod(a, b flow.Endpoint) bool {
-	return a.Owner == b.Owner || a.Owner != nil && b.Owner != nil && a.Pod == b.Pod
+// isSameHost reports whether two ends of one row are the same pod, or else the same IP. An ipBlock may allow only some
+// IPs of a domain or of the API server.
+func isSameHost(a, b flow.Endpoint) bool {
+	if a.Owner != nil && b.Owner != nil && a.Pod != "" {
+		return a.Pod == b.Pod
+	}
+	return a.Address == b.Address
 }

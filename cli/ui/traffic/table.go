@@ -70,8 +70,7 @@ type entry struct {
 	*flow.Record // the newest
 	count        uint64
 	first        time.Time
-	// since and until are the first and last new connection after the path last changed to this entry's outcome. An open
-	// connection does not count, because it can outlast a domain rule's DNS answer.
+	// since and until are the first and last proof of this entry's outcome after the path last changed to it.
 	since, until               time.Time
 	row                        rowKey
 	storedKind                 storedKind
@@ -124,10 +123,10 @@ func (t *Table) Add(r flow.Record) {
 		t.addToBucket(&r)
 	}
 	if !r.Open {
-		part.records = append(part.records, &r)
+		part.records = append(part.records, new(r)) // a copy, because a View adds the Service to it
 	}
 	if len(part.records) > maxRecords {
-		_, part.records, part.recordsCut = halve(part.records, func(r *flow.Record) time.Time { return r.Time })
+		_, part.records, part.recordsCut = halve(part.records, part.recordsCut, func(r *flow.Record) time.Time { return r.Time })
 	}
 	if len(part.entries) > maxEntries {
 		t.forgetOlderEntries(part)
@@ -155,7 +154,7 @@ func (t *Table) addToEntry(part *verdictTable, r *flow.Record) {
 		t.entriesByPath[key], part.entries = siblings, append(part.entries, siblings[i])
 	}
 	e := siblings[i]
-	if !r.Open {
+	if provesVerdict(r) {
 		hasChanged := slices.ContainsFunc(siblings, func(other *entry) bool { return !other.hasOutcomeOf(e) && other.until.After(e.since) })
 		if e.since.IsZero() || hasChanged {
 			e.since = r.Time
@@ -163,6 +162,8 @@ func (t *Table) addToEntry(part *verdictTable, r *flow.Record) {
 		if r.Time.After(e.until) {
 			e.until = r.Time
 		}
+	}
+	if !r.Open {
 		e.count += max(r.Count, 1)
 	}
 	if r.Time.After(e.Time) {
@@ -170,9 +171,16 @@ func (t *Table) addToEntry(part *verdictTable, r *flow.Record) {
 	}
 }
 
+// provesVerdict reports whether a new connection would have got the verdict of r. An agent lists only the open
+// connections that the policies allow now, but one can outlast a domain rule's DNS answer, or its egress gateway.
+func provesVerdict(r *flow.Record) bool {
+	isNew := !r.Open && !r.AlreadyOpen
+	return isNew || r.Destination.Domain == "" && r.EgressGateway == nil
+}
+
 func (t *Table) forgetOlderEntries(part *verdictTable) {
 	var older []*entry
-	older, part.entries, part.entriesCut = halve(part.entries, func(e *entry) time.Time { return e.Time })
+	older, part.entries, part.entriesCut = halve(part.entries, part.entriesCut, func(e *entry) time.Time { return e.Time })
 	for _, e := range older {
 		key := pathOf(e.Record)
 		if t.entriesByPath[key] = slices.DeleteFunc(t.entriesByPath[key], func(other *entry) bool { return other == e }); len(t.entriesByPath[key]) == 0 {
@@ -182,11 +190,11 @@ func (t *Table) forgetOlderEntries(part *verdictTable) {
 	clear(t.owners) // drops the deleted pods
 }
 
-// halve splits all by time. cut is the newest time of the older half.
-func halve[T any](all []T, timeOf func(T) time.Time) (older, newer []T, cut time.Time) {
+// halve splits all by time. cut is the newest time of the older half, or previousCut if that is later.
+func halve[T any](all []T, previousCut time.Time, timeOf func(T) time.Time) (older, newer []T, cut time.Time) {
 	slices.SortFunc(all, func(a, b T) int { return timeOf(a).Compare(timeOf(b)) })
 	middle := len(all) / 2
-	return all[:middle], slices.Clone(all[middle:]), timeOf(all[middle-1])
+	return all[:middle], slices.Clone(all[middle:]), latestSince(time.Time{}, previousCut, timeOf(all[middle-1]))
 }
 
 // The chart of recent traffic has chartBuckets bars of bucketSeconds each.

@@ -28,6 +28,10 @@ func parse(text string) flow.Record {
 	_, _ = fmt.Sscan(text, &minute, &client, &server, &r.Verdict, &r.Direction)
 	r.Time, r.Source, r.Destination = start.Add(time.Duration(minute)*time.Minute), pod(client), pod(server)
 	r.Destination.Port, r.Open, r.FromNotice = 80, strings.Contains(text, "open"), strings.Contains(text, "notice")
+	r.AlreadyOpen = strings.Contains(text, "found")
+	if ip, err := netip.ParseAddr(server); err == nil {
+		r.Destination = flow.Endpoint{Address: ip, Port: 443, Domain: "example.com"}
+	}
 	if strings.Contains(text, "audit") {
 		r.Audit = &flow.Audit{Verdict: flow.Denied}
 	}
@@ -54,7 +58,7 @@ func TestConnectionHasItsCurrentVerdict(t *testing.T) {
 		"repaired":                       {"1 web-1 db-1 denied ingress, 2 web-1 db-1 allowed ingress", "allowed, denied earlier"},
 		"repaired, with a late repeat":   {"1 web-1 db-1 denied ingress, 3 web-1 db-1 allowed ingress, 2 web-1 db-1 denied ingress", "allowed, denied earlier"},
 		"broken":                         {"1 web-1 db-1 allowed ingress, 2 web-1 db-1 denied ingress", "denied"},
-		"an old connection is open":      {"0 web-1 db-1 allowed egress, 1 web-1 db-1 denied egress, 2 web-1 db-1 allowed egress open", "denied"},
+		"a domain's connection is open":  {"0 web-1 192.0.2.1 allowed egress, 1 web-1 192.0.2.1 denied egress, 2 web-1 192.0.2.1 allowed egress open", "denied"},
 		"one of two servers":             {"1 web-1 db-1.a denied ingress, 2 web-1 db-2.b allowed ingress", "denied"},
 		"one of two clients":             {"1 web-1.a db-1 denied egress, 2 web-2.b db-1 allowed egress", "denied"},
 		"one of two equal pods":          {"0 web-1 db-2 allowed egress, 1 web-1 db-1 denied egress, 2 web-1 db-2 allowed egress", "denied"},
@@ -65,6 +69,18 @@ func TestConnectionHasItsCurrentVerdict(t *testing.T) {
 		"only the client's copy":         {"1 web-1 db-1 denied ingress notice, 1 web-1 db-1 allowed egress", "denied"},
 		"in audit mode":                  {"1 web-1 db-1 allowed egress audit, 1 web-1 db-1 allowed ingress", "allowed, audited"},
 		"repaired in audit mode":         {"1 web-1 db-1 allowed ingress audit, 2 web-1 db-1 allowed ingress", "allowed"},
+		"a new agent finds a connection": {"1 web-1 192.0.2.1 denied egress, 2 web-1 192.0.2.1 allowed egress found", "denied"},
+		"one of a domain's IPs":          {"0 web-1 192.0.2.2 allowed egress, 1 web-1 192.0.2.1 denied egress, 2 web-1 192.0.2.2 allowed egress", "denied"},
+		"a domain's IP is allowed again": {"0 web-1 192.0.2.1 allowed egress, 1 web-1 192.0.2.1 denied egress, 2 web-1 192.0.2.1 allowed egress", "allowed, denied earlier"},
+		"a domain's next IP is allowed":  {"1 web-1 192.0.2.1 denied egress, 2 web-1 192.0.2.2 allowed egress", "allowed, denied earlier"},
+
+		// An agent keeps a denial long after it has evicted the allowed records.
+		"only the history has the repair":        {"0 web-1 db-1 denied ingress, 9 web db allowed ingress first=5", "allowed, denied earlier"},
+		"only the history has a domain's repair": {"0 web-1 192.0.2.1 denied egress, 9 web 192.0.2.1 allowed egress first=5", "allowed, denied earlier"},
+		"the repaired connection is open":        {"0 web-1 db-1 denied ingress, 500 web-1 db-1 allowed ingress open", "allowed, denied earlier"},
+		"only the history has a later use":       {"0 web-1 db-1 denied ingress, 400 web db allowed ingress first=-9", "allowed, denied earlier"},
+		"the history has another replica":        {"0 web-1 db-1.a denied ingress, 9 web db-2.b allowed ingress first=5", "denied"},
+		"the history has only the egress":        {"0 web-1 db-1 denied ingress, 400 web db allowed egress answered first=5", "denied"},
 
 		"history: allowed soon after":          {"0 web db denied ingress first=0, 300 web db allowed ingress first=-9", "denied"},
 		"history: allowed long after":          {"0 web db denied ingress first=0, 400 web db allowed ingress first=-9", "allowed, denied earlier"},
@@ -137,6 +153,38 @@ func TestRepeatsDisplaceNoConnection(t *testing.T) {
 	}
 }
 
+func TestRepeatedDenialOfAServiceStaysOneEntry(t *testing.T) {
+	var table Table
+	for minute := range 10 {
+		denial, notice := parse(fmt.Sprint(minute, " web-1 db-1 denied ingress")), parse(fmt.Sprint(minute, " web-1 db-1 denied ingress notice"))
+		notice.Service, notice.ServiceName = netip.MustParseAddrPort("10.96.0.9:80"), "shop/db"
+		table.Add(denial)
+		table.Add(notice)
+		if got := table.View(everything()).Records[0].Service; got != "shop/db" {
+			t.Fatalf("got the Service %q, want that of the notice", got)
+		}
+	}
+	if got := len(table.denied.entries); got != 2 {
+		t.Errorf("got %d entries, want one for the denials and one for the notices", got)
+	}
+}
+
+func TestOlderRecordsOfASlowNodeDoNotMoveTheCutBack(t *testing.T) {
+	var table Table
+	for i := range maxRecords + 1 {
+		table.Add(parse(fmt.Sprint(maxRecords+i, " web-1 db-1 allowed ingress")))
+	}
+	q := everything()
+	q.Matches = func(*flow.Record) bool { return false }
+	want := table.View(q).RecordsCut
+	for i := range maxRecords / 2 {
+		table.Add(parse(fmt.Sprint(i, " web-2 db-1 allowed ingress")))
+	}
+	if got := table.View(q).RecordsCut; want.IsZero() || !got.Equal(want) {
+		t.Errorf("got the cut %s, want %s, up to which records are missing", got, want)
+	}
+}
+
 // addScan adds a record for each of many ports and external clients.
 func addScan(table *Table, verdict string, n int) {
 	r := parse("1 scanner-1 db-1 " + verdict + " ingress")
@@ -178,13 +226,14 @@ func TestMapGroupsAddressesButDeniedListsEach(t *testing.T) {
 
 func BenchmarkView(b *testing.B) {
 	for _, n := range []int{1000, 10_000, maxEntries} {
-		var scan, replicas Table
+		var scan, replicas, denied Table
 		addScan(&scan, "allowed", n)
 		for i := range n {
 			pair := i / 2
 			replicas.Add(parse(fmt.Sprintf("%d web-%d db-%d %s ingress", i%2, pair%200, pair/200, []string{"denied", "allowed"}[i%2])))
+			denied.Add(parse(fmt.Sprintf("%d web-%d db-%d %s", i%2, pair%200, pair/200, []string{"denied ingress", "allowed egress"}[i%2])))
 		}
-		for name, table := range map[string]*Table{"ports": &scan, "repaired replicas": &replicas} {
+		for name, table := range map[string]*Table{"ports": &scan, "repaired replicas": &replicas, "denied replicas": &denied} {
 			b.Run(fmt.Sprint(name, "/", n), func(b *testing.B) {
 				for b.Loop() {
 					table.View(everything())
