@@ -7,7 +7,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/output"
@@ -22,6 +25,9 @@ const (
 	probeInterval, maxProbeTime = 3 * time.Second, 5 * time.Second
 	// nodePollInterval is how often the monitor looks for added and removed nodes.
 	nodePollInterval = time.Minute
+	// openPollInterval is how often a node lists its open connections. With its jitter, it is below the page's shortest
+	// time range.
+	openPollInterval, openPollJitter = 3*time.Minute + 30*time.Second, 0.25
 )
 
 // flowSource reaches the API server and the agents.
@@ -47,7 +53,7 @@ type nodeStream struct {
 	outage   *ui.Outage
 	isLoaded bool // the connection has delivered the agent's stored records
 	coverage flow.Coverage
-	newest   time.Time // time of the newest record, on the node's clock
+	newest   atomic.Pointer[time.Time] // time of the newest record, on the node's clock
 }
 
 // run follows the nodes until ctx is done.
@@ -127,6 +133,7 @@ func (m *monitor) closeStreams(agents []cluster.Agent, isNodesFault func(*nodeSt
 	m.streams = map[string]*nodeStream{}
 	for _, a := range agents {
 		s := cmp.Or(previous[a.Node], &nodeStream{})
+		s.newest.CompareAndSwap(nil, &time.Time{})
 		m.streams[a.Node] = s
 		delete(previous, a.Node)
 		if s.failure == nil {
@@ -138,7 +145,6 @@ func (m *monitor) closeStreams(agents []cluster.Agent, isNodesFault func(*nodeSt
 		}
 		s.stop()
 		s.stop, s.failure = nil, nil
-		s.isLoaded = false
 	}
 	for _, s := range previous {
 		s.stop()
@@ -148,27 +154,58 @@ func (m *monitor) closeStreams(agents []cluster.Agent, isNodesFault func(*nodeSt
 // follow reads the records that s lacks, and then the new ones, until the connection ends.
 func (m *monitor) follow(ctx context.Context, source flowSource, a cluster.Agent, s *nodeStream, onRecord func(flow.Record)) {
 	var coverage flow.Coverage
-	resumeAt, received := s.newest, 0
+	var poller sync.WaitGroup
+	defer poller.Wait()
+	ctx, stopPolling := context.WithCancel(ctx)
+	defer stopPolling()
+	resumeAt, received := *s.newest.Load(), 0
 	// With Follow, a zero Since would ask for no stored records.
 	err := source.StreamRecords(ctx, a, flow.Query{Follow: true, Coverage: true, Since: resumeAt.Add(1)}, func(r flow.Record) error {
-		if r.Coverage != nil {
+		switch {
+		case r.Coverage != nil && r.Time.Before(resumeAt): // Since would hide the new records too
+			s.newest.Store(&time.Time{})
+			return errors.New("its clock was set back")
+		case r.Coverage != nil:
 			coverage = *r.Coverage
-		} else {
+		default:
 			received++
 			r.Open = r.Open && received > coverage.Records // a stored record is a connection of its own
-			if !r.Open && r.Time.After(s.newest) {
-				s.newest = r.Time
+			if !r.Open && r.Time.After(*s.newest.Load()) {
+				s.newest.Store(new(r.Time))
 			}
 			onRecord(r)
 		}
 		if received == coverage.Records {
 			m.markLoaded(s, coverage, resumeAt)
+			poller.Go(func() { m.pollOpen(ctx, source, a, s, onRecord) })
 		}
 		return nil
 	})
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.failure, s.failedAt = cmp.Or(err, errors.New("its agent closed the flow stream")), time.Now()
+	s.isLoaded = false
+}
+
+// pollOpen reports a node's open connections and updates its problem, until ctx is done. It asks sooner while there is
+// a problem, because that of a starting agent lasts only seconds.
+func (m *monitor) pollOpen(ctx context.Context, source flowSource, a cluster.Agent, s *nodeStream, onRecord func(flow.Record)) {
+	for pause := time.Duration(0); task.Sleep(ctx, wait.Jitter(pause, openPollJitter)); {
+		pause = min(2*pause+probeInterval, openPollInterval)
+		// The flow stream reports an agent that does not respond.
+		_ = source.StreamRecords(ctx, a, flow.Query{Coverage: true, Since: s.newest.Load().Add(1)}, func(r flow.Record) error {
+			if r.Open {
+				onRecord(r)
+			} else if r.Coverage != nil {
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				if s.coverage.Problem = r.Coverage.Problem; s.coverage.Problem == "" {
+					pause = openPollInterval
+				}
+			}
+			return nil
+		})
+	}
 }
 
 // markLoaded notes that a connection has delivered the stored records after resumeAt. The earlier records still count

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,12 +16,13 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// fakeSource is a cluster whose agents each record one connection per second.
+// fakeSource is a cluster whose agents each record one connection per second. The first connection stays open.
 type fakeSource struct {
 	mu sync.Mutex
 	fault
 	started  time.Time
 	received map[string]int // by node and time
+	lastOpen time.Time      // when an open connection was last reported
 }
 
 // fault is what currently goes wrong in a fakeSource.
@@ -29,6 +31,8 @@ type fault struct {
 	isReset    bool
 	delay      time.Duration // of the API server's answers; requests and streams time out after requestTimeout
 	silentNode string
+	clockError time.Duration // of the nodes
+	problem    string        // in the agents' coverage
 }
 
 const requestTimeout = 10 * time.Second
@@ -73,16 +77,26 @@ func (f *fakeSource) StreamRecords(ctx context.Context, a cluster.Agent, q flow.
 			return errors.New("timed out")
 		}
 		var records []flow.Record
+		state := f.current()
 		for ; next.Before(time.Now()); next = next.Add(time.Second) {
-			if !next.Before(q.Since) {
-				records = append(records, flow.Record{Node: a.Node, Time: next})
+			if at := next.Add(state.clockError); !at.Before(q.Since) {
+				records = append(records, flow.Record{Node: a.Node, Time: at, Open: next.Equal(f.started)})
 			}
 		}
-		if isFirst {
-			records = slices.Insert(records, 0, flow.Record{Coverage: &flow.Coverage{Since: f.started, Records: len(records)}})
+		if now := time.Now().Add(state.clockError); isFirst {
+			coverage := flow.Record{Time: now, Coverage: &flow.Coverage{Since: f.started, Records: len(records), Problem: state.problem}}
+			if (len(records) == 0 || !records[0].Open) && !now.Before(q.Since) {
+				records = append(records, flow.Record{Node: a.Node, Time: now, Open: true})
+			}
+			records = slices.Insert(records, 0, coverage)
 		}
 		for _, r := range records {
-			_ = onRecord(r)
+			if err := onRecord(r); err != nil {
+				return err
+			}
+		}
+		if !q.Follow {
+			return nil
 		}
 	}
 	return ctx.Err()
@@ -97,7 +111,11 @@ func startMonitor(t *testing.T) (*monitor, *fakeSource) {
 	go m.run(t.Context(), f, func(r flow.Record) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.received[fmt.Sprint(r.Node, r.Time.Sub(f.started))]++
+		if r.Open {
+			f.lastOpen = time.Now()
+		} else {
+			f.received[fmt.Sprint(r.Node, r.Time.Sub(f.started))]++
+		}
 	})
 	time.Sleep(10*time.Second + time.Millisecond)
 	return m, f
@@ -162,4 +180,66 @@ func TestSilentNodeIsNamedUntilItReturnsOrIsRemoved(t *testing.T) {
 			checkComplete(t, m, f)
 		})
 	}
+}
+
+func TestOpenConnectionStaysInTheShortestTimeRange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, f := startMonitor(t)
+		for range 100 {
+			f.mu.Lock()
+			age := time.Since(f.lastOpen)
+			f.mu.Unlock()
+			if age > 5*time.Minute {
+				t.Fatalf("the open connection was last reported %s ago", age)
+			}
+			time.Sleep(10 * time.Second)
+		}
+	})
+}
+
+func TestLimitationsDescribeThePresent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, f := startMonitor(t)
+		f.set(fault{isReset: true})
+		time.Sleep(10 * time.Second)
+		for _, step := range []struct {
+			problem string
+			within  time.Duration
+		}{{"not started", 15 * time.Second}, {"", 30 * time.Second}, {"cannot record", 5 * time.Minute}} {
+			f.set(fault{problem: step.problem})
+			time.Sleep(step.within)
+			if got := strings.TrimPrefix(strings.Join(m.Sources().Limitations, ""), "a, b: "); got != step.problem {
+				t.Fatalf("got the limitation %q, want %q", got, step.problem)
+			}
+		}
+	})
+}
+
+func TestRecordsArriveAfterANodesClockIsSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, f := startMonitor(t)
+		f.set(fault{clockError: time.Hour})
+		time.Sleep(10 * time.Second)
+		f.set(fault{isReset: true})
+		time.Sleep(10 * time.Second)
+		f.set(fault{})
+		time.Sleep(time.Minute)
+		s := m.Sources()
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if got := f.received[fmt.Sprint("a", time.Since(f.started).Truncate(time.Second)-5*time.Second)]; got != 1 || s.SilentNodes != nil {
+			t.Errorf("got a new record %d times and the silent nodes %v, want once and none", got, s.SilentNodes)
+		}
+	})
+}
+
+func TestClosedStreamIsNotLive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, f := startMonitor(t)
+		f.set(fault{isReset: true})
+		time.Sleep(time.Second) // the streams have ended, and the next probe is not due yet
+		if s := m.Sources(); !s.IsLoading && s.APIServerOutage == nil {
+			t.Errorf("got %+v, want an incomplete state", s)
+		}
+	})
 }
