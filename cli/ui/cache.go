@@ -12,6 +12,8 @@ const (
 	firstLoadWait = time.Second
 	// A value is loaded again after refreshInterval, or after retryInterval if that has failed.
 	refreshInterval, retryInterval = 30 * time.Second, 3 * time.Second
+	// pausePerLoadTime lengthens refreshInterval for a slow load, such as that of a large cluster's histories.
+	pausePerLoadTime = 10
 )
 
 // cache loads values in the background, so that a hanging API server does not delay the view that reports it.
@@ -54,8 +56,9 @@ func (c *cache[K, V]) get(ctx context.Context, key K, load func(context.Context)
 		item.isLoading = true
 		go func() {
 			defer markReady()
+			start := time.Now()
 			value, err := load(ctx)
-			c.store(item, value, err)
+			c.store(item, value, err, max(refreshInterval, pausePerLoadTime*time.Since(start)))
 		}()
 	}
 	c.mu.Unlock()
@@ -65,12 +68,12 @@ func (c *cache[K, V]) get(ctx context.Context, key K, load func(context.Context)
 	return item.loaded
 }
 
-func (c *cache[K, V]) store(item *cacheItem[V], value V, err error) {
+func (c *cache[K, V]) store(item *cacheItem[V], value V, err error, lifetime time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	item.isLoading, item.isPending = false, false
 	item.err, item.expires = err, time.Now().Add(retryInterval)
 	if err == nil {
-		item.value, item.expires = value, time.Now().Add(refreshInterval)
+		item.value, item.expires = value, time.Now().Add(lifetime)
 	}
 }

@@ -34,7 +34,8 @@ func (s *Server) explain(r *http.Request) (any, error) {
 	}
 	trace = recordedTrace(&record)
 	trace.Notes = []string{"This is the recorded verdict. The connection cannot be traced now: " + reason}
-	if record.Verdict == flow.Denied {
+	isUnidentified := record.Summary != nil && (record.Summary.Scan || record.Source.Summary.Unidentified || record.Destination.Summary.Unidentified)
+	if record.Verdict == flow.Denied && !isUnidentified {
 		if trace.SuggestedPolicies, err = s.cluster.Repair(r.Context(), record); err != nil {
 			trace.Notes = append(trace.Notes, fmt.Sprintf("nothing to suggest: %v", err))
 		}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/kithnet/kith/cli/flows"
+	"github.com/kithnet/kith/cli/ui/traffic"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -161,6 +163,68 @@ func TestOnlyDeletedTestNamespacesAreHidden(t *testing.T) {
 	} {
 		if got := scopeMatcher(c.key, &c.inventory)(r); got != c.want {
 			t.Errorf("%s: got shown: %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+func TestFilterWorksWhileItsLookupsHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(idleCluster{})
+		for _, namespace := range []string{"shop", "data"} {
+			s.table.Add(flow.Record{Time: time.Now(), Verdict: flow.Denied, Source: flow.Endpoint{Owner: &flow.Owner{Namespace: namespace, Pod: "a"}}})
+		}
+		answer, _ := s.readView(httptest.NewRequest("GET", "/view?filter=shop", nil))
+		if v := answer.(view); len(v.Records) != 1 || v.Records[0].Client != "shop/a" || !v.IsFilterPending {
+			t.Errorf("got the records %+v and a pending filter: %t, want that of shop/a and true", v.Records, v.IsFilterPending)
+		}
+		time.Sleep(time.Hour) // ends the loads
+	})
+}
+
+func TestSlowLoadIsRepeatedLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c cache[string, time.Duration]
+		var busy, total time.Duration
+		for start := time.Now(); time.Since(start) < time.Hour; time.Sleep(time.Second) {
+			busy = c.get(t.Context(), "", func(context.Context) (time.Duration, error) {
+				time.Sleep(20 * time.Second)
+				total += 20 * time.Second
+				return total, nil
+			}).value
+		}
+		if busy == 0 || busy > 6*time.Minute {
+			t.Errorf("the loads took %s of an hour, want up to a tenth", busy)
+		}
+		time.Sleep(time.Minute) // ends the last load
+	})
+}
+
+// historyCluster has only a history, and repairs every denial.
+type historyCluster struct {
+	idleCluster
+	stored flow.Record
+}
+
+func (c historyCluster) History(context.Context, string) (History, error) {
+	return History{Entries: traffic.NewHistory([]flow.Record{c.stored})}, nil
+}
+
+func (historyCluster) Repair(context.Context, flow.Record) (string, error) { return "a policy", nil }
+
+func TestOnlyAnIdentifiedConnectionGetsASuggestion(t *testing.T) {
+	jobs := flow.Endpoint{Owner: &flow.Owner{Namespace: "shop", Pod: "Job/migrate-*", Workload: "Job/migrate-*"}, Summary: &flow.EndpointSummary{}}
+	unknown := flow.Endpoint{Summary: &flow.EndpointSummary{Name: "unknown", Unidentified: true}}
+	for name, c := range map[string]struct {
+		client flow.Endpoint
+		isScan bool
+		want   string
+	}{"finished Jobs": {client: jobs, want: "a policy"}, "a scan": {client: jobs, isScan: true}, "an unknown client": {client: unknown}} {
+		r := flow.Record{Time: time.Now(), Verdict: flow.Denied, Protocol: "TCP", Source: c.client, Destination: jobs, Summary: &flow.Summary{Scan: c.isScan}}
+		q := traffic.Describe(&r).Question
+		request := httptest.NewRequest("GET", "/why?"+url.Values{"from": {q.From}, "to": {q.To}, "verdict": {"denied"}}.Encode(), nil)
+		answer, err := New(historyCluster{stored: r}).explain(request)
+		if got := answer.(Trace).SuggestedPolicies; err != nil || got != c.want {
+			t.Errorf("%s: got the suggestion %q (%v), want %q", name, got, err, c.want)
 		}
 	}
 }

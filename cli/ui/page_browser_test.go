@@ -34,6 +34,8 @@ func TestPageWorksInBrowser(t *testing.T) {
 	t.Run("current details", func(t *testing.T) { b.T = t; testDetailsAreCurrent(t, b) })
 	t.Run("filter", func(t *testing.T) { b.T = t; testFilter(t, b) })
 	t.Run("rows of Denied are steady", func(t *testing.T) { b.T = t; testDeniedIsSteady(t, b) })
+	t.Run("Denied holds no empty list", func(t *testing.T) { b.T = t; testDeniedHoldsNoEmptyList(t, b) })
+	t.Run("hanging server", func(t *testing.T) { b.T = t; testHangingServer(t, b) })
 	t.Run("cut lists", func(t *testing.T) { b.T = t; testCutLists(t, b) })
 	t.Run("finished Job", func(t *testing.T) { b.T = t; testFinishedJob(t, b) })
 	t.Run("edited dry run", func(t *testing.T) { b.T = t; testEditedDryRun(t, b) })

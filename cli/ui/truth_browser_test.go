@@ -109,6 +109,29 @@ func testDeniedIsSteady(t *testing.T, b *browser) {
 	b.CheckNoPageErrors()
 }
 
+func testDeniedHoldsNoEmptyList(t *testing.T, b *browser) {
+	c := shopCluster()
+	openPage(t, b, c, 1360, 800)
+	b.PressKeys("2")
+	b.Call("Input.dispatchMouseEvent", map[string]any{"type": "mouseMoved", "x": 50, "y": 180}, nil)
+	b.Await(`document.querySelector(".current tr:hover")`)
+	b.Filter("port:81")
+	b.Await(mainText + `.startsWith("No recorded denials")`)
+	c.liveFlows <- asDenied(allowedFlow(c.pastFlows[4].Source, c.pastFlows[4].Destination, 81), flow.Decision{})
+	b.Await(deniedRows + `.length === 1`)
+	b.Call("Input.dispatchMouseEvent", map[string]any{"type": "mouseMoved", "x": 5, "y": 5}, nil)
+	b.CheckNoPageErrors()
+}
+
+// testHangingServer stands for a suspended kith ui, or an SSH tunnel that has died.
+func testHangingServer(t *testing.T, b *browser) {
+	c := shopCluster()
+	openPage(t, b, c, 1360, 800)
+	c.change(func() { b.Await(liveText + ` === "not connected" && ` + noticeText + `.includes("old data")`) })
+	b.Await(liveText + " + " + noticeText + ` === "live"`)
+	b.CheckNoPageErrors()
+}
+
 func testCutLists(t *testing.T, b *browser) {
 	c := shopCluster()
 	for port := range uint16(400) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cli/flows"
+	"github.com/kithnet/kith/cli/internal/lookup"
 	"github.com/kithnet/kith/cli/ui/traffic"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -21,7 +22,7 @@ type view struct {
 	// History is nil while it is being read. HistoryError is set if the latest attempt to read it has failed.
 	History      *History `json:"history"`
 	HistoryError string   `json:"historyError,omitempty"`
-	// IsFilterPending is true while the filter's names are being looked up. Nothing matches meanwhile.
+	// IsFilterPending is true while the filter's names are being looked up. Meanwhile, only the records' own names match.
 	IsFilterPending bool     `json:"isFilterPending,omitempty"`
 	FilterNotes     []string `json:"filterNotes,omitempty"`
 	// HiddenPolicies are the policies that the filter excludes, and PolicyFilterNotes name the terms that it ignores.
@@ -39,6 +40,9 @@ func (s *Server) readView(r *http.Request) (any, error) {
 	terms := s.filters.get(r.Context(), key, func(ctx context.Context) ([]flows.Term, error) {
 		return s.cluster.ResolveFilter(ctx, key.text, key.namespace), nil
 	})
+	if terms.isPending {
+		terms.value = flows.ResolveTerms(r.Context(), lookup.Resolver{Namespace: key.namespace}, key.text)
+	}
 	history := s.readHistory(r.Context(), key.namespace)
 	// The state of the sources is read first, so that it never claims records that the view lacks.
 	v := view{Sources: s.cluster.Sources(), IsFilterPending: terms.isPending}
@@ -49,7 +53,7 @@ func (s *Server) readView(r *http.Request) (any, error) {
 		Now: time.Now(), Policy: parameters.Get("policy"), Pods: inventory.LabelSets,
 		InScope: scopeMatcher(key, inventory), IsAnswering: v.Sources.isAnswering,
 		Matches: func(r *flow.Record) bool {
-			return !terms.isPending && !slices.ContainsFunc(terms.value, func(t flows.Term) bool { return !t.Matches(r) })
+			return !slices.ContainsFunc(terms.value, func(t flows.Term) bool { return !t.Matches(r) })
 		},
 	}
 	if v.History = history.value; v.History != nil {

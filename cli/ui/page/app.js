@@ -37,8 +37,10 @@ async function ask(path, parameters = {}, body) {
 // The server says during an outage what the page lacks, so the view is polled even if the inventory cannot be read.
 const views = new Poller(() => 1000, async () => {
   const { scope, filter, policy } = state, hasScope = model.isLoaded, asked = selection();
+  const late = setTimeout(() => set({ serverError: "kith ui has not answered for ten seconds." }), 10_000);
   const view = await ask("view", { namespace: scope.namespace, range: scope.rangeSeconds, selectedAgo: Math.ceil((Date.now() - scope.selectedAt) / 1000), filter, policy })
     .catch((e) => set({ serverError: e.message }));
+  clearTimeout(late);
   if (!view) return;
   if (state.view?.sources.apiServerOutage && !view.sources.apiServerOutage) {
     Object.assign(state, { inventoryError: "", mesh: null });

@@ -47,7 +47,8 @@ export function Denied({ view, hasLiveFlows, act }) {
   const [showsAll, setShowsAll] = useState(false), [isPointedAt, setPointedAt] = useState(false);
   const current = sections.map((section) => rowsOf(view.connections, section)), held = useRef({ rows: current, selection: "" });
   // While the pointer is on the rows, none is added or removed unless the user selects others.
-  if (!isPointedAt || held.current.selection !== view.selection) held.current = { rows: current, selection: view.selection };
+  const isHeld = isPointedAt && held.current.selection === view.selection && held.current.rows.flat().length > 0;
+  if (!isHeld) held.current = { rows: current, selection: view.selection };
   /** @type {Row[][]} */
   const lists = held.current.rows;
   /** @type {(all: Row[][]) => string} */
