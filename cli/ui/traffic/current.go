@@ -70,38 +70,50 @@ func outdatedEntries(row []*entry, pods Pods) map[*entry]bool {
 }
 
 // supersedes reports whether e shows that the outcome of old has changed. Both are in one row, with different outcomes.
+// Another replica proves nothing unless it has the same labels, or the pod of old is gone.
 func (e *entry) supersedes(old *entry, pods Pods) bool {
-	if !e.until.After(old.Time) {
+	if !e.until.After(old.Time) || e.Direction != old.Direction && !e.isEgressOfPeersDenial(old) {
 		return false
-	}
-	since := e.since
-	if e.Direction != old.Direction {
-		// A client's history has the denials of servers in other namespaces, but of their other verdicts only the
-		// client's egress entry. That entry also exists for the denied attempts.
-		isOnlyEvidence := old.Summary != nil && old.FromNotice && e.Summary != nil && e.Verdict == flow.Allowed
-		if !isOnlyEvidence || e.Protocol == "TCP" && e.FinalStats != nil && !e.Answered {
-			return false
-		}
-		if isAnswered := e.FinalStats != nil && e.Answered; isAnswered && e.first.After(old.first.Add(-time.Minute)) {
-			since = e.Time // it began with the denial, so its first reply came later
-		}
 	}
 	isGone := func(podLabels string) bool {
 		return podLabels != "" && old.Time.Before(pods.ListedAt) && !pods.labelSets[podLabels]
 	}
-	areLive := old.Summary == nil && e.Summary == nil
-	if areLive && (isSameHost(e.Source, old.Source) && isSameHost(e.Destination, old.Destination) || isGone(old.clientLabels) || isGone(old.serverLabels)) {
+	isSamePath := isSameHost(e.Source, old.Source) && isSameHost(e.Destination, old.Destination)
+	if areLive(e, old) && (isSamePath || isGone(old.clientLabels) || isGone(old.serverLabels)) {
 		return true
 	}
-	// A history may omit the repeats of RefreshInterval.
-	isLater := since.After(old.Time) || !areLive && e.until.Sub(old.Time) > history.RefreshInterval
-	standsFor := func(end, oldEnd flow.Endpoint, newLabels, oldLabels string) bool {
-		// An agent keeps a denial longer than the allowed records, so only the history may show the repair.
-		isStoredForm := e.Summary != nil && old.Summary == nil && oldLabels != "" &&
-			maps.Equal(end.Labels, history.PodEndpoint(oldEnd.Namespace, oldEnd.Pod, "", oldEnd.Labels).Labels)
-		return newLabels == oldLabels || isGone(oldLabels) || old.Summary != nil && e.Summary == nil || isStoredForm
+	coversClient := e.clientLabels == old.clientLabels || isGone(old.clientLabels) || isOtherForm(e.Source, old.Source)
+	coversServer := e.serverLabels == old.serverLabels || isGone(old.serverLabels) || isOtherForm(e.Destination, old.Destination)
+	return coversClient && coversServer && e.beganAfter(old)
+}
+
+func areLive(a, b *entry) bool { return a.Summary == nil && b.Summary == nil }
+
+// isEgressOfPeersDenial reports whether e is the only evidence that can contradict a denial. A client's history has the
+// denials of servers in other namespaces, but of their other verdicts only the client's egress entry.
+func (e *entry) isEgressOfPeersDenial(denial *entry) bool {
+	return denial.Summary != nil && denial.FromNotice && e.Summary != nil && e.Verdict == flow.Allowed
+}
+
+// beganAfter reports whether the outcome of e has replaced that of old, and did not exist beside it.
+func (e *entry) beganAfter(old *entry) bool {
+	if !areLive(e, old) && e.until.Sub(old.Time) > history.RefreshInterval {
+		return true // the history would have stored a repeat of old by then
 	}
-	return isLater && standsFor(e.Source, old.Source, e.clientLabels, old.clientLabels) && standsFor(e.Destination, old.Destination, e.serverLabels, old.serverLabels)
+	if e.Direction == old.Direction {
+		return e.since.After(old.Time)
+	}
+	// The denied attempts create the egress entry too. If it is no older than they are, its first reply came later.
+	return e.FinalStats != nil && e.Answered && e.first.After(old.first.Add(-time.Minute))
+}
+
+// isOtherForm reports whether end may be the pod of old, where one is from a history and the other from an agent. An
+// agent keeps a denial longer than the allowed records, so only the history may show the repair.
+func isOtherForm(end, old flow.Endpoint) bool {
+	if end.Summary == nil || old.Summary != nil {
+		return end.Summary == nil && old.Summary != nil
+	}
+	return workloadOf(old) != "" && maps.Equal(end.Labels, history.PodEndpoint(old.Namespace, old.Pod, "", old.Labels).Labels)
 }
 
 // isSameHost reports whether two ends of one row are the same pod, or else the same IP. An ipBlock may allow only some

@@ -82,15 +82,16 @@ func TestConnectionHasItsCurrentVerdict(t *testing.T) {
 		"the history has another replica":        {"0 web-1 db-1.a denied ingress, 9 web db-2.b allowed ingress first=5", "denied"},
 		"the history has only the egress":        {"0 web-1 db-1 denied ingress, 400 web db allowed egress answered first=5", "denied"},
 
-		"history: allowed soon after":          {"0 web db denied ingress first=0, 300 web db allowed ingress first=-9", "denied"},
-		"history: allowed long after":          {"0 web db denied ingress first=0, 400 web db allowed ingress first=-9", "allowed, denied earlier"},
-		"history: first allowed after":         {"0 web db denied ingress first=0, 9 web db allowed ingress first=5", "allowed, denied earlier"},
-		"history: one of two replicas":         {"0 web db-1.a denied ingress first=0, 400 web db-2.b allowed ingress first=5", "denied"},
-		"history: denied by the peer":          {"0 web db denied ingress notice first=0, 400 web db allowed egress unanswered first=0", "denied"},
-		"history: the peer allows, days later": {"0 web db denied ingress notice first=0, 2880 web db allowed egress answered first=-999", "allowed, denied earlier"},
-		"history: the peer's first answer":     {"0 web db denied ingress notice first=0, 9 web db allowed egress answered first=0", "allowed, denied earlier"},
-		"history: the peer answered before":    {"0 web db denied ingress notice first=0, 9 web db allowed egress answered first=-999", "denied"},
-		"history and a later live record":      {"0 web db denied ingress first=0, 9 web-1 db-1 allowed ingress", "allowed, denied earlier"},
+		"history: allowed soon after":           {"0 web db denied ingress first=0, 300 web db allowed ingress first=-9", "denied"},
+		"history: allowed long after":           {"0 web db denied ingress first=0, 400 web db allowed ingress first=-9", "allowed, denied earlier"},
+		"history: first allowed after":          {"0 web db denied ingress first=0, 9 web db allowed ingress first=5", "allowed, denied earlier"},
+		"history: one of two replicas":          {"0 web db-1.a denied ingress first=0, 400 web db-2.b allowed ingress first=5", "denied"},
+		"history: denied by the peer":           {"0 web db denied ingress notice first=0, 300 web db allowed egress unanswered first=0", "denied"},
+		"history: the peer refuses, days later": {"0 web db denied ingress notice first=0, 2880 web db allowed egress unanswered first=0", "allowed, denied earlier"},
+		"history: the peer allows, days later":  {"0 web db denied ingress notice first=0, 2880 web db allowed egress answered first=-999", "allowed, denied earlier"},
+		"history: the peer's first answer":      {"0 web db denied ingress notice first=0, 9 web db allowed egress answered first=0", "allowed, denied earlier"},
+		"history: the peer answered before":     {"0 web db denied ingress notice first=0, 9 web db allowed egress answered first=-999", "denied"},
+		"history and a later live record":       {"0 web db denied ingress first=0, 9 web-1 db-1 allowed ingress", "allowed, denied earlier"},
 	} {
 		var table Table
 		var stored []flow.Record
