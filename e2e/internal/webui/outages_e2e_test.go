@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// outageLength is longer than every timer of kith ui. The longest is the four minutes between two lists of the open
+// outageLength is longer than every timer of kith ui. The longest is the pause between two lists of the open
 // connections.
 const outageLength = 5 * time.Minute
 
@@ -60,7 +60,8 @@ func testAPIServerOutage(c *fixture.Cluster) {
 		awaitRecovery(c, b, client, server, 7010+i)
 		b.Expect("notices that blame a node", `[...notices].filter((text) => text.includes("No records from")).join()`, "")
 		b.Filter(fmt.Sprint("port:", 7000+i))
-		b.Expect("records of a connection during the outage", `document.querySelectorAll(".records tbody tr:not(.note)").length`, "2")
+		b.Expect("the agents' records of a connection during the outage",
+			`[...document.querySelectorAll(".records tbody tr:not(.note)")].filter((row) => !row.textContent.includes("in the history")).length`, "2")
 		b.Filter("")
 	}
 }
@@ -72,7 +73,7 @@ func testSilentNode(c *fixture.Cluster) {
 	b.Filter("ns:silent port:1")
 	c.Must(c.Disconnect(node))
 	awaitPage(c, b, noticeText+`.includes("No records from")`)
-	// The Node's pods are evicted five minutes after it has become unreachable, which is later.
+	// The test needs the node's pod afterward, which is evicted five minutes after the node has become unreachable.
 	checkLastingNotice(c, b, regexp.MustCompile(`^No records from `+node+`: connections may be missing`+node+`, since ([^a-z]+): [^?]+$`), outageLength-30*time.Second)
 	b.PressKeys("2")
 	b.Expect("Denied", `document.querySelector("main").textContent.includes("some records are missing")`, "true")
