@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kithnet/kith/internal/names"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/history"
 )
@@ -115,7 +116,7 @@ func targetOf(e flow.Endpoint) (target string) {
 	case workloadOf(e) != "" && e.Summary != nil:
 		target = e.Namespace + "/" + e.Workload
 	case workloadOf(e) != "":
-		target = e.QualifiedPodName()
+		target = names.Object{Kind: names.Pod, Namespace: e.Namespace, Name: e.Pod}.String() // a namespace may be spelled like a kind
 	case e.Owner != nil:
 		target = "node/" + e.Node
 	case e.Summary != nil && (len(e.Summary.CIDRs) == 0 || !e.Summary.CIDRs[0].IsSingleIP()):

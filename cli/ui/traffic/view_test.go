@@ -225,6 +225,14 @@ func TestMapGroupsAddressesButDeniedListsEach(t *testing.T) {
 	}
 }
 
+func TestQuestionNamesAPodInANamespaceThatIsSpelledLikeAKind(t *testing.T) {
+	r := parse("0 web-1 db-1 denied ingress")
+	r.Source.Namespace = "jobs"
+	if got, want := questionOf(&r), (Question{From: "jobs/pod/web-1", To: "shop/db-1:80/TCP", Verdict: flow.Denied}); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 func BenchmarkView(b *testing.B) {
 	for _, n := range []int{1000, 10_000, maxEntries} {
 		var scan, replicas, denied Table

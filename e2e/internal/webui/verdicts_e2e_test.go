@@ -45,25 +45,25 @@ func testReplicas(c *fixture.Cluster) {
 
 // testFinishedJob applies the suggestion for a Job that both directions deny, and runs the Job again.
 func testFinishedJob(c *fixture.Cluster) {
-	createNamespace(c, "jobs")
-	db := startWebServer(c, "jobs", "db", 1)
-	c.MustApply(denyAll("jobs", "", "Ingress, Egress"))
+	createNamespace(c, "batch")
+	db := startWebServer(c, "batch", "db", 1)
+	c.MustApply(denyAll("batch", "", "Ingress, Egress"))
 	run := func(result string) {
-		c.MustApply(fmt.Sprintf(`{apiVersion: batch/v1, kind: Job, metadata: {name: backup, namespace: jobs}, spec: {backoffLimit: 0, template: {metadata: {labels: {app: backup}},
+		c.MustApply(fmt.Sprintf(`{apiVersion: batch/v1, kind: Job, metadata: {name: backup, namespace: batch}, spec: {backoffLimit: 0, template: {metadata: {labels: {app: backup}},
   spec: {nodeName: %s, restartPolicy: Never, containers: [{name: c, image: %q, command: [sh, -c, "timeout 10 wget -qO- %s:8080/hostname"]}]}}}}`, c.NodeName(2), artifacts.BusyboxImage, db.ips[0]))
-		c.MustKubectl("-n", "jobs", "wait", "--for=condition="+result, "--timeout=3m", "job/backup")
+		c.MustKubectl("-n", "batch", "wait", "--for=condition="+result, "--timeout=3m", "job/backup")
 	}
 	run("Failed")
-	b := openUI(c, "-n", "jobs")
+	b := openUI(c, "-n", "batch")
 	b.PressKeys("2")
 	awaitPage(c, b, deniedRows+`.length === 1`)
 	explain := func() {
 		b.Eval(deniedRows + `[0].querySelector("button").click()`)
 		b.Await(`document.querySelector("aside :is(.verdict, .error)")`)
-		fixture.CheckContains(c.T, b.Eval(asideText), "was denied at egress", "no rule of jobs/deny allows it", "Suggested policies")
+		fixture.CheckContains(c.T, b.Eval(asideText), "was denied at egress", "no rule of batch/deny allows it", "Suggested policies")
 	}
 	explain()
-	c.MustKubectl("-n", "jobs", "delete", "job", "backup", "--cascade=foreground")
+	c.MustKubectl("-n", "batch", "delete", "job", "backup", "--cascade=foreground")
 	explain()
 	c.MustApply(b.Eval(`document.querySelector(".copied pre").textContent`))
 	run("Complete")
