@@ -8,8 +8,10 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/policy/history"
 )
@@ -38,6 +40,26 @@ func startUI(t *testing.T, args ...string) string {
 	return strings.TrimSpace(url)
 }
 
+// awaitUIResponse waits until a response has all the texts. The server loads the parts of a view in the background.
+func awaitUIResponse(t *testing.T, url string, texts []string) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		response, err := http.Get(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
+		missing := slices.IndexFunc(texts, func(text string) bool { return !strings.Contains(string(body), text) })
+		if missing < 0 {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%s lacks %s: %v\n%s", url, texts[missing], err, body)
+		}
+	}
+}
+
 func TestUIServesHistoryToUserOfOneNamespace(t *testing.T) {
 	stored, err := os.ReadFile("../policy/history/testdata/format-1.json")
 	if err != nil {
@@ -54,24 +76,13 @@ func TestUIServesHistoryToUserOfOneNamespace(t *testing.T) {
 	kubeconfig := fakeAPIServer(t, http.StatusForbidden, responses)
 	url := startUI(t, "--kubeconfig", kubeconfig, "-n", "shop")
 	for path, want := range map[string][]string{
-		"inventory":               {`"namespace":"shop","defaultNamespace":"shop","unchecked":[`, `"noLiveFlows":"Live flows need`},
-		"history?namespace=shop":  {`"apiServer":true`, `"domain":`, `"target":"shop/Deployment/web"`, `"cause":"no agent maintained the history"`},
-		"history?namespace=other": {`"unavailable":"no traffic history can be read (missing RBAC permission`},
-		"history?namespace=../x":  {"is not the name of a namespace"},
-		"mesh":                    {`"unavailable":"you may not read`},
-		"denied?policy=shop/a":    {`"unavailable":"Unknown`},
+		"inventory":            {`"namespace":"shop","defaultNamespace":"shop","unchecked":[`, `"noLiveFlows":"Live flows need`},
+		"view?namespace=shop":  {`"to":"control plane|API server"`, `"to":"external servers|`, `"from":"shop/Deployment/web"`, `"cause":"no agent maintained the history"`},
+		"view?namespace=other": {`"unavailable":"no traffic history can be read (missing RBAC permission`},
+		"view?namespace=../x":  {"is not the name of a namespace"},
+		"mesh":                 {`"unavailable":"you may not read`},
 	} {
-		response, err := http.Get(url + path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, err := io.ReadAll(response.Body)
-		_ = response.Body.Close()
-		for _, part := range want {
-			if err != nil || !strings.Contains(string(text), part) {
-				t.Errorf("%s lacks %s: %v\n%s", path, part, err, text)
-			}
-		}
+		awaitUIResponse(t, url+path, want)
 	}
 	if code, _, stderr := runKith(t, "ui", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "select your namespace with -n") {
 		t.Errorf("without a readable namespace: got exit code %d, %s", code, stderr)

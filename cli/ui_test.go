@@ -43,19 +43,9 @@ func TestUIServesCommandResultsUntilInterrupted(t *testing.T) {
 		"mesh":      {"node-1 is not responding: there is no pod of DaemonSet kith-system/kith on this node"},
 		"why?from=den/thief&to=shop/api-0:8080/TCP": {`"verdict":"stops"`, "does not get through", "the closest match is rule 0 of shop/api-from-web:", "name: api-from-den-thief-8080", "app: thief"},
 		"why?from=shop/nobody&to=shop/api-0":        {"pod shop/nobody: not found"},
-		"denied?policy=shop/api-from-web":           {`"records":[]`, "node-2 is not responding"},
+		"view":                                      {`"connections":[]`, `"silentNodes":[{"node":"node-1"`, `{"node":"node-2"`, "there is no pod of DaemonSet"},
 	} {
-		response, err := http.Get(strings.TrimSpace(url) + path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, err := io.ReadAll(response.Body)
-		_ = response.Body.Close()
-		for _, part := range want {
-			if err != nil || !strings.Contains(string(text), part) {
-				t.Errorf("%s lacks %s: %v\n%s", path, part, err, text)
-			}
-		}
+		awaitUIResponse(t, strings.TrimSpace(url)+path, want)
 	}
 	for body, want := range map[string]string{
 		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {namespace: shop, name: api-from-web}\nspec: {podSelector: {}}": `"title":"All changes, including those without recorded traffic","lines":[{"verdict":"stops","says":"shop/api-0 from shop/web`,

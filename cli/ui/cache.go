@@ -32,6 +32,7 @@ type loaded[V any] struct {
 type cacheItem[V any] struct {
 	loaded[V]
 	ready     context.Context // done after the first load, or after firstLoadWait
+	markReady context.CancelFunc
 	isLoading bool
 	expires   time.Time
 }
@@ -43,19 +44,19 @@ func (c *cache[K, V]) get(ctx context.Context, key K, load func(context.Context)
 	maps.DeleteFunc(c.items, func(_ K, item *cacheItem[V]) bool {
 		return !item.isLoading && time.Since(item.expires) > 10*refreshInterval
 	})
-	item, markReady := c.items[key], func() {}
+	item := c.items[key]
 	if item == nil {
 		if c.items == nil {
 			c.items = map[K]*cacheItem[V]{}
 		}
 		item = &cacheItem[V]{loaded: loaded[V]{isPending: true}}
-		item.ready, markReady = context.WithTimeout(ctx, firstLoadWait)
+		item.ready, item.markReady = context.WithTimeout(ctx, firstLoadWait)
 		c.items[key] = item
 	}
 	if !item.isLoading && time.Now().After(item.expires) {
 		item.isLoading = true
 		go func() {
-			defer markReady()
+			defer item.markReady()
 			start := time.Now()
 			value, err := load(ctx)
 			c.store(item, value, err, max(refreshInterval, pausePerLoadTime*time.Since(start)))
