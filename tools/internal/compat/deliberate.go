@@ -9,6 +9,7 @@ import (
 
 // deliberateChanges lists the permitted differences from the release. The changelog gives the upgrade step of each.
 func deliberateChanges() []deliberateChange {
+	const replacedByView = "only the page of kith ui read it, and one view that says what it lacks has replaced it"
 	return []deliberateChange{
 		{
 			"kith policy diff -o json policy.yaml egress.yaml -f pods.yaml", []string{"$.changes"},
@@ -27,6 +28,13 @@ func deliberateChanges() []deliberateChange {
 		{"command kith-agent install-cni -wait", []string{"removed"}, "an upgrade needs no separate DaemonSet, which alone passed this flag"},
 		{"JSON field strangers", []string{"removed"}, "the status has one field for this count, undecryptable"},
 		{"JSON field unheard", []string{"removed"}, "the status has one field for this list, dropped"},
+		{"JSON field hiddenWhenEmpty", []string{"removed"}, replacedByView},
+		{"JSON field rehearses", []string{"removed"}, replacedByView},
+		{"JSON field superseded", []string{"removed"}, replacedByView},
+		{"JSON field unidentified", []string{"removed"}, replacedByView},
+		{"route GET /denied", []string{"removed"}, replacedByView},
+		{"route GET /events", []string{"removed"}, replacedByView},
+		{"route GET /history", []string{"removed"}, replacedByView},
 	}
 }
 
