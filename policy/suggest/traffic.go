@@ -164,7 +164,8 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *trafficGroup) int {
 		return cmp.Or(strings.Compare(a.from.displayName(), b.from.displayName()), strings.Compare(a.to.displayName(), b.to.displayName()),
-			strings.Compare(a.protocol, b.protocol), cmp.Compare(a.port, b.port))
+			strings.Compare(a.protocol, b.protocol), cmp.Compare(a.port, b.port),
+			a.from.address.Compare(b.from.address), a.to.address.Compare(b.to.address)) // a node has one name for all its IPs
 	})
 }
 
