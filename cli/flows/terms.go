@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Term is one word of the web UI's filter: [-][KEY:]VALUE. A key stands for a flag of `kith flows`.
+// Term is one word of the web UI's filter: [-][KEY:]VALUE. Each key corresponds to a flag of `kith flows`.
 type Term struct {
 	Text       string
 	Key, Value string
@@ -100,7 +100,7 @@ func mostHelpful(problems []error) error {
 	}))]
 }
 
-// flagFilters returns the flags that the term stands for. A record must match one of them.
+// flagFilters returns the filters of `kith flows` for the term. A record must match one of them.
 func (t Term) flagFilters(ctx context.Context, r lookup.Resolver) (all []flow.Filter, err error) {
 	word := strings.ToLower(t.Value)
 	switch {
@@ -134,7 +134,7 @@ func (t Term) flagFilters(ctx context.Context, r lookup.Resolver) (all []flow.Fi
 	return all, nil
 }
 
-// meaningsOf returns the names that text stands for. As in --from, a single word is a namespace. If there is no such
+// meaningsOf returns the names that text may refer to. As in --from, a single word is a namespace. If there is no such
 // namespace, the word also names workloads and pods.
 func meaningsOf(ctx context.Context, r lookup.Resolver, text string) []string {
 	n, err := names.Parse(text, endpointSyntax())

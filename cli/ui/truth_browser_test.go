@@ -123,7 +123,7 @@ func testDeniedHoldsNoEmptyList(t *testing.T, b *browser) {
 	b.CheckNoPageErrors()
 }
 
-// testHangingServer stands for a suspended kith ui, or an SSH tunnel that has died.
+// testHangingServer simulates a suspended kith ui, or an SSH tunnel that has died.
 func testHangingServer(t *testing.T, b *browser) {
 	c := shopCluster()
 	openPage(t, b, c, 1360, 800)

@@ -110,7 +110,7 @@ func IsTraceable(r *flow.Record) bool {
 	return targetOf(r.Source) != "" && targetOf(r.Destination) != "" && (r.Summary == nil || !r.Summary.Scan)
 }
 
-// targetOf returns e as an argument of `kith why`, or "" if e stands for several.
+// targetOf returns e as an argument of `kith why`, or "" if e represents several pods, nodes or IPs.
 func targetOf(e flow.Endpoint) (target string) {
 	switch {
 	case workloadOf(e) != "" && e.Summary != nil:
