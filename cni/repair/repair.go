@@ -5,7 +5,7 @@
 // same for the pod side, where it adopts a new MAC address instead of reverting it.
 //
 // Invariants:
-//   - The kernel's state is read only after an event, to retry a repair, or after quietPassInterval without either.
+//   - The kernel's state is read only after an event, to retry a repair, and once per fullPassInterval.
 //   - A deleted attachment is never restored: its record is checked under a lock that excludes CNI operations.
 //   - An object that keeps being changed is reported, and repaired with exponential backoff.
 //
@@ -36,9 +36,9 @@ const (
 	// minPassInterval and maxPassInterval. The delay batches changes, and limits CPU use on nodes with high pod churn.
 	minPassInterval, maxPassInterval = time.Second, 2 * time.Second
 	passDelayFactor                  = 10
-	// quietPassInterval is the longest time between two passes. The kernel sends no event when accept_source_route,
-	// accept_ra or addr_gen_mode changes, and a hardening script may set them on every interface.
-	quietPassInterval = time.Minute
+	// fullPassInterval is the time between two passes that read the sysctls of every veth. The kernel sends no event when
+	// accept_source_route, accept_ra or addr_gen_mode changes, and a hardening script may set them on every interface.
+	fullPassInterval = time.Minute
 	// repairsBeforeBackoff is how many times a veth or sysctl is repaired without delay. After that, another process is
 	// assumed to be undoing the repairs, and backoff starts.
 	repairsBeforeBackoff = 10
@@ -62,6 +62,8 @@ type Links interface {
 type HostSideReader interface {
 	Read(context.Context) (map[string]cni.HostSide, error)
 	Changed() <-chan struct{}
+	// ForgetSysctls makes the next Read read all sysctls, and not only those of the veths that an event has named.
+	ForgetSysctls()
 }
 
 // Records gives read access to the node's attachments.
@@ -123,15 +125,20 @@ func (r *Repairer) EnsureIPv6Forwarding(podCIDRs []netip.Prefix) error {
 func (r *Repairer) Run(ctx context.Context, sides HostSideReader, tryLock func(cni.Key) (release func(), locked bool)) error {
 	r.tryLock = tryLock
 	changed, ended := sides.Changed(), r.operationEnded.Subscribe()
+	var fullPassAt time.Time
 	for {
 		start := time.Now()
+		if !start.Before(fullPassAt) {
+			sides.ForgetSysctls()
+			fullPassAt = start.Add(fullPassInterval)
+		}
 		retryAt := r.repairAll(ctx, sides)
 		if !task.Sleep(ctx, min(max(passDelayFactor*time.Since(start), minPassInterval), maxPassInterval)) {
 			return nil
 		}
-		wait := quietPassInterval
+		wait := time.Until(fullPassAt)
 		if !retryAt.IsZero() {
-			wait = time.Until(retryAt)
+			wait = min(wait, time.Until(retryAt))
 		}
 		select {
 		case <-ctx.Done():
@@ -170,6 +177,9 @@ func (r *Repairer) repairAll(ctx context.Context, sides HostSideReader) (retryAt
 	r.pruneHistory(drifts)
 	for _, d := range drifts {
 		scheduleRetry(r.repairVeth(ctx, d))
+		if !d.Gone { // the repair may cause no event, and whatever changed this veth may have changed others
+			sides.ForgetSysctls()
+		}
 	}
 	return retryAt
 }

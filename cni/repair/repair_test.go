@@ -31,6 +31,7 @@ type fakeNode struct {
 	operationRunning bool // a CNI operation holds the attachment's lock
 	deleteOnLock     bool // simulate a DEL that finishes just before the lock is taken
 	readCount        int
+	forgetCount      int
 }
 
 func newFakeNode(a cni.Attachment) *fakeNode {
@@ -56,6 +57,8 @@ func (n *fakeNode) Read(context.Context) (map[string]cni.HostSide, error) {
 	n.readCount++
 	return maps.Clone(n.hostSides), nil
 }
+
+func (n *fakeNode) ForgetSysctls() { n.update(func() { n.forgetCount++ }) }
 
 func (n *fakeNode) Changed() <-chan struct{} { return n.changed.Subscribe() }
 
@@ -171,7 +174,7 @@ func TestVethIsRestoredOnChangeNotificationWithoutPolling(t *testing.T) {
 	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
 		passes := func() int { return withLock(w, func() int { return w.readCount }) }
 		before := passes()
-		advanceTime(quietPassInterval / 2)
+		advanceTime(fullPassInterval / 2)
 		if n := passes() - before; n != 0 {
 			t.Errorf("got %d reads without an event, want 0", n)
 		}
@@ -191,10 +194,31 @@ func TestSysctlThatChangesWithoutAnEventIsRestored(t *testing.T) {
 		side := healthyHostSide(a)
 		side.Sysctls[cni.Sysctl{Family: "ipv4", Name: "accept_source_route"}.Path(a.HostInterface)] = "1"
 		w.update(func() { w.hostSides[a.HostInterface] = side })
-		advanceTime(quietPassInterval + maxPassInterval)
+		advanceTime(fullPassInterval + maxPassInterval)
 		if n := w.restoreCount(); n != 1 {
 			t.Errorf("got %d repairs, want 1", n)
 		}
+	})
+}
+
+func TestAllSysctlsAreReadOncePerIntervalAndAfterARepair(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
+		expect := func(when string, want int) {
+			t.Helper()
+			if got := withLock(w, func() int { return w.forgetCount }); got != want {
+				t.Errorf("%s: got %d reads of all sysctls, want %d", when, got, want)
+			}
+		}
+		for range 10 {
+			advanceTime(fullPassInterval / 12)
+			u.OperationEnded()
+		}
+		expect("after CNI operations", 1)
+		advanceTime(fullPassInterval / 6)
+		expect("one interval after the start", 2)
+		w.setLinkDown(a)
+		advanceTime(maxPassInterval)
+		expect("after a repair", 3)
 	})
 }
 

@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -83,24 +83,32 @@ func (l *Links) Forwarding() (ipv4, ipv6 bool, err error) {
 	return value4 != "0", value6 != "0", err
 }
 
-// Read returns the state of all host-side veths, keyed by name. A change during the call is signaled on Changed.
+// Read returns the state of all host-side veths, keyed by name. A change during the call is signaled on Changed. It
+// reads a veth's sysctls again only after a notification about that veth, or after ForgetSysctls. Calls must not overlap.
 func (w *Watch) Read(context.Context) (map[string]cni.HostSide, error) {
 	links, err := nldump.Links()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
 	sides, names := map[string]cni.HostSide{}, map[int]string{}
+	links = slices.DeleteFunc(links, func(link netlink.Link) bool { return !isHostSide(link) })
 	for _, link := range links {
-		if isHostSide(link) {
-			name := link.Attrs().Name
-			names[link.Attrs().Index] = name
-			sides[name] = w.readLinkState(link)
-		}
+		names[link.Attrs().Index] = link.Attrs().Name
 	}
-	// Store the interface indexes before reading routes and neighbors. Notifications are filtered by these indexes, so
-	// a change to a new veth during the read would otherwise be missed.
-	watched := maps.Clone(names)
-	w.namesByIndex.Store(&watched)
+	// Store the interface indexes before reading sysctls, routes and neighbors. Notifications are filtered by these
+	// indexes, so a change to a new veth during the read would otherwise be missed.
+	w.namesByIndex.Store(&names)
+	unchanged := w.takeUnchangedSysctls()
+	for _, link := range links {
+		side := readLinkState(link)
+		if side.Sysctls = unchanged[link.Attrs().Index]; side.Sysctls == nil {
+			side.Sysctls = w.links.sysctls.readHostSide(link.Attrs().Name)
+		}
+		if side.Up { // Create sets the sysctls before it sets the veth up
+			w.sysctls[link.Attrs().Index] = side.Sysctls
+		}
+		sides[link.Attrs().Name] = side
+	}
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		if err := w.readRoutes(family, names, sides); err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
@@ -112,19 +120,13 @@ func (w *Watch) Read(context.Context) (map[string]cni.HostSide, error) {
 	return sides, nil
 }
 
-// readLinkState returns a veth's flags, MAC address and sysctls, without routes and neighbor entries.
-func (w *Watch) readLinkState(link netlink.Link) cni.HostSide {
+// readLinkState returns a veth's flags and MAC address, without sysctls, routes and neighbor entries.
+func readLinkState(link netlink.Link) cni.HostSide {
 	h := cni.HostSide{
-		Up:      link.Attrs().Flags&net.FlagUp != 0,
-		Sysctls: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbors: map[netip.Addr]cni.MAC{},
+		Up:     link.Attrs().Flags&net.FlagUp != 0,
+		Routes: map[netip.Addr]bool{}, Neighbors: map[netip.Addr]cni.MAC{},
 	}
 	copy(h.MAC[:], link.Attrs().HardwareAddr)
-	for _, s := range (cni.Attachment{Addresses: []netip.Addr{netip.IPv6Unspecified()}}).HostSysctls() {
-		path := s.Path(link.Attrs().Name)
-		if value, err := w.links.sysctls.get(path); err == nil {
-			h.Sysctls[path] = value
-		}
-	}
 	return h
 }
 

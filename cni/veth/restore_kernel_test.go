@@ -116,6 +116,8 @@ func TestHostSideChangesAreDetectedAndRestored(t *testing.T) {
 		{unix.RTNLGRP_IPV4_NETCONF, "sysctl -qw net.ipv4.conf.HOST.rp_filter=1", "rp_filter is 1, not 0"},
 		{unix.RTNLGRP_IPV4_NETCONF, "sysctl -qw net.ipv4.conf.HOST.forwarding=0", "forwarding is 0, not 1"},
 		{unix.RTNLGRP_IPV6_NETCONF, "sysctl -qw net.ipv6.conf.HOST.forwarding=0", "forwarding is 0, not 1"},
+		{unix.RTNLGRP_IPV4_NETCONF, "sysctl -qw net.ipv4.ip_forward=0", "forwarding is 0, not 1"},
+		{unix.RTNLGRP_IPV6_NETCONF, "sysctl -qw net.ipv6.conf.all.forwarding=0", "forwarding is 0, not 1"},
 		{route6, "sysctl -qw net.ipv6.conf.HOST.disable_ipv6=1", "disable_ipv6 is 1, not 0"},
 	} {
 		t.Run(tt.command, func(t *testing.T) {
@@ -132,6 +134,7 @@ func TestHostSideChangesAreDetectedAndRestored(t *testing.T) {
 			if err := l.Restore(t.Context(), a); err != nil {
 				t.Fatal(err)
 			}
+			w.watch.ForgetSysctls()
 			if found := w.readDamages(a); len(found) > 0 {
 				t.Errorf("got damage %+v after Restore, want none", found)
 			}
@@ -145,6 +148,29 @@ func TestHostSideChangesAreDetectedAndRestored(t *testing.T) {
 				run(t, "ping", "-c1", "-W20", addr.String())
 			}
 		})
+	}
+}
+
+// The kernel does not announce a change of accept_source_route, so that sysctl shows which veths Read has read again.
+func TestReadRereadsOnlyTheSysctlsOfChangedVeths(t *testing.T) {
+	l := setUpNode(t)
+	a, b := newAttachment("a", newSandbox(t), "10.1.0.2"), newAttachment("b", newSandbox(t), "10.1.0.3")
+	mustCreate(t, l, a)
+	w := startWatch(t, l, watchedGroups()...)
+	w.drainEvents(a)
+	run(t, "sysctl", "-qw", "net.ipv4.conf."+a.HostInterface+".accept_source_route=1")
+	mustCreate(t, l, b)
+	w.drainEvents(b)
+	if err := l.Delete(t.Context(), b.HostInterface); err != nil {
+		t.Fatal(err)
+	}
+	w.drainEvents(a)
+	if found := w.readDamages(a); len(found) > 0 {
+		t.Errorf("the ADD and DEL of another pod caused a read of this pod's sysctls: %q", found[0].Differences)
+	}
+	w.watch.ForgetSysctls()
+	if found := w.readDamages(a); len(found) != 1 {
+		t.Errorf("got %d damaged veths after ForgetSysctls, want 1", len(found))
 	}
 }
 

@@ -40,6 +40,18 @@ func (s sysctls) configureHostSide(a cni.Attachment) error {
 	return nil
 }
 
+// readHostSide returns the value of cni.HostSide.Sysctls for the named veth.
+func (s sysctls) readHostSide(name string) map[string]string {
+	values := map[string]string{}
+	for _, setting := range (cni.Attachment{Addresses: []netip.Addr{netip.IPv6Unspecified()}}).HostSysctls() {
+		path := setting.Path(name)
+		if value, err := s.get(path); err == nil {
+			values[path] = value
+		}
+	}
+	return values
+}
+
 func (s sysctls) configurePodSide(a cni.Attachment) error {
 	v6 := "ipv6/conf/" + a.IfName
 	settings := []sysctlSetting{{v6 + "/accept_ra", "0"}, {v6 + "/accept_dad", "0"}, {v6 + "/dad_transmits", "0"}}
@@ -101,8 +113,8 @@ func (l *Links) EnableIPv6Forwarding() error {
 	return l.sysctls.set([]sysctlSetting{{forwarding, "1"}})
 }
 
-// get returns a sysctl's value. It uses raw system calls because it is hot: it runs several times per pod whenever any
-// pod is added or deleted. Package os would make three times as many system calls, and wake the network poller.
+// get returns a sysctl's value. It uses raw system calls because it is hot: it runs several times per pod every
+// minute. Package os would make three times as many system calls, and wake the network poller.
 func (s sysctls) get(path string) (string, error) {
 	fd, err := unix.Open(filepath.Join(s.root, "net", path), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
@@ -22,6 +23,12 @@ type Watch struct {
 	handle       *netlink.Handle
 	events       *linkwatch.Watcher
 	namesByIndex atomic.Pointer[map[int]string] // host-side veth names by interface index, as of the last Read
+
+	sysctls       map[int]map[string]string // the sysctls that Read has read, by interface index
+	lastOverflows uint64                    // the watcher's overflow count at the last Read
+
+	mu             sync.Mutex
+	changedIndexes map[int]bool // the interfaces of the relevant notifications since the last Read
 }
 
 // Watch subscribes to rtnetlink notifications. Changes from this point on are signaled once Run is called.
@@ -46,7 +53,7 @@ func (l *Links) watchGroups(groups []uint) (*Watch, error) {
 		handle.Close()
 		return nil, fmt.Errorf("watch interfaces: %w", err)
 	}
-	return &Watch{links: l, handle: handle, events: events}, nil
+	return &Watch{links: l, handle: handle, events: events, changedIndexes: map[int]bool{}}, nil
 }
 
 // Changed returns a channel that receives after any process, including this one, may have changed a host-side veth. It
@@ -60,7 +67,36 @@ func (w *Watch) Close() error {
 }
 
 // Run reads rtnetlink notifications until ctx is canceled.
-func (w *Watch) Run(ctx context.Context) error { return w.events.Run(ctx, w.isRelevant) }
+func (w *Watch) Run(ctx context.Context) error { return w.events.Run(ctx, w.recordChange) }
+
+// ForgetSysctls makes the next Read read the sysctls of every veth. It must not be called during a Read.
+func (w *Watch) ForgetSysctls() { w.sysctls = nil }
+
+func (w *Watch) recordChange(m linkwatch.Message) bool {
+	if !w.isRelevant(m) {
+		return false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.changedIndexes[m.Index()] = true
+	return true
+}
+
+// takeUnchangedSysctls empties w.sysctls, and returns the entries that no notification has outdated.
+func (w *Watch) takeUnchangedSysctls() map[int]map[string]string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	unchanged, overflows := w.sysctls, w.events.Overflows()
+	if overflows != w.lastOverflows || w.changedIndexes[linkwatch.AllLinks] {
+		unchanged = nil
+	}
+	for index := range w.changedIndexes {
+		delete(unchanged, index)
+	}
+	clear(w.changedIndexes)
+	w.sysctls, w.lastOverflows = map[int]map[string]string{}, overflows
+	return unchanged
+}
 
 // isRelevant reports whether a notification may concern a host-side veth. Two kinds of lost route are only visible
 // indirectly. When a link goes down, the kernel flushes its routes without route notifications, so link changes are
