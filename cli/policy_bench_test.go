@@ -4,156 +4,127 @@ package cli
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"testing/fstest"
 	"time"
 )
 
-// BenchmarkPolicyCommands runs commands on 500 workloads and 1,500 policies, each in a process of its own. It reports
-// their processor time as a multiple of that of `kith policy check`, and their peak resident memory. The targets are at
-// most 10 and 300 MB.
+var (
+	benchProgram = flag.String("cli", "", "the absolute path of a build of kith that BenchmarkPolicyCommands runs instead of this one")
+	benchDir     = flag.String("keep", "", "a directory in which BenchmarkPolicyCommands keeps its inputs and outputs")
+)
+
+// benchCommand is a subcommand of `kith policy`, with arguments that name the files of repositoryShape.files.
+type benchCommand struct{ name, args string }
+
+func benchCommands() []benchCommand {
+	const (
+		all     = " -f workloads.yaml -f policies.yaml"
+		suggest = "suggest -A --allow-gaps --flows flows.json -f workloads.yaml -f pods.yaml"
+		diff    = "diff policies.yaml changed.yaml -f workloads.yaml"
+	)
+	return []benchCommand{
+		{"check", "check --from team0/deploy/app1 --to team0/svc/app0 --port 80" + all},
+		{"lint", "lint" + all},
+		{"lint-sarif", "lint -o sarif" + all},
+		{"diff", diff},
+		{"diff-markdown", diff + " -o markdown"},
+		{"diff-flows-json", diff + " --flows flows.json -f pods.yaml -o json"},
+		{"diff-first-policies", "diff none.yaml policies.yaml -f workloads.yaml"},
+		{"matrix", "matrix --ports 8000" + all},
+		{"matrix-list", "matrix --ports 8000 -o list" + all},
+		{"matrix-to-one-json", "matrix --ports 8000 --to team0/app=app0 -o json" + all},
+		{"matrix-expect", "matrix --expect expected.txt" + all},
+		{"suggest", suggest},
+		{"suggest-existing", suggest + " -f policies.yaml"},
+		{"suggest-denied-json", suggest + " -f changed.yaml --denied -o json"},
+		{"suggest-namespace", suggest + " --by namespace"},
+		{"suggest-namespace-existing", suggest + " --by namespace -f policies.yaml"},
+		{"convert-calico", "convert -f calico.yaml"},
+		{"convert-cilium-json", "convert -f cilium.yaml --pod-cidr 10.244.0.0/16 --node-cidr 192.168.0.0/24 -o json"},
+		{"convert-admin", "convert -f admin.yaml"},
+	}
+}
+
+// BenchmarkPolicyCommands runs each offline command on repositories of 100 and 1,000 workloads, in a process of its
+// own. It reports the processor time and the peak resident memory for 1,000 workloads, and by what factor the time and
+// the output have grown. The target for x-time is at most 15, unless x-output is larger.
 func BenchmarkPolicyCommands(b *testing.B) {
-	dir := b.TempDir()
-	if err := os.CopyFS(dir, largeRepository()); err != nil {
-		b.Fatal(err)
-	}
-	for _, command := range []struct{ name, args string }{
-		{"lint", "lint"},
-		{"expect-patterns", "matrix --expect patterns.txt"},
-		{"expect-every-pair", "matrix --expect pairs.txt"},
-	} {
-		b.Run(command.name, func(b *testing.B) {
-			var reference, total time.Duration
-			var peak int64
-			for b.Loop() {
-				check, _ := measurePolicyCommand(b, dir, "check --from team0/app0 --to team0/app1 --port 8001")
-				used, memory := measurePolicyCommand(b, dir, command.args)
-				reference += check
-				total += used
-				peak = max(peak, memory)
-			}
-			b.ReportMetric(float64(total)/float64(b.N), "ns/op")
-			b.ReportMetric(float64(total)/float64(reference), "x-check")
-			b.ReportMetric(float64(peak)/1e6, "peak-MB")
-		})
-	}
-}
-
-// BenchmarkLintSharedConfigMap runs lint on services that all read one ConfigMap, which has the URL of each. It reports
-// the processor time for 150 services as a multiple of that for 15. The target is at most 15.
-func BenchmarkLintSharedConfigMap(b *testing.B) {
-	for _, shape := range []struct{ name, ingress string }{
-		{"one-client", "[{from: [{podSelector: {matchLabels: {app: PREVIOUS}}}]}]"},
-		{"all-clients", "[{from: [{podSelector: {}}]}]"},
-		{"no-client", "[]"},
-	} {
+	for _, shape := range repositoryShapes() {
 		b.Run(shape.name, func(b *testing.B) {
-			small, large := servicesWithSharedConfigMap(b, 15, shape.ingress), servicesWithSharedConfigMap(b, 150, shape.ingress)
-			var reference, total time.Duration
-			for b.Loop() {
-				few, _ := measurePolicyCommand(b, small, "lint")
-				many, _ := measurePolicyCommand(b, large, "lint")
-				reference += few
-				total += many
+			smallDir, largeDir := shape.write(b, 100), shape.write(b, 1000)
+			for _, command := range benchCommands() {
+				b.Run(command.name, func(b *testing.B) {
+					var small, large commandCost
+					for b.Loop() {
+						small.add(b, smallDir, command)
+						large.add(b, largeDir, command)
+					}
+					b.ReportMetric(0, "ns/op")
+					b.ReportMetric(large.processorTime.Seconds()/float64(b.N), "cpu-s")
+					b.ReportMetric(float64(large.peakBytes)/1e6, "peak-MB")
+					b.ReportMetric(float64(large.processorTime)/float64(small.processorTime), "x-time")
+					b.ReportMetric(float64(large.outputBytes)/float64(small.outputBytes), "x-output")
+				})
 			}
-			b.ReportMetric(float64(total)/float64(b.N), "ns/op")
-			b.ReportMetric(float64(total)/float64(reference), "x-15-services")
 		})
 	}
 }
 
-// servicesWithSharedConfigMap returns a directory with the manifests of n services. Their findings are silenced, so
-// that lint exits with 0.
-func servicesWithSharedConfigMap(b *testing.B, n int, ingress string) (dir string) {
+// write returns a directory with the files for a number of workloads.
+func (s repositoryShape) write(b *testing.B, workloads int) (dir string) {
 	b.Helper()
-	template := lintApp("APP", "ports: [{name: web, containerPort: 8080}], envFrom: [{configMapRef: {name: urls}}]") +
-		lintObject("v1", "Service", "APP", "spec: {selector: {app: APP}, ports: [{port: 80, targetPort: web}]}") +
-		lintPolicy("APP", "podSelector: {matchLabels: {app: APP}}, ingress: "+ingress)
-	var all, urls []byte
-	for i := range n {
-		all = append(all, strings.NewReplacer("APP", fmt.Sprint("app", i), "PREVIOUS", fmt.Sprint("app", (i+n-1)%n)).Replace(template)...)
-		urls = fmt.Appendf(urls, "APP%d_URL: 'http://app%d', ", i, i)
-	}
-	const configMap = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {namespace: shop, name: urls, annotations: {kith.network/lint-ignore: AddressDenied}}, data: {%s}}\n"
-	dir = b.TempDir()
-	if err := os.CopyFS(dir, fstest.MapFS{"all.yaml": {Data: fmt.Appendf(all, configMap, urls)}}); err != nil {
+	dir = filepath.Join(cmp.Or(*benchDir, b.TempDir()), fmt.Sprint(s.name, "-", workloads))
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		b.Fatal(err)
+	}
+	for name, text := range s.files(workloads) {
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
+			b.Fatal(err)
+		}
 	}
 	return dir
 }
 
-// measurePolicyCommand runs a subcommand of `kith policy`, which must exit with 0, on the manifests in dir.
-func measurePolicyCommand(b *testing.B, dir, args string) (processorTime time.Duration, peakBytes int64) {
-	b.Helper()
-	return measureProgram(b, "", dir, args)
+// commandCost is the cost of all runs of a command.
+type commandCost struct {
+	processorTime          time.Duration
+	peakBytes, outputBytes int64
 }
 
-// measureProgram is like measurePolicyCommand, but runs another build of the CLI unless program is empty.
-func measureProgram(b *testing.B, program, dir, args string) (processorTime time.Duration, peakBytes int64) {
+// add runs a command in dir. The output goes to a file there, because Linux counts the memory of the benchmark's process
+// in the peak of its children.
+func (c *commandCost) add(b *testing.B, dir string, command benchCommand) {
 	b.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		b.Fatal(err)
 	}
-	cmd := exec.CommandContext(b.Context(), cmp.Or(program, self), strings.Fields("policy "+args+" -f all.yaml")...)
+	program := cmp.Or(*benchProgram, self)
+	out, err := os.Create(filepath.Join(dir, command.name+"."+filepath.Base(program)+".out"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer out.Close()
+	cmd := exec.CommandContext(b.Context(), program, strings.Fields("policy "+command.args)...)
 	cmd.Args[0], cmd.Dir = "kith", dir // see TestMain
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+os.DevNull)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		b.Fatalf("%s: %v\n%.2000s", args, err, out)
+	cmd.Stdout, cmd.Stderr = out, out
+	if err := cmd.Run(); err != nil && cmd.ProcessState.ExitCode() != exitDifferent {
+		text, _ := os.ReadFile(out.Name())
+		b.Fatalf("%s in %s: %v\n%s", command.args, dir, err, text[max(0, len(text)-500):])
 	}
-	state := cmd.ProcessState
-	return state.UserTime() + state.SystemTime(), int64(state.SysUsage().(*syscall.Rusage).Maxrss) << 10
-}
-
-// largeRepository returns manifests and two expectations that hold. Each workload has a port of its own, and may reach
-// DNS and the next workload of its namespace.
-func largeRepository() fstest.MapFS {
-	const workloads, perNamespace, firstPort = 500, 10, 8000
-	const manifests = `---
-apiVersion: apps/v1
-kind: Deployment
-metadata: {namespace: TEAM, name: APP}
-spec:
-  template:
-    metadata: {labels: {app: APP}}
-    spec: {containers: [{name: c, ports: [{name: web, containerPort: PORT}], env: [{name: URL, value: 'http://NEXT:80'}]}]}
----
-{apiVersion: v1, kind: Service, metadata: {namespace: TEAM, name: APP}, spec: {selector: {app: APP}, ports: [{port: 80, targetPort: web}]}}
-`
-	const policy = `---
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata: {namespace: TEAM, name: APP-%d}
-spec: {podSelector: {matchLabels: {app: APP}}, %s}
-`
-	template := manifests
-	for i, rules := range []string{
-		"ingress: [{from: [{podSelector: {matchLabels: {app: PREVIOUS}}}], ports: [{port: PORT}]}]",
-		"egress: [{to: [{podSelector: {matchLabels: {app: NEXT}}}], ports: [{port: web}]}]",
-		"egress: [{to: [{namespaceSelector: {}}], ports: [{port: 53, protocol: UDP}, {port: 53}]}]",
-	} {
-		template += fmt.Sprintf(policy, i, rules)
+	written, err := out.Stat()
+	if err != nil {
+		b.Fatal(err)
 	}
-	team := func(i int) string { return fmt.Sprint("team", i/perNamespace) }
-	app := func(i int) string { return fmt.Sprint("app", i%perNamespace) }
-	var all, pairs []byte
-	patterns := []byte("* * * deny\n")
-	for i := range workloads {
-		fill := strings.NewReplacer("TEAM", team(i), "APP", app(i), "NEXT", app(i+1), "PREVIOUS", app(i+perNamespace-1), "PORT", fmt.Sprint(firstPort+i))
-		all = append(all, fill.Replace(template)...)
-		patterns = append(patterns, fill.Replace("TEAM/APP TEAM/APP * allow\nTEAM/PREVIOUS* TEAM/APP PORT allow\n")...)
-		for j := range workloads {
-			verdict := "deny"
-			if i == j || i == 0 && j == 1 {
-				verdict = "allow"
-			}
-			pairs = fmt.Appendf(pairs, "%s/%s %s/%s %d %s\n", team(i), app(i), team(j), app(j), firstPort+1, verdict)
-		}
-	}
-	return fstest.MapFS{"all.yaml": {Data: all}, "patterns.txt": {Data: patterns}, "pairs.txt": {Data: pairs}}
+	c.outputBytes += written.Size()
+	c.processorTime += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	c.peakBytes = max(c.peakBytes, int64(cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)<<10)
 }
