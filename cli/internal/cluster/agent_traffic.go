@@ -55,12 +55,22 @@ func (f FlowSource) readAgents(ctx context.Context, client *Client, since time.T
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
-			nodes[i] = client.queryWithCoverage(ctx, a, flow.Query{Since: since, Coverage: true})
+			nodes[i] = client.queryWithCoverage(ctx, a, f.agentQuery(since))
 			return nil
 		})
 	}
 	_ = group.Wait() // the goroutines always return nil
 	return f.agentTraffic(nodes, since, now), ctx.Err()
+}
+
+// agentQuery returns the query for every node. No node can be skipped, because any may have run a pod of the namespaces.
+// A filter names only one namespace, and changes neither the coverage nor the loss records.
+func (f FlowSource) agentQuery(since time.Time) flow.Query {
+	q := flow.Query{Since: since, Coverage: true}
+	if len(f.Namespaces) == 1 {
+		q.Namespace = f.Namespaces[0]
+	}
+	return q
 }
 
 // queryWithCoverage queries one agent.

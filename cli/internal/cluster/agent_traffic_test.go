@@ -132,3 +132,29 @@ func TestNamesThatShareAnIPAreCountedOnce(t *testing.T) {
 		t.Errorf("got %v, want %v", counts, want)
 	}
 }
+
+func TestAgentsOmitOnlyRecordsThatAreNotSelected(t *testing.T) {
+	ends := []flow.Endpoint{{}, {Owner: &flow.Owner{Node: "n1"}}}
+	for _, namespace := range []string{"shop", "shop-2", "data"} {
+		ends = append(ends, flow.Endpoint{Owner: &flow.Owner{Namespace: namespace, Pod: "deleted"}})
+	}
+	all := []flow.Record{{Node: "n1", Lost: 1}, {Node: "n2", Lost: 1, LostInNamespace: "shop"}}
+	for _, from := range ends {
+		for _, to := range ends {
+			all = append(all, flow.Record{Node: "n1", Source: from, Destination: to})
+		}
+	}
+	for namespaces, wantSent := range map[string]int{"shop": 11, "shop data": len(all), "": len(all)} {
+		f := FlowSource{Namespaces: strings.Fields(namespaces)}
+		matches, err := f.agentQuery(time.Time{}).Matcher()
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent := slices.DeleteFunc(slices.Clone(all), func(r flow.Record) bool { return !matches(&r) })
+		got, gotGaps := f.selectRecords(sent)
+		want, wantGaps := f.selectRecords(all)
+		if len(sent) != wantSent || len(got) != len(want) || len(gotGaps) != len(wantGaps) {
+			t.Errorf("%q: got %d sent, %d selected and %d gaps, want %d, %d and %d", namespaces, len(sent), len(got), len(gotGaps), wantSent, len(want), len(wantGaps))
+		}
+	}
+}
