@@ -34,7 +34,7 @@ func TestCheckReadsTheServicesOfAClusterForAnOutsideClient(t *testing.T) {
 		objects := balancedCluster(fields, statusVIP) + lintAPIIngress("{from: [{ipBlock: {cidr: 192.168.0.0/24}}]}")
 		nodes := parseLintObjects(t, nodeManifests(2))
 		kubeconfig := startClusterWithoutKith(t, objects, map[string]any{
-			"/api/v1/nodes": map[string]any{"apiVersion": "v1", "kind": "List", "items": []any{nodes[0].Object, nodes[1].Object}},
+			"/api/v1/nodes": map[string]any{"apiVersion": "v1", "kind": "NodeList", "items": []any{nodes[0].Object, nodes[1].Object}},
 		})
 		checkOutput(t, "policy check -n shop --from 203.0.113.7 --to shop/api --port 8080 --kubeconfig "+kubeconfig, exitReady, want)
 	}

@@ -62,7 +62,7 @@ func startClusterWithoutKith(t *testing.T, input string, overrides map[string]an
 				items = append(items, o.Object)
 			}
 		}
-		responses[strings.Replace(path, "*", "namespaces/shop", 1)] = map[string]any{"apiVersion": "v1", "kind": "List", "items": items}
+		responses[strings.Replace(path, "*", "namespaces/shop", 1)] = map[string]any{"apiVersion": "v1", "kind": kind + "List", "items": items}
 	}
 	maps.Copy(responses, overrides)
 	return fakeAPIServer(t, http.StatusForbidden, responses)

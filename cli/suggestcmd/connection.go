@@ -73,7 +73,7 @@ func readEnds(ctx context.Context, client *cluster.Client, snapshot cluster.Snap
 			}
 		}
 	}
-	if snapshot.Pods, err = client.List(ctx, slices.Collect(maps.Values(namespaces))...); err != nil {
+	if snapshot.Pods, err = client.ListTrimmed(ctx, slices.Collect(maps.Values(namespaces))...); err != nil {
 		return in, err
 	}
 	if in.Manifests, err = manifest.Read(manifest.LiveSource(snapshot.Manifests())); err != nil {

@@ -35,7 +35,7 @@ type objectSelection struct {
 func newSelection(ctx context.Context, client *cluster.Client) (*objectSelection, error) {
 	s := &objectSelection{client: client, pods: map[string]corev1.Pod{}, runningPodIPs: map[netip.Addr]bool{}, services: map[string]corev1.Service{}}
 	return s, forEachObject(ctx, cluster.Nodes, client.API.CoreV1().Nodes().List, metav1.ListOptions{}, func(n *corev1.Node) error {
-		s.nodes = append(s.nodes, trimNode(n))
+		s.nodes = append(s.nodes, cluster.TrimNode(n))
 		return nil
 	})
 }
@@ -87,7 +87,7 @@ func (s *objectSelection) addTarget(ctx context.Context, t why.Target, port why.
 func (s *objectSelection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
 	return forEachObject(ctx, cluster.Pods.In(namespace), s.client.API.CoreV1().Pods(namespace).List, selector, func(o *corev1.Pod) error {
 		if p := convertPod(o); keep == nil || keep(p) {
-			s.pods[p.String()] = trimPod(o)
+			s.pods[p.String()] = cluster.TrimPod(o)
 			for _, a := range p.Addresses {
 				s.runningPodIPs[a] = s.runningPodIPs[a] || p.UnreachableReason == ""
 			}
@@ -196,7 +196,7 @@ func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, e
 		if r := cluster.NetworkPolicies.In(p.Namespace); !slices.Contains(policies, r) {
 			policies = append(policies, r)
 			add := func(n *corev1.Namespace) error {
-				n.TypeMeta = coreTypeMeta("Namespace")
+				n.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"} // the items of a typed list have none
 				namespaces = append(namespaces, *n)
 				return nil
 			}

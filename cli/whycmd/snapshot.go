@@ -108,12 +108,11 @@ func nodesFromPods(pods []corev1.Pod) (nodes []policy.Node) {
 	return nodes
 }
 
-// unhealthyConditions describes a node's abnormal conditions: Ready if it is not true, and any other condition, such as
-// MemoryPressure, if it is true.
+// unhealthyConditions describes a node's abnormal conditions.
 func unhealthyConditions(o *corev1.Node) string {
 	var all []string
 	for _, c := range o.Status.Conditions {
-		if (c.Status == corev1.ConditionTrue) != (c.Type == corev1.NodeReady) {
+		if cluster.IsAbnormal(c) {
 			all = append(all, fmt.Sprintf("%s is %s, %s", c.Type, c.Status, cmp.Or(strings.TrimSuffix(c.Message, "."), c.Reason)))
 		}
 	}

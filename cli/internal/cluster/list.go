@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -145,12 +146,36 @@ func (c *Client) List(ctx context.Context, resources ...Resource) ([]byte, error
 	return list.bytes(), nil
 }
 
+// ListTrimmed is like List, but reduces pods and Nodes with TrimPod and TrimNode.
+func (c *Client) ListTrimmed(ctx context.Context, resources ...Resource) ([]byte, error) {
+	var list jsonList
+	for _, r := range resources {
+		var err error
+		switch r.In("") {
+		case Pods:
+			err = RequestError("list", r, eachItem(ctx, c.Core(r).List, "", func(p *corev1.Pod) error { return list.encode(TrimPod(p)) }))
+		case Nodes:
+			err = RequestError("list", r, eachItem(ctx, c.Core(r).List, "", func(n *corev1.Node) error { return list.encode(TrimNode(n)) }))
+		default:
+			err = c.Each(ctx, r, list.add)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return list.bytes(), nil
+}
+
 // jsonList collects objects as encoded JSON, which takes far less memory than their unstructured form.
 type jsonList [][]byte
 
 func (l *jsonList) add(u *unstructured.Unstructured) error {
 	u.SetManagedFields(nil)
-	text, err := json.Marshal(u.Object)
+	return l.encode(u.Object)
+}
+
+func (l *jsonList) encode(object any) error {
+	text, err := json.Marshal(object)
 	*l = append(*l, text)
 	return err
 }

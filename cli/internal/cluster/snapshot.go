@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/internal/kube/apiendpoints"
 )
 
-// Snapshot contains the cluster's objects, each resource as a JSON list. A list that was not read is nil.
+// Snapshot contains the cluster's objects, each resource as a result of ListTrimmed. A list that was not read is nil.
 type Snapshot struct {
 	Namespaces, Nodes, Pods                 []byte
 	NetworkPolicies, ClusterNetworkPolicies []byte
@@ -98,7 +98,7 @@ func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 	var group sync.WaitGroup
 	for i, p := range parts {
 		group.Go(func() {
-			*p.dest, errs[i] = c.List(ctx, p.resource)
+			*p.dest, errs[i] = c.ListTrimmed(ctx, p.resource)
 			if !apierrors.IsForbidden(errs[i]) || len(fallback) == 0 {
 				return
 			}
@@ -131,7 +131,7 @@ func (c *Client) listInNamespaces(ctx context.Context, r Resource, namespaces []
 	for _, namespace := range namespaces {
 		all = append(all, r.In(namespace))
 	}
-	return c.List(ctx, all...)
+	return c.ListTrimmed(ctx, all...)
 }
 
 // getNamespaces reads Namespaces one by one instead of listing them. The built-in roles view, edit and admin allow a

@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 )
 
@@ -75,5 +77,32 @@ func TestOnlyUnreadPoliciesLeaveOtherResourcesComplete(t *testing.T) {
 		if got := s.LacksMoreThanPolicies(); got != want {
 			t.Errorf("without %s: got LacksMoreThanPolicies %t, want %t", r, got, want)
 		}
+	}
+}
+
+func TestSnapshotAsksForProtocolBuffersAndTrimsPodsAndNodes(t *testing.T) {
+	items := map[string]string{
+		"/api/v1/pods":  `"kind":"PodList","items":[{"metadata":{"name":"kept"},"spec":{"containers":[{"image":"dropped"}]}}]`,
+		"/api/v1/nodes": `"kind":"NodeList","items":[{"metadata":{"name":"kept"},"status":{"images":[{"names":["dropped"]}]}}]`,
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if accept := r.Header.Get("Accept"); items[r.URL.Path] != "" && !strings.HasPrefix(accept, runtime.ContentTypeProtobuf) {
+			t.Errorf("%s: got Accept %q, want protocol buffers first", r.URL.Path, accept)
+		}
+		if !strings.HasSuffix(r.URL.Path, "s") || strings.Contains(r.URL.Path, "/default/") {
+			http.NotFound(w, r)
+			return
+		}
+		fmt.Fprintf(w, `{"apiVersion":"v1",%s}`, cmp.Or(items[r.URL.Path], `"kind":"List","items":[]`))
+	}))
+	defer server.Close()
+	client, err := New(&rest.Config{Host: server.URL}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := client.Snapshot(t.Context())
+	if text := string(s.Pods) + string(s.Nodes); err != nil || strings.Count(text, "kept") != 2 || strings.Contains(text, "dropped") {
+		t.Errorf("got %s and the error %v, want a pod and a Node without images", text, err)
 	}
 }
