@@ -82,12 +82,11 @@ func planFromNodeClocks(ctx context.Context, client *cluster.Client, confirm tim
 // answer.
 type confirmation struct {
 	plan             trialPlan
-	readyBefore      readiness // which nodes and pods were ready before the trial
 	problems         <-chan string
 	answers          <-chan bool // delivers the user's answer; closed if standard input ends without one
 	keepIfNoProblems bool        // without an answer, keep the policies if no problem was observed
 	// findMissedProblems runs before an automatic confirmation, and returns any problems that the problems channel
-	// missed. It is needed because a delayed or stalled flow stream looks the same as a cluster without denials.
+	// missed. It is needed because a delayed or stalled stream looks the same as a cluster without problems.
 	findMissedProblems func() []string
 	report             func(string)
 }

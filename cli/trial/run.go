@@ -72,9 +72,8 @@ func Run(ctx context.Context, client *cluster.Client, o Options) (Outcome, error
 	t.reports = func(ctx context.Context) ([]cluster.NodeStatus, error) {
 		return client.ExecReports(ctx, cluster.Automatic)
 	}
-	ready := readReadiness(ctx, client, t.watchedResources())
-	if ready.err != nil {
-		return Unchanged, ready.err
+	if t.readinessWatches, err = newReadinessWatches(ctx, client, t.watchedResources()); err != nil {
+		return Unchanged, err
 	}
 	for _, note := range plan.notes {
 		fmt.Fprintln(o.Err, "note: "+note)
@@ -86,7 +85,7 @@ func Run(ctx context.Context, client *cluster.Client, o Options) (Outcome, error
 	case err != nil:
 		return Unconfirmed, err
 	}
-	return o.awaitConfirmation(ctx, t, confirmation{plan: plan, readyBefore: ready})
+	return o.awaitConfirmation(ctx, t, confirmation{plan: plan})
 }
 
 // withoutDownNodes returns a client that skips the nodes which are down. They carry no traffic that a trial could
@@ -121,7 +120,7 @@ func (o Options) checkPoliciesCanExpire(objects []*trialPolicy, settings configv
 func (o Options) awaitConfirmation(ctx context.Context, t *trial, c confirmation) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	c.problems = t.watchProblems(watching, c.readyBefore, c.plan.start)
+	c.problems = t.watchProblems(watching, c.plan.start)
 	c.keepIfNoProblems = o.KeepIfQuiet
 	c.report = func(text string) { fmt.Fprintln(o.Out, text) }
 	if o.KeepIfQuiet { // non-interactive: do not read standard input

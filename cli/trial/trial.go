@@ -52,6 +52,8 @@ type trial struct {
 	out       io.Writer
 	reports   func(context.Context) ([]cluster.NodeStatus, error) // queries all agents
 
+	readinessWatches []*readinessWatch
+
 	firstExpiry    time.Time // when the first node ends the trial, by this machine's clock
 	catchUpBy      time.Time // if set, writes continue from then on without waiting for slow nodes
 	stoppedWaiting bool      // a node has missed catchUpBy
