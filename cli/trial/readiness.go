@@ -90,11 +90,22 @@ func newReadinessWatches(ctx context.Context, client *cluster.Client, resources 
 	var group errgroup.Group
 	group.SetLimit(cluster.Concurrency)
 	for _, r := range resources {
-		w := &readinessWatch{resource: r, client: client.Core(r), timeout: timeout}
+		w := &readinessWatch{resource: r, client: anyList[*corev1.PodList]{client.API.CoreV1().Pods(r.Namespace)}, timeout: timeout}
+		if r == cluster.Nodes {
+			w.client = anyList[*corev1.NodeList]{client.API.CoreV1().Nodes()}
+		}
 		all = append(all, w)
 		group.Go(func() error { return w.readBefore(ctx) })
 	}
 	return all, group.Wait()
+}
+
+// anyList hides the list type of a typed client.
+type anyList[L paging.List] struct{ paging.Resource[L] }
+
+// List returns one page.
+func (a anyList[L]) List(ctx context.Context, o metav1.ListOptions) (paging.List, error) {
+	return a.Resource.List(ctx, o)
 }
 
 func (w *readinessWatch) readBefore(ctx context.Context) (err error) {

@@ -146,16 +146,17 @@ func (c *Client) List(ctx context.Context, resources ...Resource) ([]byte, error
 	return list.bytes(), nil
 }
 
-// ListTrimmed is like List, but reduces pods and Nodes with TrimPod and TrimNode.
+// ListTrimmed is like List, but reduces pods and Nodes with TrimPod and TrimNode. It reads both through
+// typed clients, whose protocol buffers are much cheaper to decode than JSON.
 func (c *Client) ListTrimmed(ctx context.Context, resources ...Resource) ([]byte, error) {
 	var list jsonList
 	for _, r := range resources {
 		var err error
 		switch r.In("") {
 		case Pods:
-			err = RequestError("list", r, eachItem(ctx, c.Core(r).List, "", func(p *corev1.Pod) error { return list.encode(TrimPod(p)) }))
+			err = RequestError("list", r, eachItem(ctx, c.API.CoreV1().Pods(r.Namespace).List, "", func(p *corev1.Pod) error { return list.encode(TrimPod(p)) }))
 		case Nodes:
-			err = RequestError("list", r, eachItem(ctx, c.Core(r).List, "", func(n *corev1.Node) error { return list.encode(TrimNode(n)) }))
+			err = RequestError("list", r, eachItem(ctx, c.API.CoreV1().Nodes().List, "", func(n *corev1.Node) error { return list.encode(TrimNode(n)) }))
 		default:
 			err = c.Each(ctx, r, list.add)
 		}
