@@ -146,7 +146,8 @@ func (pc *policyComponent) wire(deps policyDeps) {
 	pc.probeSockets.Announce = func(notice []byte) { pc.sendToAllNodes(peermessage.ProbeSocket.Encode(notice)) }
 	pc.fqdnTracker = pc.newFQDNTracker()
 	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
-		AfterWrite: pc.onRulesWritten, OnApply: pc.metrics.ObserveApply, DNS: pc.fqdnTracker, InspectAllDNS: pc.canRecordAllNames(),
+		BeforeChange: func(ctx context.Context) <-chan struct{} { return pc.flowObserver.Drain(ctx) },
+		AfterWrite:   pc.onRulesWritten, OnApply: pc.metrics.ObserveApply, DNS: pc.fqdnTracker, InspectAllDNS: pc.canRecordAllNames(),
 		FastPath: pc.fastPathOptions(), UnsupportedExprs: pc.table.UnsupportedExprs(), OnRevocations: pc.onCommitted, ClosingPeriod: closingPeriod,
 	})
 	pc.flowObserver, pc.selfCheck = pc.newFlowRecorder()

@@ -38,13 +38,15 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 			return capture.ReadDenied(ctx, ruleset.LogGroup, func(all []flow.KernelEvent, lost uint64) { sockets.SetServices(all); take(all, lost) })
 		},
 	}
+	// Whether a DNS answer had expired depends on the exact time of a connection.
+	connections := &capture.ConnectionReader{MayDelay: func() bool { return !pc.flowObserver.HasFollower() && !pc.fqdnTracker.HasClients() }}
 	if pc.cfg.Flows.Record == config.RecordAll {
-		o.WatchConnections = capture.WatchConnections
+		o.WatchConnections, o.DrainConnections = connections.Watch, connections.Drain
 		o.DumpConntrack, o.AwaitEnforcing = capture.DumpConntrack, pc.awaitEnforcing
 	}
 	if pc.history != nil {
 		// Sampling would leave a gap in the history of every namespace on the node.
-		o.Sink, o.WatchConnections = pc.history, capture.WatchAllConnections
+		o.Sink, o.WatchConnections, connections.NeverSample = pc.history, connections.Watch, true
 	}
 	return observe.New(o), checker
 }

@@ -236,9 +236,16 @@ func describeRule(p Policy, n int, r Rule, d Direction) string {
 // NetworkPolicy that both selects the pod and has the direction in its policyTypes."
 func (c Cluster) applicablePolicies(t Tier, side flowSide) []Policy {
 	ns, _ := c.findNamespace(side.subject.Namespace)
+	var namespaceLabels labels.Labels // built once, and only for a tier that selects by them
 	var out []Policy
 	for _, p := range c.Policies {
-		if p.Tier == t && p.RulesFor(side.direction) != nil && p.Selects(ns.Name, ns.LabelSet(), labels.Set(side.subject.Labels)) {
+		if p.Tier != t || p.RulesFor(side.direction) == nil {
+			continue
+		}
+		if namespaceLabels == nil && t != NetworkPolicy {
+			namespaceLabels = ns.LabelSet()
+		}
+		if p.Selects(ns.Name, namespaceLabels, labels.Set(side.subject.Labels)) {
 			out = append(out, p)
 		}
 	}

@@ -46,7 +46,10 @@ type Table interface {
 
 // Options configure an Enforcer. All fields are optional.
 type Options struct {
-	AfterWrite func() // called after each write attempt
+	// BeforeChange is called before the compiler's state changes. If it returns a channel, the Enforcer only answers
+	// queries until that channel is closed.
+	BeforeChange func(context.Context) <-chan struct{}
+	AfterWrite   func() // called after each write attempt
 	// OnApply is called with the elapsed time after each write that changed something or failed.
 	OnApply func(time.Duration, error)
 	// OnRevocations is called after each write attempt, with the ways in which it may have denied open connections.
@@ -226,11 +229,13 @@ func (e *Enforcer) reconcile(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case u := <-e.updates:
+			e.announceChange(ctx)
 			e.applyUpdates(u)
 		case query := <-e.queries:
 			query(e.compiler)
 			continue
 		case <-woken:
+			e.announceChange(ctx)
 			e.applyUpdates(queuedUpdate{change: func(*compile.Compiler) {}})
 		case _, open := <-externalChanges:
 			if !open && ctx.Err() == nil {
@@ -245,7 +250,9 @@ func (e *Enforcer) reconcile(ctx context.Context) error {
 			e.resumeFastPath(ctx, p)
 			continue
 		case <-e.scheduleTimer:
+			e.announceChange(ctx)
 		case <-e.closingTimer:
+			e.announceChange(ctx)
 		case <-retry:
 		}
 		if !e.HasSynced() {

@@ -21,6 +21,21 @@ func (e *Enforcer) Query(ctx context.Context, query func(*compile.Compiler)) err
 	}
 }
 
+// announceChange calls Options.BeforeChange, and answers queries for as long as its result requires.
+func (e *Enforcer) announceChange(ctx context.Context) {
+	if e.options.BeforeChange == nil {
+		return
+	}
+	for ready := e.options.BeforeChange(ctx); ready != nil; {
+		select {
+		case <-ready:
+			return
+		case query := <-e.queries:
+			query(e.compiler)
+		}
+	}
+}
+
 // TransactionCount returns the number of transactions written so far, and reports whether policies are being enforced:
 // all watches have synced, and the last write succeeded.
 func (e *Enforcer) TransactionCount() (uint64, bool) {

@@ -42,3 +42,26 @@ func TestCompilerQueryDoesNotWriteTable(t *testing.T) {
 		}
 	})
 }
+
+func TestQueriesSeeTheOldStateUntilBeforeChangeIsDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ready := make(chan struct{})
+		e := New(slog.New(slog.DiscardHandler), &memoryTable{externalChanges: make(chan struct{}, 1)}, Options{
+			BeforeChange: func(context.Context) <-chan struct{} { return ready },
+		})
+		go func() { _ = e.Run(t.Context()) }()
+		policies := func() (n int) {
+			synctest.Wait()
+			if err := e.Query(t.Context(), func(c *compile.Compiler) { n = c.Counts().Policies }); err != nil {
+				t.Fatal(err)
+			}
+			return n
+		}
+		e.Update(putBaseInput)
+		before := policies()
+		close(ready)
+		if after := policies(); before != 0 || after != 1 {
+			t.Errorf("got %d policies before the channel was closed and %d after, want 0 and 1", before, after)
+		}
+	})
+}

@@ -265,6 +265,9 @@ func (e KernelEvent) Flow() policy.Flow {
 	}
 }
 
+// MaxReadDelay is how long a conntrack event may wait in the kernel while nothing needs it.
+const MaxReadDelay = time.Second
+
 // ConntrackEvent is a conntrack event: the start of a connection or, if FinalStats is set, its end.
 type ConntrackEvent struct {
 	At time.Time
@@ -274,6 +277,8 @@ type ConntrackEvent struct {
 	MidStream bool
 	// Masqueraded is true if the node changes the connection's source IP.
 	Masqueraded bool
+	// Delayed is true if the event may have happened up to MaxReadDelay before At.
+	Delayed bool
 }
 
 // Sort sorts records by time, then by node.

@@ -65,24 +65,33 @@ func NewRing(bytes int) *Ring {
 }
 
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
-func (r *Ring) Add(x Record) {
-	x.Count = 1
+func (r *Ring) Add(x Record) { r.AddRepeated(x, 1) }
+
+// AddRepeated is like n calls of Add.
+func (r *Ring) AddRepeated(x Record, n uint64) {
 	g := repeatKey{x.Direction, x.Verdict, x.PolicyVerdict, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service, x.Stray, x.ResetCause, x.Destination.Domain, x.Destination.Aliases, x.Destination.OtherDomains, x.Destination.DomainExpired, x.Decision, x.Audit, x.EgressGateway}
-	before := r.repeatGroups[g]
-	if before != nil && x.Time.Before(before.windowEnd) {
-		before.add(x)
-		return
+	x.Count = 1
+	for ; n > 0; n-- {
+		before := r.repeatGroups[g]
+		if before != nil && x.Time.Before(before.windowEnd) {
+			before.add(x, n)
+			return
+		}
+		r.addFirst(g, before, x)
 	}
+}
+
+// addFirst stores a record, and starts a window for its repeats. before has the repeats of an ended window, or is nil.
+func (r *Ring) addFirst(g repeatKey, before *pendingRepeats, x Record) {
 	if before != nil && before.merged != nil {
 		r.push(before.merged)
 	}
 	if before != nil || len(r.repeatGroups) < maxRepeatGroups {
 		r.repeatGroups[g] = &pendingRepeats{windowEnd: x.Time.Add(MergeWindow)}
 	}
-	first := x
-	r.push(&first)
+	r.push(&x)
 	if x.Verdict == Allowed {
-		r.openConnections[x.connectionKey()] = &first
+		r.openConnections[x.connectionKey()] = &x
 	}
 }
 
@@ -113,14 +122,15 @@ func (r *Ring) SetFinalStats(direction Direction, e ConntrackEvent) {
 	x.FinalStats = &stats
 }
 
-func (r *pendingRepeats) add(x Record) {
+func (r *pendingRepeats) add(x Record, n uint64) {
 	if r.merged == nil {
 		first := x
+		first.Count = n
 		r.merged = &first
 		return
 	}
 	r.merged.Time = x.Time
-	r.merged.Count++
+	r.merged.Count += n
 }
 
 // FlushDue stores the merged repeats of every flow whose merge window has ended. It reports whether any windows are

@@ -122,6 +122,13 @@ func (t *Tracker) SetClients(pods map[netip.Addr]compile.DNSClient) {
 	}
 }
 
+// HasClients reports whether the DNS responses of any pod are inspected.
+func (t *Tracker) HasClients() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.monitoredPods) > 0
+}
+
 // syncTap opens, updates or closes the tap to match the monitored pods and trusted servers. t.mu must be held.
 func (t *Tracker) syncTap() {
 	switch {

@@ -19,7 +19,7 @@ func recordedNameMutants() []mutant {
 			pkg: "./policy/fqdn", test: "TestPodWithoutRulesIsNeitherDelayedNorReported",
 		},
 		{
-			name: "a record is named before its DNS answer is inspected", file: "policy/flow/observe/observe.go",
+			name: "a record is named before its DNS answer is inspected", file: "policy/flow/observe/batch.go",
 			right: "o.AwaitNames(ctx)", wrong: "_ = ctx",
 			pkg: "./policy/flow/observe", test: "TestRecordWaitsForUndelayedDNSAnswer",
 		},
@@ -61,8 +61,8 @@ func historyMutants() []mutant {
 			pkg: "./policy/flow/observe", test: "TestFloodLosesOnlyItsOwnNamespacesRecords",
 		},
 		{
-			name: "the history samples connections", file: "policy/flow/capture/connections.go", tags: kernelTag,
-			right: "return readEvents(ctx, 0, handle)", wrong: "return readEvents(ctx, samplingPause, handle)",
+			name: "the history samples connections", file: "policy/flow/capture/reader.go", tags: kernelTag,
+			right: "if !r.NeverSample {", wrong: "if true {",
 			pkg: "./policy/flow/capture", test: "TestAllConnectionsReportsALastingFloodInFull",
 		},
 		{
@@ -81,8 +81,8 @@ func historyMutants() []mutant {
 			pkg: "./policy/diff", test: "TestConnectionWithOwnNodeNeedsARule",
 		},
 		{
-			name: "side effects of restarts count as denials", file: "policy/flow/observe/observe.go",
-			right: "records[j].Stray = strayOf(", wrong: "_ = strayOf(",
+			name: "side effects of restarts count as denials", file: "policy/flow/observe/batch.go",
+			right: "records[i].Stray = strayOf(", wrong: "_ = strayOf(",
 			pkg: "./policy/flow/observe", test: "TestSideEffectsOfRestartsAreStray",
 		},
 		{

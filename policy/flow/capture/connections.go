@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,9 +26,10 @@ const (
 	// immediately.
 	batchDelay = 50 * time.Millisecond
 	// maxEventsPerRead limits the size of one batch. eventRcvBufBytes is the size of the socket's receive buffer;
-	// events that overflow the buffer are lost.
+	// events that overflow the buffer are lost. It holds about 100,000 events, so that a burst fits while a read is
+	// delayed. The kernel allocates only what is queued.
 	maxEventsPerRead = 1 << 13
-	eventRcvBufBytes = 16 << 20
+	eventRcvBufBytes = 64 << 20
 	maxMessageBytes  = 8 << 10
 	// maxRawReads limits the events of one batch that are read without waking the runtime's sysmon thread. While sysmon
 	// sleeps, no thread may be polling the process's other sockets, and nothing preempts the reader.
@@ -46,47 +46,6 @@ const (
 	burstRecovery = time.Minute
 )
 
-// WatchConnections calls handle with batches of conntrack events for new and ended connections, until ctx is canceled
-// or reading fails. handle must not retain the slice.
-//
-// handle's missed argument counts how often events may have been lost since the previous call, not how many were lost.
-// Events are lost when the socket buffer overflows. They are also lost at lasting high connection rates, when
-// WatchConnections only samples events to save CPU: it then unsubscribes briefly before each batch, and does not report
-// ended connections.
-func WatchConnections(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error {
-	return readEvents(ctx, samplingPause, handle)
-}
-
-// WatchAllConnections is like WatchConnections, but reports every new connection at any rate. It only stops reporting
-// ended connections where WatchConnections would sample.
-func WatchAllConnections(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error {
-	return readEvents(ctx, 0, handle)
-}
-
-// readEvents unsubscribes for pause before each batch of a lasting flood.
-func readEvents(ctx context.Context, pause time.Duration, handle func(all []flow.ConntrackEvent, missed uint64)) error {
-	s, err := openEventSocket()
-	if err != nil {
-		return fmt.Errorf("receive conntrack events: %w", err)
-	}
-	s.pause = pause
-	defer s.close()
-	defer context.AfterFunc(ctx, s.waiter.interrupt)()
-	var all []flow.ConntrackEvent
-	burst := rate.NewLimiter(rate.Every(burstRecovery/maxBurst), maxBurst)
-	for next := allGroups; ; next = groupsForNextBatch(next, all, burst) {
-		var missed uint64
-		all, missed, err = s.readBatch(ctx, next, all[:0])
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("receive conntrack events: %w", err)
-		}
-		handle(all, missed)
-	}
-}
-
 // groupMask is a set of netlink multicast groups. As in the kernel, group n is bit n-1.
 type groupMask uint32
 
@@ -98,9 +57,10 @@ const (
 
 // groupsForNextBatch returns the multicast groups to subscribe to after the batch all, which was read from the groups
 // in current. A batch with more than samplingThreshold new connections continues sampling, or starts it if the batch
-// exceeds what remains of burst.
-func groupsForNextBatch(current groupMask, all []flow.ConntrackEvent, burst *rate.Limiter) groupMask {
-	started := 0
+// exceeds what remains of burst. A batch that has accumulated for several periods of batchDelay may have
+// samplingThreshold more connections for each further period.
+func groupsForNextBatch(current groupMask, all []flow.ConntrackEvent, periods int, burst *rate.Limiter) groupMask {
+	started := -samplingThreshold * (periods - 1)
 	for _, e := range all {
 		if e.FinalStats == nil {
 			started++
@@ -123,16 +83,22 @@ type eventSocket struct {
 	isBusy           bool          // the last read found several events, so the next one is likely to find some too
 	lastRead         time.Time     // time of the last read that found events
 	buffer           []byte
+
+	delay          func(*socketWaiter, time.Duration) bool // see ConnectionReader.delay
+	hasLargeBuffer bool                                    // the receive buffer has eventRcvBufBytes
+	isQuiet        bool                                    // the last read found at most maxQuietEvents per period
+	periods        int                                     // multiples of batchDelay for which the last read has waited
 }
 
 func openEventSocket() (*eventSocket, error) {
-	s := &eventSocket{subscribedGroups: allGroups, buffer: make([]byte, maxMessageBytes)}
+	s := &eventSocket{subscribedGroups: allGroups, isQuiet: true, buffer: make([]byte, maxMessageBytes)}
 	var err error
 	if s.fd, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER); err != nil {
 		return nil, err
 	}
 	if s.waiter, err = newSocketWaiter(s.fd); err == nil {
 		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventRcvBufBytes)
+		s.hasLargeBuffer = err == nil
 	}
 	// Forcing the size is not allowed in a user namespace, so accept the net.core.rmem_max limit.
 	if errors.Is(err, unix.EPERM) {
@@ -167,8 +133,9 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 	if err == nil {
 		err = s.subscribe(next)
 	}
+	var delayedAt time.Time
 	if err == nil {
-		err = s.awaitBatch()
+		delayedAt, err = s.awaitBatch()
 	}
 	if err != nil {
 		return nil, 0, err
@@ -178,24 +145,38 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 	if len(all) > 0 {
 		s.lastRead = now
 	}
+	s.periods = 1
+	if !delayedAt.IsZero() {
+		s.periods = max(1, int(now.Sub(delayedAt)/batchDelay))
+		for i := range all {
+			all[i].Delayed = true
+		}
+	}
+	s.isQuiet = len(all) <= maxQuietEvents*s.periods
 	s.isBusy, s.hasBacklog = len(all) > 1, s.pause == 0 && len(all) == maxEventsPerRead
 	return all, missed + overflows, err
 }
 
 // awaitBatch blocks until the next read is due. A busy socket is read without waiting for its first event, which would
 // take a second wakeup. Its delay starts after the previous batch was processed, so that a backlog does not reach the
-// caller's queues all at once.
-func (s *eventSocket) awaitBatch() error {
+// caller's queues all at once. If the read was delayed, awaitBatch returns when the delay began.
+func (s *eventSocket) awaitBatch() (delayedAt time.Time, err error) {
+	var elapsed time.Duration
 	switch {
 	case s.hasBacklog:
-		return nil
-	case s.isBusy, s.subscribedGroups == samplingGroups:
-		return s.waiter.sleep(batchDelay)
+		return time.Time{}, nil
+	case s.subscribedGroups == samplingGroups:
+		return time.Time{}, s.waiter.sleep(batchDelay)
+	case !s.isBusy:
+		if err := s.waiter.wait(); err != nil {
+			return time.Time{}, err
+		}
+		elapsed = time.Since(s.lastRead)
 	}
-	if err := s.waiter.wait(); err != nil {
-		return err
+	if s.hasLargeBuffer && s.isQuiet && elapsed < flow.MaxReadDelay && s.delay(s.waiter, flow.MaxReadDelay-elapsed) {
+		return time.Now(), s.waiter.awaitTimer()
 	}
-	return s.waiter.sleep(batchDelay - time.Since(s.lastRead))
+	return time.Time{}, s.waiter.sleep(batchDelay - elapsed)
 }
 
 // subscribe joins and leaves multicast groups so that the socket's membership equals want. It does not rejoin a group

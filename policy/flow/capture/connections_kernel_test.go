@@ -26,7 +26,7 @@ func TestOnlyLastingFloodOfConnectionsIsSampled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error)
 	go kithtest.InNamespace(t, ns, func() {
-		over <- WatchConnections(ctx, func(all []flow.ConntrackEvent, missed uint64) {
+		over <- new(ConnectionReader).Watch(ctx, func(all []flow.ConntrackEvent, missed uint64) {
 			gaps.Add(int64(missed))
 			for _, e := range all {
 				if e.FinalStats != nil {
@@ -93,7 +93,7 @@ func TestAllConnectionsReportsALastingFloodInFull(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error)
 	go kithtest.InNamespace(t, ns, func() {
-		over <- WatchAllConnections(ctx, func(all []flow.ConntrackEvent, missed uint64) {
+		over <- (&ConnectionReader{NeverSample: true}).Watch(ctx, func(all []flow.ConntrackEvent, missed uint64) {
 			gaps.Add(int64(missed))
 			for _, e := range all {
 				if e.FinalStats == nil && e.Destination.Addr().As4()[1] == 1 {
@@ -124,6 +124,68 @@ func TestAllConnectionsReportsALastingFloodInFull(t *testing.T) {
 		want += 20 * samplingThreshold
 		kithtest.Eventually(t, "every event is received", func() bool { return started.Load() >= want || gaps.Load() > 0 })
 	}
+	if cancel(); <-over != nil || gaps.Load() > 0 {
+		t.Errorf("got an error or %d gaps, want neither", gaps.Load())
+	}
+}
+
+// The reader is held in its delay until the whole burst is in the socket. Each connection is a start and an end.
+func TestDelayedReadLosesNothingOfTheLargestUnsampledBurst(t *testing.T) {
+	ns := newConntrackNamespace(t)
+	var events, delayed, gaps atomic.Int64
+	var mayDelay atomic.Bool
+	asked, resume := make(chan struct{}), make(chan struct{})
+	r := &ConnectionReader{MayDelay: func() bool {
+		if !mayDelay.CompareAndSwap(true, false) {
+			return false
+		}
+		close(asked)
+		<-resume
+		return true
+	}}
+	ctx, cancel := context.WithCancel(t.Context())
+	over := make(chan error)
+	go kithtest.InNamespace(t, ns, func() {
+		over <- r.Watch(ctx, func(all []flow.ConntrackEvent, missed uint64) {
+			gaps.Add(int64(missed))
+			for _, e := range all {
+				if e.Destination.Addr().As4()[1] == 1 {
+					events.Add(1)
+				}
+				if e.Delayed {
+					delayed.Add(1)
+				}
+			}
+		})
+	})
+	mayDelay.Store(true)
+	kithtest.InNamespace(t, ns, func() {
+		kithtest.Eventually(t, "the reader starts a delay", func() bool {
+			sendLoopbackUDP(t)
+			select {
+			case <-asked:
+				return true
+			default:
+				return false
+			}
+		})
+		c, err := net.ListenUDP("udp4", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		for i := range maxBurst {
+			_, _ = c.WriteToUDPAddrPort([]byte("x"), netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)}), 9))
+		}
+		if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
+			t.Fatal(err)
+		}
+	})
+	close(resume)
+	if r.Drain(ctx); delayed.Load() != maxEventsPerRead {
+		t.Errorf("got %d delayed events when Drain returned, want %d", delayed.Load(), maxEventsPerRead)
+	}
+	kithtest.Eventually(t, "every event is received", func() bool { return events.Load() == 2*maxBurst || gaps.Load() > 0 })
 	if cancel(); <-over != nil || gaps.Load() > 0 {
 		t.Errorf("got an error or %d gaps, want neither", gaps.Load())
 	}

@@ -9,21 +9,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestReadsAreSpacedAndStopWhenIdle checks that a busy socket is read batchDelay after the previous batch was
-// processed, and that the reader then waits for the next event instead of polling.
-func TestReadsAreSpacedAndStopWhenIdle(t *testing.T) {
-	w, peer := newPairedWaiter(t)
-	s := &eventSocket{fd: w.socket, waiter: w, subscribedGroups: allGroups, buffer: make([]byte, maxMessageBytes)}
+// eventSender returns a function that writes n events of new connections to a socket.
+func eventSender(peer int) func(n int) {
 	header := make([]byte, unix.NLMSG_HDRLEN)
 	binary.NativeEndian.PutUint16(header[4:], msgConntrackNew)
 	message := slices.Concat(header, []byte{unix.AF_INET, 0, 0, 0}, marshalAttrs(
 		tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.0.0.5:443"), tupleAttr(attrTupleReply, "10.0.0.5:443", "10.0.0.9:4000"),
 	))
-	send := func(n int) {
+	return func(n int) {
 		for range n {
 			_, _ = unix.Write(peer, message)
 		}
 	}
+}
+
+// TestReadsAreSpacedAndStopWhenIdle checks that a busy socket is read batchDelay after the previous batch was
+// processed, and that the reader then waits for the next event instead of polling.
+func TestReadsAreSpacedAndStopWhenIdle(t *testing.T) {
+	w, peer := newPairedWaiter(t)
+	s := &eventSocket{fd: w.socket, waiter: w, subscribedGroups: allGroups, buffer: make([]byte, maxMessageBytes)}
+	send := eventSender(peer)
 	var previous time.Time
 	expect := func(step string, want int) {
 		t.Helper()
@@ -50,4 +55,30 @@ func TestReadsAreSpacedAndStopWhenIdle(t *testing.T) {
 	expect("the end of the traffic", 0)
 	time.AfterFunc(3*batchDelay, func() { send(1) })
 	expect("an event after an idle period", 1)
+}
+
+func TestReadsAreDelayedOnlyAtALowRateAndWithALargeBuffer(t *testing.T) {
+	for name, c := range map[string]struct {
+		events         int
+		hasLargeBuffer bool
+		want           bool
+	}{
+		"a low rate":     {maxQuietEvents, true, true},
+		"a high rate":    {maxQuietEvents + 1, true, false},
+		"a small buffer": {maxQuietEvents, false, false},
+	} {
+		w, peer := newPairedWaiter(t)
+		s := &eventSocket{fd: w.socket, waiter: w, subscribedGroups: allGroups, buffer: make([]byte, maxMessageBytes), hasLargeBuffer: c.hasLargeBuffer}
+		s.delay = func(w *socketWaiter, _ time.Duration) bool { return w.setTimer(0) == nil }
+		for i, n := range []int{c.events, 1} {
+			eventSender(peer)(n)
+			all, _, err := s.readBatch(t.Context(), allGroups, nil)
+			if err != nil || len(all) != n {
+				t.Fatalf("%s: got %d events and the error %v, want %d events", name, len(all), err, n)
+			}
+			if want := c.want && i > 0; all[0].Delayed != want {
+				t.Errorf("%s: read %d is delayed: %t, want %t", name, i, all[0].Delayed, want)
+			}
+		}
+	}
 }

@@ -61,15 +61,33 @@ func (w *socketWaiter) wait() error {
 
 // sleep blocks for d, if d is positive. It fails once interrupt has been called.
 func (w *socketWaiter) sleep(d time.Duration) error {
-	raw, err := w.timer.SyscallConn()
-	if err != nil || d <= 0 {
+	if d <= 0 {
+		return nil
+	}
+	if err := w.setTimer(d); err != nil {
 		return err
 	}
+	return w.awaitTimer()
+}
+
+// setTimer makes awaitTimer return after d. It may be called while another goroutine waits.
+func (w *socketWaiter) setTimer(d time.Duration) error {
+	raw, err := w.timer.SyscallConn()
+	if err != nil {
+		return err
+	}
+	d = max(d, time.Nanosecond) // zero would stop the timer
 	set := raw.Control(func(fd uintptr) {
 		err = unix.TimerfdSettime(int(fd), 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(d.Nanoseconds())}, nil)
 	})
-	if set != nil || err != nil {
-		return errors.Join(set, err)
+	return errors.Join(set, err)
+}
+
+// awaitTimer blocks until the timer has expired. It fails once interrupt has been called.
+func (w *socketWaiter) awaitTimer() error {
+	raw, err := w.timer.SyscallConn()
+	if err != nil {
+		return err
 	}
 	return raw.Read(func(fd uintptr) bool {
 		var expirations [8]byte

@@ -23,6 +23,7 @@ type backlog struct {
 	occurrences    map[flow.KernelEvent]uint64   // number of occurrences of each pending event, by batchKey
 	countBySource  map[netip.Addr]int            // length of pending, by source IP
 	connectionEnds []connectionEnd
+	onStored       func()             // if set, must be called when the pending events are stored
 	lostByCause    map[loss]uint64    // number of lost records
 	lastLossReport map[loss]time.Time // has the losses that were recorded within the last flow.MergeWindow
 	ring           *flow.Ring
@@ -125,27 +126,23 @@ type eventBatch struct {
 	occurrences    map[flow.KernelEvent]uint64
 	connectionEnds []connectionEnd
 	losses         []loss
+	onStored       func()
 }
 
 // takeBatch removes and returns the pending events.
 func (b *backlog) takeBatch() eventBatch {
-	batch := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause))}
-	b.pending = nil
+	batch := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause)), b.onStored}
+	b.pending, b.onStored = nil, nil
 	clear(b.countBySource)
 	b.occurrences = map[flow.KernelEvent]uint64{}
 	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))
 	return batch
 }
 
-// storeBatch adds a batch's records to the ring, applies its conntrack destroy events, and adds records that report
+// finishBatch applies the conntrack destroy events of a batch whose records are stored, and adds records that report
 // losses. It reports whether merged repeats or losses remain to be stored, in which case the caller must call it again
 // later.
-func (b *backlog) storeBatch(batch eventBatch, records []flow.Record, node string, now time.Time) bool {
-	for i, r := range records {
-		for range batch.occurrences[batchKey(batch.events[i])] {
-			b.ring.Add(r)
-		}
-	}
+func (b *backlog) finishBatch(batch eventBatch, node string, now time.Time) bool {
 	for _, e := range batch.connectionEnds {
 		b.ring.SetFinalStats(e.direction, e.ConntrackEvent)
 	}

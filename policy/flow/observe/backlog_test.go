@@ -76,6 +76,12 @@ func newNodeObserver() (*Observer, *recordingSink) {
 	return o, sink
 }
 
+// processBatch converts all queued events to records.
+func (o *Observer) processBatch(ctx context.Context, pause func()) {
+	o.processAllowed(ctx, pause)
+	o.processDenials(ctx, pause)
+}
+
 func newConnection(source, destination string, at time.Time) flow.ConntrackEvent {
 	return flow.ConntrackEvent{At: at, Connection: deniedPacket("", source, destination).Connection}
 }

@@ -51,5 +51,5 @@ func (o *Observer) backlogsFor(q flow.Query) []*backlog {
 	case q.Firewall:
 		return o.firewall
 	}
-	return o.backlogs()
+	return o.backlogsWith(q.Verdict)
 }

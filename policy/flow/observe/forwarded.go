@@ -2,8 +2,10 @@ package observe
 
 import (
 	"context"
+	"maps"
 	"slices"
 
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -24,28 +26,20 @@ func (o *Observer) queueIfForwarded(e flow.ConntrackEvent) {
 
 // reportForwarded passes the queued connections of external clients to the Sink. They get no flow record, because this
 // node gave no verdict.
-func (o *Observer) reportForwarded(ctx context.Context) error {
+func (o *Observer) reportForwarded(ctx context.Context) {
 	o.mu.Lock()
-	queued := o.forwarded
+	queued := slices.Collect(maps.Values(o.forwarded))
 	o.forwarded = nil
 	o.mu.Unlock()
-	if len(queued) == 0 {
-		return nil
+	var clusters []policy.Cluster
+	if len(queued) == 0 || o.WithCompiler(ctx, func(c *compile.Compiler) { clusters = clustersOf(c, queued) }) != nil {
+		return
 	}
-	var all []Observation
-	err := o.WithCompiler(ctx, func(c *compile.Compiler) {
-		for _, e := range queued {
-			all = append(all, Observation{Record: flow.Record{Time: e.At}, Connection: e.Connection, Cluster: c.ClusterSubset(e.Source.Addr(), e.Destination.Addr())})
-		}
-	})
-	if err != nil {
-		return err
-	}
-	for i, one := range all {
-		all[i].Record = o.builder.build(flow.Allowed, flow.KernelEvent{At: one.Time, Direction: flow.Ingress, Connection: one.Connection, Masqueraded: true}, one.Cluster)
+	all := make([]Observation, len(queued))
+	for i, e := range queued {
+		all[i] = Observation{Record: o.allowedBuilder.build(flow.Allowed, e, clusters[i]), Connection: e.Connection, Cluster: clusters[i]}
 		all[i].Audit = nil
 		o.setServiceName(&all[i].Record)
 	}
 	o.Sink.Observed(slices.DeleteFunc(all, func(one Observation) bool { return !one.ViaNode.IsValid() }))
-	return nil
 }

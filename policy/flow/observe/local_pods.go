@@ -50,13 +50,20 @@ type probeAllowance struct {
 	redirects int // since lastProbe
 }
 
-func (a *probeAllowance) take(at time.Time) bool {
-	if at.Sub(a.lastProbe) < redirectWindow && a.redirects < maxRedirects {
+func (a *probeAllowance) take(e flow.ConntrackEvent) bool {
+	window := redirectWindow
+	if e.Delayed {
+		window += flow.MaxReadDelay
+	}
+	if e.At.Sub(a.lastProbe) < window && a.redirects < maxRedirects {
 		a.redirects++
 		return true
 	}
-	a.lastProbe, a.redirects = at, 0
-	return a.limiter.AllowN(at, 1)
+	isProbe := a.limiter.AllowN(e.At, 1)
+	if isProbe {
+		a.lastProbe, a.redirects = e.At, 0
+	}
+	return isProbe
 }
 
 func (l *localPods) at(ip netip.Addr, now time.Time) LocalPod {
@@ -106,7 +113,7 @@ func (l *localPods) countAsProbe(e flow.ConntrackEvent) bool {
 		perSecond := max(probeFactor*pod.ProbeRates[e.Destination.Port()], minProbeRate)
 		l.allowances[e.Destination] = &probeAllowance{limiter: rate.NewLimiter(rate.Limit(perSecond), probeBurst)}
 	}
-	return l.allowances[e.Destination].take(e.At)
+	return l.allowances[e.Destination].take(e)
 }
 
 // mayBeProbedBy reports whether a connection from the pod's node may be the kubelet's. The kubelet uses no Service.

@@ -67,6 +67,20 @@ func TestRedirectsOfAProbeAreNotAClient(t *testing.T) {
 	}
 }
 
+// A probe after an idle period is read at once, and its redirect only with the next delayed read.
+func TestDelayedRedirectOfAProbeIsNotAClient(t *testing.T) {
+	o, sink := newNodeObserver()
+	for i := range 100 {
+		probe := newConnection("172.18.0.2:40000", "10.244.2.7:8080", time.Now().Add(time.Duration(i)*10*time.Second))
+		redirect := probe
+		redirect.At, redirect.Delayed = probe.At.Add(flow.MaxReadDelay), true
+		o.enqueueConntrackEvents([]flow.ConntrackEvent{probe, redirect}, 0)
+	}
+	if o.processBatch(t.Context(), func() {}); len(sink.observed) > 0 {
+		t.Errorf("got %d records, want none", len(sink.observed))
+	}
+}
+
 func TestExternalClientOfAServiceIsReportedByTheNodeThatItConnectsTo(t *testing.T) {
 	for server, isLocal := range map[string]bool{"10.244.2.7:5432": true, "10.244.1.5:8080": false} {
 		o, sink := newNodeObserver()

@@ -42,7 +42,7 @@ func TestLookupIsNotRecordedIfItsNoticeIsLate(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			o, noticeAt := newObserverWithTable(), time.Now().Add(batchInterval/2)
 			o.IsAgentLookup = func(client netip.AddrPort) bool { return client.Port() == 65101 && time.Now().After(noticeAt) }
-			go o.recordLoop(t.Context())
+			go recordLoop(t.Context(), o.connectionsQueued.Subscribe(), nil, o.processAllowed)
 			synctest.Wait()
 			o.enqueueConntrackEvents([]flow.ConntrackEvent{{At: time.Now(), Connection: openConnection(client, "10.244.1.5:53").Connection}}, 0)
 			time.Sleep(time.Second)

@@ -10,6 +10,8 @@
 //   - Records use at most Options.Memory bytes, half of it for denied traffic. Those of the node firewall and
 //     those of resets have their own limits.
 //   - A slow reader misses records and is told how many. It does not delay other readers.
+//   - Denials do not wait for allowed connections, which have their own queue and goroutine.
+//   - The events of allowed connections are delayed only until a reader or a change of the compiler calls Drain.
 //
 // Out of scope: the logging rules (policy/compile), and transporting events and records (policy/flow/capture,
 // policy/flow/stream).
@@ -23,6 +25,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -72,6 +75,8 @@ type Options struct {
 	// WatchConnections calls handle with conntrack events and the number of gaps in the event stream. If
 	// WatchConnections is nil, allowed traffic is not recorded.
 	WatchConnections func(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error
+	// DrainConnections must be set if WatchConnections delays events. It returns once they were passed to handle.
+	DrainConnections func(context.Context)
 	// DumpConntrack, if set, calls handle for each conntrack entry. The connections that are open once AwaitEnforcing
 	// returns are then recorded too. AwaitEnforcing blocks until the compiler knows all pods and policies.
 	DumpConntrack  func(handle func(flow.ConntrackEntry)) error
@@ -107,8 +112,11 @@ type Options struct {
 type Observer struct {
 	Options
 	checkKernelSupport func() error
-	eventsQueued       task.Signal // signaled when kernel events or denial notices are queued
-	recordsAdded       task.Signal // signaled when records are added
+	eventsQueued       task.Signal  // signaled when processDenials has work
+	connectionsQueued  task.Signal  // signaled when processAllowed has work
+	delayedQueued      task.Signal  // signaled when that work includes delayed events
+	followers          atomic.Int32 // readers that follow allowed connections
+	recordsAdded       task.Signal  // signaled when records are added
 
 	mu                  sync.Mutex
 	denied, allowed     *backlog
@@ -125,14 +133,17 @@ type Observer struct {
 	nodeIPs             []netip.Addr   // this node's IPs
 	countByAuditVerdict map[flow.Verdict]uint64
 	samplingGaps        uint64
-	startedAt           time.Time // when recording started
+	startedAt           time.Time       // when recording started
+	delayedStored       <-chan struct{} // closed when the newest delayed events are stored, or after maxDrainWait
 
-	builder recordBuilder // used only by the goroutine of recordLoop
+	builder        recordBuilder // used only by processDenials
+	allowedBuilder recordBuilder // used only by processAllowed
 }
 
 // New returns an Observer. Run starts it.
 func New(o Options) *Observer {
 	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.CheckLogging), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o)}
+	out.allowedBuilder = newRecordBuilder(o)
 	out.localPods.list = o.LocalPods
 	out.firewall, out.resets = newFirewallBacklogs(), newResetBacklog()
 	denied := o.Memory / 2
@@ -145,11 +156,9 @@ func New(o Options) *Observer {
 	return out
 }
 
-func (o *Observer) backlogs() []*backlog {
-	if o.remoteDenied == nil {
-		return []*backlog{o.denied, o.allowed}
-	}
-	return []*backlog{o.denied, o.allowed, o.remoteDenied}
+// backlogsWith returns the backlogs of the policies' records with a verdict, or with any verdict if v is empty.
+func (o *Observer) backlogsWith(v flow.Verdict) []*backlog {
+	return slices.DeleteFunc([]*backlog{o.denied, o.allowed, o.remoteDenied}, func(b *backlog) bool { return b == nil || v != "" && b.verdict != v })
 }
 
 // SetNetwork updates this node's pod CIDRs and IPs.
@@ -223,7 +232,11 @@ func (o *Observer) Run(ctx context.Context) error {
 	o.startedAt = time.Now()
 	o.mu.Unlock()
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { o.recordLoop(ctx); return nil })
+	g.Go(func() error { recordLoop(ctx, o.eventsQueued.Subscribe(), nil, o.processDenials); return nil })
+	g.Go(func() error {
+		recordLoop(ctx, o.connectionsQueued.Subscribe(), o.delayedQueued.Subscribe(), o.processAllowed)
+		return nil
+	})
 	g.Go(func() error {
 		o.listenWithRetry(ctx, flow.Denied, func(onReceive func()) error {
 			return o.ReadDenied(ctx, func(all []flow.KernelEvent, lost uint64) { onReceive(); o.enqueueDenied(all, lost) })
@@ -322,9 +335,13 @@ func (o *Observer) enqueueConntrackEvents(all []flow.ConntrackEvent, missed uint
 		o.allowed.lostByCause[loss{cause: causeSampling}] += missed
 		o.samplingGaps += missed
 	}
-	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause)+len(o.forwarded) > 0 {
-		o.eventsQueued.Notify()
+	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause)+len(o.forwarded) == 0 {
+		return
 	}
+	if len(all) > 0 && all[0].Delayed {
+		o.expediteDelayedEvents()
+	}
+	o.connectionsQueued.Notify()
 }
 
 // isFromNode reports whether a client is on the node. A link-local IP is not routed, so it must be.
@@ -335,93 +352,4 @@ func isFromNode(client netip.Addr, nodeIPs []netip.Addr) bool {
 // isLocalPodIP reports whether a is in the node's pod CIDRs, and is not the node's own mesh IP.
 func isLocalPodIP(a netip.Addr, podCIDRs []netip.Prefix, nodeIPs []netip.Addr) bool {
 	return slices.ContainsFunc(podCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) && !slices.Contains(nodeIPs, a)
-}
-
-// recordLoop processes queued events in batches until ctx is canceled.
-func (o *Observer) recordLoop(ctx context.Context) {
-	queued := o.eventsQueued.Subscribe()
-	var again <-chan time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-queued:
-		case <-again:
-		}
-		again = nil
-		pause := sync.OnceFunc(func() { task.Sleep(ctx, batchInterval) })
-		if o.processBatch(ctx, pause) {
-			again = time.After(flow.MergeWindow)
-		}
-		pause()
-	}
-}
-
-// processBatch converts all queued events to records. It reports whether it must run again even without new events.
-// It may call pause, which waits for the time between two batches, and returns at once if it is called again.
-func (o *Observer) processBatch(ctx context.Context, pause func()) (more bool) {
-	backlogs := o.backlogs()
-	batches, clusters := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
-	gateways := map[[2]netip.Addr]egress.EgressGateway{}
-	o.mu.Lock()
-	for i, b := range backlogs {
-		batches[i] = b.takeBatch()
-	}
-	o.mu.Unlock()
-	for i := range batches {
-		batch := &batches[i]
-		batch.events = o.awaitSocketNotices(batch.events, pause)
-		if o.AwaitNames != nil && slices.ContainsFunc(batch.events, func(e flow.KernelEvent) bool { return e.Direction == flow.Egress }) {
-			o.AwaitNames(ctx)
-		}
-		for events := range slices.Chunk(batch.events, maxFlowsPerQuery) {
-			err := o.WithCompiler(ctx, func(c *compile.Compiler) {
-				for _, e := range events {
-					clusters[i] = append(clusters[i], c.ClusterSubset(e.Source.Addr(), e.Destination.Addr()))
-					if object, selected := c.EgressObjectFor(e.Source.Addr(), e.Destination.Addr()); selected {
-						gateways[[2]netip.Addr{e.Source.Addr(), e.Destination.Addr()}] = object
-					}
-				}
-			})
-			if err != nil {
-				return false // the agent is shutting down
-			}
-		}
-		batch.events, clusters[i] = o.builder.omitLateCloses(batch.events, clusters[i])
-	}
-	if o.recordRemoteDenials(ctx) != nil || o.reportForwarded(ctx) != nil {
-		return false
-	}
-	now := time.Now()
-	more = o.flushDueFirewallRepeats(now)
-	for i, b := range backlogs {
-		records := make([]flow.Record, len(clusters[i]))
-		for j, cluster := range clusters[i] {
-			records[j] = o.builder.build(b.verdict, batches[i].events[j], cluster)
-			o.setServiceName(&records[j])
-			records[j].Stray = strayOf(batches[i].events[j], records[j], cluster.Nodes)
-			o.setGateway(&records[j], gateways)
-			if records[j].PolicyVerdict != "" && o.OnVerdictMismatch != nil {
-				o.OnVerdictMismatch(batches[i].events[j], records[j])
-			}
-		}
-		o.notifySourceNodes(batches[i].events, records)
-		o.notifySink(b.verdict, batches[i], records, clusters[i])
-		o.mu.Lock()
-		o.countAudited(batches[i], records)
-		more = b.storeBatch(batches[i], records, o.Node, now) || more
-		o.mu.Unlock()
-	}
-	more = o.recordResets(ctx, now) || more
-	o.recordsAdded.Notify()
-	return more
-}
-
-// countAudited counts the flows of a batch whose verdict the policies in audit mode would change. o.mu must be held.
-func (o *Observer) countAudited(batch eventBatch, records []flow.Record) {
-	for i, r := range records {
-		if r.Audit != nil {
-			o.countByAuditVerdict[r.Audit.Verdict] += batch.occurrences[batchKey(batch.events[i])]
-		}
-	}
 }

@@ -46,7 +46,7 @@ func (o *Observer) recordOpenConnections(ctx context.Context) {
 		o.allowed.ring.AddLoss(flow.Record{Time: time.Now(), Node: o.Node, Verdict: flow.Allowed, Lost: 1, LossCause: causeOpenConnections})
 		o.mu.Unlock()
 	}
-	o.eventsQueued.Notify() // the record loop ends the merge windows and wakes the readers
+	o.connectionsQueued.Notify() // the record loop ends the merge windows and wakes the readers
 }
 
 // ScanOpen calls handle with the open connections of local pods, in batches. Of connections that differ only in the
@@ -57,16 +57,11 @@ func (o *Observer) ScanOpen(ctx context.Context, handle func([]Observation)) err
 	if err := o.DumpConntrack(scan.add); err != nil {
 		return err
 	}
-	builder := o.builder.withOwnPools()
+	builder := newRecordBuilder(o.Options)
 	builder.answerExpired = nil // an open connection may be older than the expiry
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(scan.found)), maxFlowsPerQuery) {
-		clusters := make([]policy.Cluster, len(keys))
-		err := o.WithCompiler(ctx, func(c *compile.Compiler) {
-			for i, key := range keys {
-				clusters[i] = c.ClusterSubset(key.Source.Addr(), key.Destination.Addr())
-			}
-		})
-		if err != nil {
+		var clusters []policy.Cluster
+		if err := o.WithCompiler(ctx, func(c *compile.Compiler) { clusters = clustersOf(c, keys) }); err != nil {
 			return err
 		}
 		var all []Observation
@@ -90,13 +85,6 @@ func (o *Observer) ScanOpen(ctx context.Context, handle func([]Observation)) err
 		handle(all)
 	}
 	return scan.err
-}
-
-// withOwnPools returns a copy of b that another goroutine may use.
-func (b *recordBuilder) withOwnPools() recordBuilder {
-	c := *b
-	c.ownerPool, c.decisionPool, c.auditPool = internPool[flow.Owner]{}, internPool[flow.Decision]{}, internPool[flow.Audit]{}
-	return c
 }
 
 // openScan collects the distinct open connections of local pods.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/kithnet/kith/policy/flow"
@@ -25,6 +24,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
+	defer o.startReading(ctx, o.backlogsFor(q), q.Follow)()
 	positions := o.startPositions(q, matches)
 	records := q.Newest(o.readFrom(o.backlogsFor(q), positions, matches))
 	if q.Coverage {
@@ -54,12 +54,13 @@ func (o *Observer) Follow(ctx context.Context, s flow.Subscription, handle func(
 	if err := o.checkRecording(); err != nil {
 		return err
 	}
-	backlogs := slices.DeleteFunc(o.backlogs(), func(b *backlog) bool { return s.Verdict != "" && b.verdict != s.Verdict })
+	backlogs := o.backlogsWith(s.Verdict)
 	if s.Firewall {
 		backlogs = append(backlogs, o.firewall...)
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
+	defer o.startReading(ctx, backlogs, true)()
 	positions := make([]uint64, len(backlogs))
 	for stopped := false; !stopped; {
 		select {

@@ -100,9 +100,9 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, event flow.KernelEvent,
 		r.PolicyVerdict = policyVerdict
 	default:
 		cluster = cluster.WithDecidingLabels(f, decided.Direction)
-		r.Decision = b.decisionPool.intern(decisionOf(decided, cluster.IsolatingPolicies(subject, decided.Direction)))
+		r.Decision = b.decisionPool.intern(decisionOf(decided, cluster, subject))
 		if auditDecision, differs := cluster.DecideAsIfEnforced(f, decided); differs {
-			r.Audit = b.auditPool.intern(flow.Audit{Verdict: verdictOf(auditDecision), Decision: decisionOf(auditDecision, cluster.AllEnforced().IsolatingPolicies(subject, auditDecision.Direction))})
+			r.Audit = b.auditPool.intern(flow.Audit{Verdict: verdictOf(auditDecision), Decision: decisionOf(auditDecision, cluster.AllEnforced(), subject)})
 		}
 	}
 	return r
@@ -153,8 +153,8 @@ func verdictOf(d policy.Decision) flow.Verdict {
 	return flow.Denied
 }
 
-// decisionOf describes the rule that made decision d, or the isolating policies if no rule allowed the flow.
-func decisionOf(d policy.Decision, isolating []policy.Name) flow.Decision {
+// decisionOf describes the rule that made decision d, or the policies that isolate subject if no rule allowed the flow.
+func decisionOf(d policy.Decision, cluster policy.Cluster, subject netip.Addr) flow.Decision {
 	decision := flow.Decision{Tier: d.Tier, Reason: d.Reason}
 	if d.Policy != (policy.Name{}) {
 		decision.Policy, decision.Rule = d.Policy.String(), &d.Rule
@@ -162,7 +162,7 @@ func decisionOf(d policy.Decision, isolating []policy.Name) flow.Decision {
 	if d.Allowed || decision.Policy != "" {
 		return decision
 	}
-	for _, name := range isolating {
+	for _, name := range cluster.IsolatingPolicies(subject, d.Direction) {
 		decision.IsolatedBy = append(decision.IsolatedBy, name.String())
 	}
 	return decision
@@ -211,11 +211,11 @@ func (o *Observer) setServiceName(r *flow.Record) {
 
 // setGateway sets the egress gateway of a connection that the policies allowed. objects is keyed by source and
 // destination.
-func (o *Observer) setGateway(r *flow.Record, objects map[[2]netip.Addr]egress.EgressGateway) {
+func (o *Observer) setGateway(b recordBuilder, r *flow.Record, objects map[[2]netip.Addr]egress.EgressGateway) {
 	switch object, selected := objects[[2]netip.Addr{r.Source.Address, r.Destination.Address}]; {
 	case selected && r.Stray == flow.StrayNoGateway:
-		r.EgressGateway = o.builder.gatewayPool.intern(flow.Gateway{Name: object.Name})
+		r.EgressGateway = b.gatewayPool.intern(flow.Gateway{Name: object.Name})
 	case selected && r.Verdict == flow.Allowed && o.GatewayOf != nil:
-		r.EgressGateway = o.builder.gatewayPool.intern(o.GatewayOf(object, r.Source.Address, r.Destination.Address))
+		r.EgressGateway = b.gatewayPool.intern(o.GatewayOf(object, r.Source.Address, r.Destination.Address))
 	}
 }

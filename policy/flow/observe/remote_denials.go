@@ -106,29 +106,31 @@ func isPrintable(d flow.Decision) bool {
 	return !slices.ContainsFunc(append([]string{d.Tier, d.Policy, d.Reason}, d.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, unprintable) })
 }
 
-// recordRemoteDenials converts the received notices to flow records.
-func (o *Observer) recordRemoteDenials(ctx context.Context) error {
+// recordRemoteDenials converts the received notices to flow records. It reports whether it must run again even without
+// new notices.
+func (o *Observer) recordRemoteDenials(ctx context.Context) (more bool) {
 	o.mu.Lock()
 	notices := o.pendingNotices
 	o.pendingNotices = nil
 	o.mu.Unlock()
-	if len(notices) == 0 {
-		return nil
-	}
-	clusters := make([]policy.Cluster, len(notices))
-	err := o.WithCompiler(ctx, func(compiler *compile.Compiler) {
-		for i, n := range notices {
-			clusters[i] = compiler.ClusterSubset(n.Source.Addr(), n.Destination.Addr())
+	if len(notices) > 0 {
+		o.readDelayedEvents(ctx) // the conntrack event of a denied connection has its Service
+		clusters := make([]policy.Cluster, len(notices))
+		err := o.WithCompiler(ctx, func(c *compile.Compiler) {
+			for i, n := range notices {
+				clusters[i] = c.WithPeer(c.WithPeer(c.ClusterSubset(), n.Source.Addr()), n.Destination.Addr())
+			}
+		})
+		if err != nil {
+			return false // the agent is shutting down
 		}
-	})
-	if err != nil {
-		return err
+		if all := o.storeRemoteDenials(notices, clusters); o.Sink != nil {
+			o.Sink.DeniedRemotely(all)
+		}
 	}
-	all := o.storeRemoteDenials(notices, clusters)
-	if o.Sink != nil {
-		o.Sink.DeniedRemotely(all)
-	}
-	return nil
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.remoteDenied != nil && o.remoteDenied.ring.FlushDue(time.Now())
 }
 
 func (o *Observer) storeRemoteDenials(notices []denialNotice, clusters []policy.Cluster) (all []Observation) {

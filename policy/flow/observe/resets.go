@@ -37,13 +37,8 @@ func (o *Observer) recordResets(ctx context.Context, now time.Time) (more bool) 
 	o.mu.Lock()
 	batch := o.resets.takeBatch()
 	o.mu.Unlock()
-	clusters := make([]policy.Cluster, len(batch.events))
-	findClusters := func(c *compile.Compiler) {
-		for i, e := range batch.events {
-			clusters[i] = c.ClusterSubset(e.Source.Addr(), e.Destination.Addr())
-		}
-	}
-	if len(clusters) > 0 && o.WithCompiler(ctx, findClusters) != nil {
+	var clusters []policy.Cluster
+	if len(batch.events) > 0 && o.WithCompiler(ctx, func(c *compile.Compiler) { clusters = clustersOf(c, batch.events) }) != nil {
 		return false // the agent is shutting down
 	}
 	records := make([]flow.Record, len(clusters))
@@ -54,7 +49,10 @@ func (o *Observer) recordResets(ctx context.Context, now time.Time) (more bool) 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.resolveDeletedPeers(records)
-	return o.resets.storeBatch(batch, records, o.Node, now)
+	for i, r := range records {
+		o.resets.ring.AddRepeated(r, batch.occurrences[batchKey(batch.events[i])])
+	}
+	return o.resets.finishBatch(batch, o.Node, now)
 }
 
 func (b recordBuilder) buildReset(e flow.KernelEvent, cluster policy.Cluster) flow.Record {

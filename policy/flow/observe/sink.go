@@ -22,7 +22,8 @@ type Observation struct {
 	MayBeProbe bool
 }
 
-// Sink receives the Observer's results before they are merged or evicted. Its methods must not block.
+// Sink receives the Observer's results before they are merged or evicted. Its methods must not block, and are called
+// concurrently.
 type Sink interface {
 	// Observed receives new connections and denied packets.
 	Observed([]Observation)
@@ -36,17 +37,22 @@ type Sink interface {
 	DeniedRemotely([]Observation)
 }
 
-// notifySink passes one processed batch to the Sink.
-func (o *Observer) notifySink(verdict flow.Verdict, batch eventBatch, records []flow.Record, clusters []policy.Cluster) {
+func (o *Observer) notifySinkOfRecords(events []flow.KernelEvent, records []flow.Record, clusters []policy.Cluster) {
 	if o.Sink == nil {
 		return
 	}
 	all := make([]Observation, len(records))
 	for i, r := range records {
-		r.Count = batch.occurrences[batchKey(batch.events[i])]
-		all[i] = Observation{Record: r, Connection: batch.events[i].Connection, Cluster: clusters[i]}
+		all[i] = Observation{Record: r, Connection: events[i].Connection, Cluster: clusters[i]}
 	}
 	o.Sink.Observed(all)
+}
+
+// notifySinkOfEnds passes the ended connections and the losses of a batch to the Sink.
+func (o *Observer) notifySinkOfEnds(verdict flow.Verdict, batch eventBatch) {
+	if o.Sink == nil {
+		return
+	}
 	for _, e := range batch.connectionEnds {
 		o.Sink.Ended(e.direction, e.ConntrackEvent)
 	}

@@ -51,7 +51,7 @@ func TestRecordWaitsForUndelayedDNSAnswer(t *testing.T) {
 	o, sink := newNodeObserver()
 	name := ""
 	o.AwaitNames = func(context.Context) { name = "db.shop.svc.cluster.local" }
-	o.builder.resolvedDomainOf = func(_, _ netip.Addr, _ time.Time) flow.Endpoint {
+	o.allowedBuilder.resolvedDomainOf = func(_, _ netip.Addr, _ time.Time) flow.Endpoint {
 		return flow.Endpoint{Domain: name, Aliases: "db.example.com"}
 	}
 	o.enqueueConntrackEvents([]flow.ConntrackEvent{newConnection("10.244.2.7:40000", "203.0.113.7:5432", time.Now())}, 0)

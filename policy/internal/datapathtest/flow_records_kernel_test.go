@@ -50,7 +50,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 				return err
 			},
 			WatchConnections: func(ctx context.Context, take func([]flows.ConntrackEvent, uint64)) (err error) {
-				kithtest.InNamespace(t, l.router.ns, func() { err = capture.WatchConnections(ctx, take) })
+				kithtest.InNamespace(t, l.router.ns, func() { err = new(capture.ConnectionReader).Watch(ctx, take) })
 				return err
 			},
 			WithCompiler: func(_ context.Context, question func(*compile.Compiler)) error {

@@ -76,7 +76,7 @@ func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab 
 			return err
 		},
 		WatchConnections: func(ctx context.Context, take func([]flows.ConntrackEvent, uint64)) (err error) {
-			kithtest.InNamespace(t, l.router.ns, func() { err = capture.WatchConnections(ctx, take) })
+			kithtest.InNamespace(t, l.router.ns, func() { err = new(capture.ConnectionReader).Watch(ctx, take) })
 			return err
 		},
 	})

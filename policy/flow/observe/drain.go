@@ -1,0 +1,59 @@
+package observe
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// maxDrainWait limits each of the two waits of Drain, so that a burst of connections does not hold up a policy change.
+const maxDrainWait = 100 * time.Millisecond
+
+// HasFollower reports whether anything needs allowed connections as they happen, so that their events must not be
+// delayed.
+func (o *Observer) HasFollower() bool { return o.Sink != nil || o.followers.Load() > 0 }
+
+// Drain records the connections whose events are being delayed. It must precede each change of the compiler's state,
+// or those connections would get the pods and policies of a later time. If the returned channel is not nil, the records
+// are stored once it is closed, and Options.WithCompiler must keep working until then.
+func (o *Observer) Drain(ctx context.Context) <-chan struct{} {
+	o.readDelayedEvents(ctx)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.delayedStored
+}
+
+func (o *Observer) readDelayedEvents(ctx context.Context) {
+	if o.DrainConnections != nil {
+		ctx, cancel := context.WithTimeout(ctx, maxDrainWait)
+		defer cancel()
+		o.DrainConnections(ctx)
+	}
+}
+
+// expediteDelayedEvents starts the next batch of allowed connections at once, and makes Drain wait for it. o.mu must be
+// held.
+func (o *Observer) expediteDelayedEvents() {
+	if o.allowed.onStored == nil {
+		stored, cancel := context.WithTimeout(context.Background(), maxDrainWait)
+		o.delayedStored, o.allowed.onStored = stored.Done(), cancel
+	}
+	o.delayedQueued.Notify()
+}
+
+// startReading stores the delayed connections for a reader of allowed connections. For a follower, it also ends delays
+// until stop is called.
+func (o *Observer) startReading(ctx context.Context, backlogs []*backlog, follows bool) (stop func()) {
+	stop = func() {}
+	if !slices.Contains(backlogs, o.allowed) {
+		return stop
+	}
+	if follows {
+		o.followers.Add(1)
+		stop = func() { o.followers.Add(-1) }
+	}
+	if stored := o.Drain(ctx); stored != nil {
+		<-stored
+	}
+	return stop
+}
