@@ -303,7 +303,11 @@ type recordKey struct {
 func Deduplicate(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		seen := map[recordKey]bool{}
-		for _, r := range all {
+		isSorted := slices.IsSortedFunc(all, func(a, b Record) int { return a.Time.Compare(b.Time) })
+		for i, r := range all {
+			if isSorted && i > 0 && r.Time.After(all[i-1].Time) { // a duplicate has the same time
+				seen = map[recordKey]bool{}
+			}
 			key := recordKey{
 				max(r.Count, 1), r.Open, r.Time.UnixNano(), r.Node, r.Direction, r.Protocol,
 				netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port),

@@ -56,7 +56,11 @@ func (e Endpoint) OmitsLabel(key string) bool {
 }
 
 // SplitByCIDR returns the records with each one whose peer is a set of several CIDRs replaced by one record per CIDR.
+// The result may be the slice all.
 func SplitByCIDR(all []Record) []Record {
+	if !slices.ContainsFunc(all, func(r Record) bool { return r.Source.Summary != nil || r.Destination.Summary != nil }) {
+		return all
+	}
 	out := make([]Record, 0, len(all))
 	for _, r := range all {
 		peer, subject := &r.Source, &r.Destination

@@ -186,7 +186,7 @@ func (f FlowSource) workloadsOlderThan(node string, t time.Time) string {
 }
 
 // selectRecords returns the records of f.Namespaces that are not stray. It also returns one gap per node, verdict,
-// namespace and cause for the records that these namespaces' pods may have lost.
+// namespace and cause for the records that these namespaces' pods may have lost. It overwrites all.
 func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, gaps []Gap) {
 	isRelevant := map[string]bool{}
 	for _, p := range f.Pods {
@@ -196,6 +196,7 @@ func (f FlowSource) selectRecords(all []flow.Record) (selected []flow.Record, ga
 		return len(f.Namespaces) == 0 || p.Owner != nil && slices.Contains(f.Namespaces, p.Namespace)
 	}
 	var losses []flow.Record
+	selected = all[:0]
 	for _, r := range all {
 		if r.Lost == 0 {
 			if r.Stray == "" && (isSelected(r.Source) || isSelected(r.Destination)) {

@@ -6,47 +6,107 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Flows reads the records that `kith flows -o json` wrote to a file.
+// Flows reads the records that `kith flows -o json` wrote to a file. The records share their Owners and Decisions, so
+// the caller must not modify those.
 func Flows(name string) ([]flow.Record, error) {
-	text, err := ReadFile(name, MaxFlows)
+	file, err := os.Open(name)
 	if err != nil {
 		return nil, fmt.Errorf("read flows: %w", err)
 	}
-	return parseFlows(name, text)
+	defer func() { _ = file.Close() }()
+	return parseFlows(newTextReader(name, file, MaxFlows))
 }
 
 // parseFlows decodes a sequence of JSON flow records. A record may span several lines, as in the output of jq. It skips
 // the records of the node firewall, which an export may include.
-func parseFlows(name string, text []byte) (all []flow.Record, err error) {
-	hasFirewallRecords := false
-	for records := json.NewDecoder(bytes.NewReader(text)); ; {
-		rest := bytes.TrimLeft(text[records.InputOffset():], " \t\r\n")
-		if len(rest) == 0 && len(all) == 0 && hasFirewallRecords {
-			return nil, fmt.Errorf("%s has only records of the node firewall, not of pods; export the flows without --firewall", name)
-		} else if len(rest) == 0 {
+func parseFlows(text *textReader) (all []flow.Record, err error) {
+	var unparsed bytes.Buffer // what the decoder has read, from the start of the current record
+	records, shared := json.NewDecoder(io.TeeReader(text, &unparsed)), sharedValues{map[ownerKey]*flow.Owner{}, map[string]*flow.Decision{}}
+	line, offset, hasFirewallRecords := 1, int64(0), false
+	for {
+		records.More() // skips the whitespace before a record
+		line += bytes.Count(unparsed.Next(int(records.InputOffset()-offset)), []byte("\n"))
+		offset = records.InputOffset()
+		r, err := decodeRecord(records, bytes.TrimLeft(unparsed.Bytes(), " \t\r\n"))
+		switch {
+		case text.err != nil && !errors.Is(text.err, io.EOF):
+			return nil, fmt.Errorf("read flows: %w", text.err)
+		case errors.Is(err, io.EOF) && len(all) == 0 && hasFirewallRecords:
+			return nil, fmt.Errorf("%s has only records of the node firewall, not of pods; export the flows without --firewall", text.name)
+		case errors.Is(err, io.EOF):
 			return all, nil
-		}
-		var r flow.Record
-		if rest[0] != '{' {
-			err = errors.New("expected one JSON object per flow record, as written by `kith flows -o json`")
-		} else if err = records.Decode(&r); err != nil {
-			err = describeJSONError(err)
-		} else if r.Firewall != "" {
+		case err != nil:
+			return nil, fmt.Errorf("%s:%d: %w", text.name, line, err)
+		case r.Firewall != "":
 			hasFirewallRecords = true
-			continue
-		} else {
-			err = validateRecord(r)
+		default:
+			all = append(withRoomForRest(all, text.fractionRead()), shared.share(r))
 		}
-		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", name, 1+bytes.Count(text[:len(text)-len(rest)], []byte("\n")), err)
-		}
-		all = append(all, r)
 	}
+}
+
+// decodeRecord returns the next record, or io.EOF. start is the beginning of its text.
+func decodeRecord(records *json.Decoder, start []byte) (r flow.Record, err error) {
+	if len(start) == 0 {
+		return r, io.EOF
+	}
+	if start[0] != '{' {
+		return r, errors.New("expected one JSON object per flow record, as written by `kith flows -o json`")
+	}
+	if err := records.Decode(&r); err != nil {
+		return r, describeJSONError(err)
+	}
+	return r, validateRecord(r)
+}
+
+// withRoomForRest grows a full slice to the expected number of records. The small steps of append would keep two
+// copies of nearly all records in memory.
+func withRoomForRest(all []flow.Record, fractionRead float64) []flow.Record {
+	const margin, maxFactor = 1.1, 32
+	if len(all) < cap(all) {
+		return all
+	}
+	return slices.Grow(all, int(float64(len(all))*(min(margin/fractionRead, maxFactor)-1)))
+}
+
+type ownerKey struct{ namespace, pod, workload, node string }
+
+// sharedValues holds the latest Owner of each pod or node, and the latest Decision with each reason.
+type sharedValues struct {
+	owners    map[ownerKey]*flow.Owner
+	decisions map[string]*flow.Decision
+}
+
+// share replaces the parts of r that an earlier record has too.
+func (s sharedValues) share(r flow.Record) flow.Record {
+	r.Source.Owner, r.Destination.Owner = s.owner(r.Source.Owner), s.owner(r.Destination.Owner)
+	if r.Decision != nil {
+		if !reflect.DeepEqual(s.decisions[r.Reason], r.Decision) {
+			s.decisions[r.Reason] = r.Decision
+		}
+		r.Decision = s.decisions[r.Reason]
+	}
+	return r
+}
+
+func (s sharedValues) owner(o *flow.Owner) *flow.Owner {
+	if o == nil {
+		return nil
+	}
+	key := ownerKey{o.Namespace, o.Pod, o.Workload, o.Node}
+	if known := s.owners[key]; known == nil || !maps.Equal(known.Labels, o.Labels) {
+		s.owners[key] = o
+	}
+	return s.owners[key]
 }
 
 func describeJSONError(err error) error {
@@ -68,7 +128,7 @@ func describeJSONError(err error) error {
 // counted as connections that no policy affects.
 func validateRecord(r flow.Record) error {
 	switch {
-	case r.Lost > 0:
+	case r.Lost > 0 || r.Firewall != "":
 	case !r.Source.Address.IsValid() || !r.Destination.Address.IsValid():
 		return errors.New("source.address or destination.address is missing; expected a record written by `kith flows -o json`")
 	case r.Verdict != flow.Allowed && r.Verdict != flow.Denied:

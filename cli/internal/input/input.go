@@ -7,14 +7,10 @@
 package input
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"os"
 	"regexp"
-
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // Limit is a maximum size in bytes.
@@ -49,36 +45,11 @@ func ReadFile(name string, limit Limit) ([]byte, error) {
 
 // Read returns the text of a stream. Errors refer to it by name.
 func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
-	if file, ok := from.(*os.File); ok {
-		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
-			if err := limit.Check(name, info.Size()); err != nil {
-				return nil, err
-			}
-		}
+	text, err := io.ReadAll(newTextReader(name, from, limit))
+	if err != nil {
+		return nil, err
 	}
-	data, err := io.ReadAll(io.LimitReader(from, int64(limit)+1))
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("%s: %w", name, err)
-	case len(data) > int(limit):
-		return nil, fmt.Errorf("%s exceeds the limit of %d MiB", name, limit>>20)
-	}
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
-	if err != nil || bytes.HasSuffix(text, []byte("\ufffd")) { // the decoder replaces an incomplete character
-		return nil, fmt.Errorf("%s ends in an incomplete character: check that the file is whole, and save it as UTF-8", name)
-	}
-	return normalizeLineBreaks(text), nil
-}
-
-// normalizeLineBreaks replaces CRLF with LF. It also removes a byte order mark at the start of a line, because
-// concatenated files have one at the start of each part.
-func normalizeLineBreaks(data []byte) []byte {
-	for _, lineBreak := range []string{"\r\n", "\n\ufeff"} {
-		if bytes.Contains(data, []byte(lineBreak)) {
-			data = bytes.ReplaceAll(data, []byte(lineBreak), []byte("\n"))
-		}
-	}
-	return data
+	return text, nil
 }
 
 var ciphertext = regexp.MustCompile(`^(\x00GITCRYPT|\$ANSIBLE_VAULT|age-encryption\.org|-----BEGIN (AGE|PGP))`)

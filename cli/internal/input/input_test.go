@@ -3,6 +3,7 @@ package input
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/diff"
+	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/suggest"
 )
 
@@ -45,6 +47,45 @@ func TestReadFileStopsAtSizeLimit(t *testing.T) {
 	}
 }
 
+func parseText(text string) ([]flow.Record, error) {
+	return parseFlows(newTextReader("f", strings.NewReader(text), MaxFlows))
+}
+
+func TestFlowsShareEqualOwnersAndDecisions(t *testing.T) {
+	record := strings.Replace(sampleRecord, `"count"`, `"reason":"r","rule":0,"count"`, 1)
+	other := strings.NewReplacer(`"app":"p"`, `"app":"q"`, `"rule":0`, `"rule":1`).Replace(record)
+	all, err := parseText(record + record + other)
+	if err != nil || len(all) != 3 {
+		t.Fatalf("got %d records and the error %v, want 3 records", len(all), err)
+	}
+	if all[0].Source.Owner != all[1].Source.Owner || all[0].Decision != all[1].Decision {
+		t.Error("two equal records have their own Owner or Decision")
+	}
+	if got := fmt.Sprint(all[1].Source.Labels, *all[1].Rule, all[2].Source.Labels, *all[2].Rule); got != "map[app:p] 0 map[app:q] 1" {
+		t.Errorf("got the labels and rules %s, want those of the text", got)
+	}
+}
+
+func TestFlowsStopReadingAtTheFirstError(t *testing.T) {
+	const validLines = 1000
+	valid := strings.Repeat(sampleRecord, validLines)
+	source := strings.NewReader(valid + "\r\n{}\n" + valid)
+	_, err := parseFlows(newTextReader("f", source, MaxFlows))
+	if want := fmt.Sprintf("f:%d: source.address", validLines+2); err == nil || !strings.HasPrefix(err.Error(), want) {
+		t.Errorf("got the error %v, want %s", err, want)
+	}
+	if source.Len() < len(valid)/2 {
+		t.Errorf("%d bytes are unread, want most of the %d after the error", source.Len(), len(valid))
+	}
+}
+
+func TestFlowsStopAtSizeLimit(t *testing.T) {
+	_, err := parseFlows(newTextReader("f", strings.NewReader(strings.Repeat(sampleRecord, 10_000)), 1<<20))
+	if want := "read flows: f exceeds the limit of 1 MiB"; err == nil || err.Error() != want {
+		t.Errorf("got the error %v, want %s", err, want)
+	}
+}
+
 func TestFlowParseErrorsIncludeLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
 		sampleRecord + "\n" + sampleRecord[:40] + "\n" + sampleRecord: "f:3: the flow record is truncated",
@@ -55,11 +96,11 @@ func TestFlowParseErrorsIncludeLineAndCause(t *testing.T) {
 		strings.Replace(sampleRecord, "T07", " 07", 1):                "f:1: invalid time",
 		strings.Replace(sampleRecord, "allowed", "DROPPED", 1):        `f:1: verdict is "DROPPED"`,
 	} {
-		if _, err := parseFlows("f", []byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
+		if _, err := parseText(text); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: error %v, want %s", text, err, want)
 		}
 	}
-	if all, err := parseFlows("f", []byte(strings.ReplaceAll(sampleRecord+sampleRecord, ",", ",\n  "))); err != nil || len(all) != 2 {
+	if all, err := parseText(strings.ReplaceAll(sampleRecord+sampleRecord, ",", ",\n  ")); err != nil || len(all) != 2 {
 		t.Errorf("indented records: %v, %v", all, err)
 	}
 }
@@ -76,7 +117,7 @@ func FuzzFlows(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		records, err := parseFlows("f", text)
+		records, err := parseText(string(text))
 		if err != nil && !located.MatchString(err.Error()) {
 			t.Fatalf("error without a line: %v", err)
 		}
