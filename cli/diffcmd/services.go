@@ -13,6 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/diff"
+	"github.com/kithnet/kith/policy/labelindex"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
@@ -29,18 +30,28 @@ type forwardedPort struct {
 	names.ServicePort
 	service names.ServiceSpec
 	cluster policy.Cluster
+	pods    labelindex.Pods // indexes into cluster.Pods
 }
 
 // compareServices adds to r the clients whose verdict changes because a Service forwards to another port or to other
 // pods. Policies apply after DNAT, so that can happen although no verdict between two pods changes.
 func (r *DiffReport) compareServices(before, after manifest.Manifests) {
 	oldServices, newServices := proxiedServices(before), proxiedServices(after)
+	oldPods, newPods := indexPods(before.Cluster), indexPods(after.Cluster)
 	for _, name := range slices.Sorted(maps.Keys(newServices)) {
 		was, now := oldServices[name], newServices[name]
 		for _, ports := range pairPorts(was.Ports, now.Ports) {
-			r.compareServicePort(name, forwardedPort{ports[0], was, before.Cluster}, forwardedPort{ports[1], now, after.Cluster})
+			r.compareServicePort(name, forwardedPort{ports[0], was, before.Cluster, oldPods}, forwardedPort{ports[1], now, after.Cluster, newPods})
 		}
 	}
+}
+
+func indexPods(c policy.Cluster) labelindex.Pods {
+	x := labelindex.Pods{}
+	for i, p := range c.Pods {
+		x.Add(i, p.Namespace, p.Labels)
+	}
+	return x
 }
 
 // proxiedServices returns the Services whose ports a proxy translates, by namespace/name.
@@ -114,8 +125,9 @@ func (p forwardedPort) backends() (all []diff.Backend) {
 	if !hasSelector || err != nil {
 		return nil
 	}
-	for i, pod := range p.cluster.Pods {
-		if pod.Namespace != p.service.Namespace || !selector.Matches(names.Object{Kind: names.Pod, Namespace: pod.Namespace, Labels: pod.Labels}) {
+	for _, i := range p.pods.Candidates(p.service.Namespace, selector.Selector) {
+		pod := p.cluster.Pods[i]
+		if !selector.Matches(names.Object{Kind: names.Pod, Namespace: pod.Namespace, Labels: pod.Labels}) {
 			continue
 		}
 		numbers := identity.PortNumbers(pod.Ports, port.Protocol, p.Target)

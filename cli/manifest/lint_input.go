@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	policykube "github.com/kithnet/kith/policy/kube"
+	"github.com/kithnet/kith/policy/labelindex"
 	"github.com/kithnet/kith/policy/lint"
 )
 
@@ -182,18 +183,18 @@ func (r *reader) lintWorkloads() (all []lint.Workload) {
 		hasPods[declared] = true
 	}
 	topLevel := slices.DeleteFunc(slices.Clone(r.objects.workloads), r.decoder.isOwnerInInput)
-	byNamespace := map[string][]workload{}
-	for _, w := range topLevel {
-		byNamespace[w.template.Namespace] = append(byNamespace[w.template.Namespace], w)
+	byLabel := labelindex.Selectors{}
+	for i, w := range topLevel {
+		byLabel.Add(i, w.template.Namespace, w.podSelector())
 	}
 	for _, p := range r.objects.pods {
 		if p.owner == nil {
 			add(p, p.declared, p.Name)
 			continue
 		}
-		declared, candidates := p.declared, byNamespace[p.Namespace]
-		if i := slices.IndexFunc(candidates, func(w workload) bool { return w.ownsPod(p) }); i >= 0 {
-			declared = candidates[i].template.declared
+		declared, candidates := p.declared, byLabel.Candidates(p.Namespace, p.Labels)
+		if i := slices.IndexFunc(candidates, func(n int) bool { return topLevel[n].ownsPod(p) }); i >= 0 {
+			declared = topLevel[candidates[i]].template.declared
 		}
 		add(p, declared, p.owner.Name)
 	}

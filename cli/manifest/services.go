@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/labelindex"
 	"github.com/kithnet/kith/policy/matrix"
 )
 
@@ -63,6 +64,10 @@ func (r *reader) readService(src sourceObject) (evaluated bool) {
 // also belong to a node are left out, and so are Services that have no other IP.
 func (o *objectSet) resolveServices(endpoints []matrix.Endpoint) []Service {
 	var out []Service
+	byLabel := labelindex.Pods{}
+	for i, e := range endpoints {
+		byLabel.Add(i, e.Namespace, e.Labels)
+	}
 	for _, s := range o.services {
 		found := Service{Name: s.Metadata.Namespace + "/" + s.Metadata.Name}
 		all := append([]string{s.Spec.ClusterIP}, slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs)...)
@@ -75,8 +80,8 @@ func (o *objectSet) resolveServices(endpoints []matrix.Endpoint) []Service {
 			}
 		}
 		selector := labels.SelectorFromSet(s.Spec.Selector)
-		for _, e := range endpoints {
-			if len(s.Spec.Selector) > 0 && e.Namespace == s.Metadata.Namespace && selector.Matches(labels.Set(e.Labels)) {
+		for _, i := range byLabel.Candidates(s.Metadata.Namespace, selector) {
+			if e := endpoints[i]; len(s.Spec.Selector) > 0 && selector.Matches(labels.Set(e.Labels)) {
 				found.Pods = append(found.Pods, e.Name)
 			}
 		}

@@ -105,18 +105,22 @@ func splitChunks(data []byte) iter.Seq[chunk] {
 // directives (lines starting with %) is not split, because a directive precedes the --- of the document that it applies
 // to.
 func splitDocuments(data []byte) []chunk {
-	if regexp.MustCompile(`(?m)^%`).Match(data) {
+	if bytes.HasPrefix(data, []byte("%")) || bytes.Contains(data, []byte("\n%")) {
 		return []chunk{{text: data}}
 	}
 	var out []chunk
-	begin, line := 0, 0
-	for _, at := range regexp.MustCompile(`(?m)^---(\s|$)`).FindAllIndex(data, -1) {
-		text := data[begin:at[0]]
-		out = append(out, chunk{text: text, lineOffset: line})
-		begin, line = at[0], line+bytes.Count(text, []byte("\n"))
+	var begin, end, firstLine, lines int
+	for line := range bytes.Lines(data) {
+		if bytes.HasPrefix(line, []byte("---")) && documentMarker.Match(line) {
+			out = append(out, chunk{text: data[begin:end], lineOffset: firstLine})
+			begin, firstLine = end, lines
+		}
+		end, lines = end+len(line), lines+1
 	}
-	return append(out, chunk{text: data[begin:], lineOffset: line})
+	return append(out, chunk{text: data[begin:], lineOffset: firstLine})
 }
+
+var documentMarker = regexp.MustCompile(`^---(\s|$)`)
 
 // splitConcatenatedJSON splits the documents that consist of several consecutive JSON objects, as in the output of jq.
 func splitConcatenatedJSON(docs []chunk) []chunk {
@@ -215,6 +219,9 @@ func (c chunk) jsonArrayItems(dec *json.Decoder) (objects []chunk, ok bool) {
 // splitYAMLList returns the items of a YAML list in kubectl's layout, in which each item starts with an unindented dash
 // and its other lines are indented. It returns false for any other layout, or if the list may contain anchors.
 func (c chunk) splitYAMLList() (objects []chunk, ok bool) {
+	if !bytes.Contains(c.text, []byte("items:")) {
+		return nil, false // this spares most documents the compilation of the patterns
+	}
 	begin := regexp.MustCompile(`(?m)^items:[ \t]*\n`).FindIndex(c.text)
 	if begin == nil || regexp.MustCompile(`[:\-\[{,?]\s+&[^\s&]`).Match(c.text) {
 		return nil, false

@@ -10,9 +10,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/cli/internal/podtemplate"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/labelindex"
 	"github.com/kithnet/kith/policy/suggest"
 )
 
@@ -137,12 +139,11 @@ func (w workload) key() string { return objectKey(w.kind, w.template.Namespace, 
 // addPlaceholderPods adds a representative pod for each workload that has none of its pods in the input. It calls
 // onRepresented for each workload that its owner or its pods represent instead.
 func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool, onRepresented func(workload)) noteList {
-	slices.SortFunc(o.workloads, func(a, b workload) int { return strings.Compare(a.sortKey(), b.sortKey()) })
-	names := map[identity.PodKey]bool{}
-	inNamespace := map[string][]parsedPod{}
-	for _, p := range o.pods {
+	slices.SortFunc(o.workloads, workload.compare)
+	names, byLabel := map[identity.PodKey]bool{}, labelindex.Pods{}
+	for i, p := range o.pods {
 		names[p.Key()] = true
-		inNamespace[p.Namespace] = append(inNamespace[p.Namespace], p)
+		byLabel.Add(i, p.Namespace, p.Labels)
 	}
 	var singleCount, replicatedCount, withPods, skipped int
 	for _, w := range o.workloads {
@@ -152,7 +153,7 @@ func (o *objectSet) addPlaceholderPods(isOwnerInInput func(workload) bool, onRep
 		case isOwnerInInput(w):
 			onRepresented(w)
 			continue
-		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.ownsPod):
+		case slices.ContainsFunc(byLabel.Candidates(w.template.Namespace, w.podSelector()), func(i int) bool { return w.ownsPod(o.pods[i]) }):
 			onRepresented(w)
 			withPods++
 			continue
@@ -189,9 +190,16 @@ func (w workload) placeholderPod(names map[identity.PodKey]bool) parsedPod {
 	return p
 }
 
-// sortKey orders workloads by name. Workloads with the same generateName are ordered by their content.
-func (w workload) sortKey() string {
-	return fmt.Sprint(w.template.Key(), " ", w.kind, " ", identity.MakeLabels(w.template.Labels), " ", w.replicas, w.template.Ports)
+// compare orders workloads by name. Workloads with the same generateName are ordered by their content.
+func (w workload) compare(other workload) int {
+	if order := strings.Compare(w.template.Key().String(), other.template.Key().String()); order != 0 {
+		return order
+	}
+	return strings.Compare(w.content(), other.content())
+}
+
+func (w workload) content() string {
+	return fmt.Sprint(w.kind, " ", identity.MakeLabels(w.template.Labels), " ", w.replicas, w.template.Ports)
 }
 
 // readAutoscaler records that an autoscaler's target may have several pods. An invalid autoscaler is ignored.
@@ -217,6 +225,11 @@ func (r *reader) readAutoscaler(src sourceObject) {
 // The workload then needs no placeholder pod of its own.
 func (d *objectDecoder) isOwnerInInput(w workload) bool {
 	return w.owner != nil && d.seenObjects[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].location != ""
+}
+
+// podSelector matches at least the pods for which ownsPod is true.
+func (w workload) podSelector() labels.Selector {
+	return labels.SelectorFromValidatedSet(identity.WorkloadLabels(w.template.Labels))
 }
 
 // ownsPod reports whether p is one of the workload's running pods. A pod with an owner reference must be owned by the

@@ -37,7 +37,7 @@ var packagesByRole = map[role][]string{
 		"policy/compile/internal/rule", "policy/conditions",
 		"policy/conntrack", "policy/diff", "policy/egress", "policy/flow", "policy/fqdn/dns", "policy/frontend",
 		"policy/history", "policy/internal/fastpath", "policy/internal/podip", "policy/internal/transition",
-		"policy/lint", "policy/matrix", "policy/nodefirewall", "policy/peercidrs", "policy/reset", "policy/ruleset",
+		"policy/labelindex", "policy/lint", "policy/matrix", "policy/nodefirewall", "policy/peercidrs", "policy/reset", "policy/ruleset",
 		"policy/sim", "policy/software", "policy/suggest", "policy/why", "policy/why/guards",
 		"overlay", "overlay/claim", "overlay/path", "overlay/preshared", "overlay/rotation",
 		"cni",

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/labelindex"
 )
 
 // changedPod is a pod that is new, or whose labels or named ports change. It may gain or lose connections to pods that
@@ -121,17 +122,13 @@ func (s *connectionSpace) compareWithFixedPeer(clusters [numVersions]policy.Clus
 }
 
 // policiesWithoutPods returns the policies that select no pod of c. No Line shows what their rules allow.
-func policiesWithoutPods(c policy.Cluster) []policy.Policy {
-	namespaces := map[string]identity.Namespace{}
-	for _, ns := range c.Namespaces {
-		namespaces[ns.Name] = ns
+func policiesWithoutPods(c policy.Cluster) (all []policy.Policy) {
+	for i, selectsPod := range labelindex.SelectAny(c) {
+		if !selectsPod {
+			all = append(all, c.Policies[i])
+		}
 	}
-	remaining := slices.Clone(c.Policies)
-	for _, pod := range c.Pods {
-		id := identity.New(namespaces[pod.Namespace], pod)
-		remaining = slices.DeleteFunc(remaining, func(q policy.Policy) bool { return q.Selects(pod.Namespace, id.NamespaceLabels(), id.Labels()) })
-	}
-	return remaining
+	return all
 }
 
 // linesAsNewPeer returns the access that the labels of the new workload p give it to the subjects of the candidates.

@@ -156,17 +156,16 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 	row, known := sn.profileRows[key]
 	if !known {
 		row = make([]int32, len(sn.classes))
-		profileByClass := map[int32]int32{}
-		for i, class := range sn.peerClasses(s, d, key.namespace) {
+		classes := sn.peerClasses(s, d, key.namespace)
+		profileByClass := slices.Repeat([]int32{noIndex}, int(slices.Max(classes))+1)
+		for i, class := range classes {
 			if r == onPeerNode && sn.classes[i].endpointType != Node {
 				continue
 			}
-			profileID, cached := profileByClass[class]
-			if !cached {
-				profileID = sn.evaluatePair(pairQuery{ac, sn.classes[i], d, r})
-				profileByClass[class] = profileID
+			if profileByClass[class] == noIndex {
+				profileByClass[class] = sn.evaluatePair(pairQuery{ac, sn.classes[i], d, r})
 			}
-			row[i] = profileID
+			row[i] = profileByClass[class]
 		}
 		sn.profileRows[key] = row
 	}
@@ -178,21 +177,44 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 // each address class, and merged classes have the same number. The pods of subjectNamespace, if it is
 // set, are kept apart from other pods.
 func (sn *snapshot) peerClasses(s *policySet, d policy.Direction, subjectNamespace string) []int32 {
+	out := slices.Clone(sn.baseClasses(baseClassKey{d, len(s.namedPorts) > 0, subjectNamespace}))
+	next := int32(len(out))
+	for _, p := range s.peerIDs { // each peer splits the classes that it matches from the others with their number
+		split := map[classMatch]int32{}
+		for _, m := range sn.matchesByPeer[p] {
+			part := classMatch{out[m.classID], m.bits}
+			if split[part] == 0 {
+				split[part], next = next, next+1
+			}
+			out[m.classID] = split[part]
+		}
+	}
+	return out
+}
+
+type baseClassKey struct {
+	direction        policy.Direction
+	hasNamedPorts    bool
+	subjectNamespace string
+}
+
+// baseClasses is like peerClasses for policies without peers. The caller must not modify the result.
+func (sn *snapshot) baseClasses(k baseClassKey) []int32 {
+	if known, ok := sn.baseClassCache[k]; ok {
+		return known
+	}
 	out, numbers := make([]int32, len(sn.classes)), map[string]int32{}
 	var key []byte
 	for i, ac := range sn.classes {
 		var sameNamespace byte
-		if ac.pod != nil && ac.pod.Namespace == subjectNamespace {
+		if ac.pod != nil && ac.pod.Namespace == k.subjectNamespace {
 			sameNamespace = 1
 		}
 		key = append(key[:0], byte(ac.endpointType), ac.roleFlags, sameNamespace)
-		for _, p := range s.peerIDs {
-			key = append(key, ac.peerMatches[p])
-		}
-		if d == policy.Egress {
+		if k.direction == policy.Egress {
 			key = append(append(key, byte(len(ac.apiServerPorts))), ac.apiServerPorts...)
 		}
-		if d == policy.Egress && len(s.namedPorts) > 0 {
+		if k.direction == policy.Egress && k.hasNamedPorts {
 			key = append(key, ac.namedPorts...)
 		}
 		n, known := numbers[string(key)]
@@ -202,6 +224,7 @@ func (sn *snapshot) peerClasses(s *policySet, d policy.Direction, subjectNamespa
 		}
 		out[i] = n
 	}
+	sn.baseClassCache[k] = out
 	return out
 }
 

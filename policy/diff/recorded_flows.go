@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/internal/podip"
+	"github.com/kithnet/kith/policy/labelindex"
 )
 
 // RecordedFlow summarizes the recorded connections between two endpoints on one port, and how the policy change affects
@@ -97,6 +98,7 @@ type flowEvaluator struct {
 	pods          map[identity.PodKey]*identity.Pod
 	podByWorkload map[string]*identity.Pod // one pod of each workload, keyed by namespace and workload
 	policyCache   map[string][]int         // indexes of the policies that select a pod, keyed by namespace and labels
+	subjects      labelindex.Selectors
 	nodesByAddr   map[netip.Addr][]policy.Node
 	namedPorts    []policy.Port                // named ports that the policies refer to
 	selectorCache map[string][]labels.Selector // result of selectorsByKey
@@ -105,7 +107,7 @@ type flowEvaluator struct {
 func newFlowEvaluator(c policy.Cluster) *flowEvaluator {
 	o := &flowEvaluator{
 		cluster: c, namespaces: map[string]identity.Namespace{}, pods: map[identity.PodKey]*identity.Pod{}, podByWorkload: map[string]*identity.Pod{},
-		policyCache: map[string][]int{}, nodesByAddr: map[netip.Addr][]policy.Node{},
+		policyCache: map[string][]int{}, nodesByAddr: map[netip.Addr][]policy.Node{}, subjects: labelindex.Subjects(c.Policies),
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
 		o.namespaces[ns.Name] = ns
@@ -317,8 +319,8 @@ func (e *flowEvaluator) policyIndexes(p identity.Pod) []int {
 	found, known := e.policyCache[key]
 	if !known {
 		namespace := e.namespaces[p.Namespace].LabelSet()
-		for i, q := range e.cluster.Policies {
-			if q.Selects(p.Namespace, namespace, labels.Set(p.Labels)) {
+		for _, i := range e.subjects.Candidates(p.Namespace, p.Labels) {
+			if e.cluster.Policies[i].Selects(p.Namespace, namespace, labels.Set(p.Labels)) {
 				found = append(found, i)
 			}
 		}

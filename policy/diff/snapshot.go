@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/labelindex"
 )
 
 // snapshot is one version of the cluster, with its IPs divided into equivalence classes.
@@ -27,7 +28,16 @@ type snapshot struct {
 	policySets       [2][]*policySet  // indexed by direction
 	policySetIDs     [2]map[string]int32
 	profileRows      map[profileRowKey][]int32
-	candidateCache   map[string][]int // indexes of the policies that may select pods, by namespace
+	subjects         labelindex.Selectors
+	peerIndex        peerIndex
+	matchesByPeer    [][]classMatch // the classes that each of refs.peers matches
+	baseClassCache   map[baseClassKey][]int32
+}
+
+// classMatch is a class for which peerMatchBits is not zero.
+type classMatch struct {
+	classID int32
+	bits    uint8
 }
 
 // addrClass is an equivalence class of IPs that the snapshot's policies treat alike. Its fields describe one
@@ -40,7 +50,6 @@ type addrClass struct {
 	node           *policy.Node  // set for a node
 	domain         policy.Domain // set for a domain: a name that matches it
 	address        netip.Addr
-	peerMatches    []uint8  // result of peerMatchBits for each peer in the policies
 	policySetIDs   [2]int32 // index of the pod's policySet, by direction
 	namedPorts     string   // map key for the port numbers that the policies' named ports resolve to on the pod
 	apiServerPorts string   // map key for the ports on which the API server listens at address
@@ -50,7 +59,8 @@ type addrClass struct {
 func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
 	sn := &snapshot{
 		cluster: c, profileTable: all, namespaces: map[string]identity.Namespace{}, namespaceLabels: map[string]identity.Labels{}, podByAddr: map[netip.Addr]*identity.Pod{},
-		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[profileRowKey][]int32{}, candidateCache: map[string][]int{},
+		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[profileRowKey][]int32{},
+		subjects: labelindex.Subjects(c.Policies), baseClassCache: map[baseClassKey][]int32{},
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
 		sn.namespaces[ns.Name], sn.namespaceLabels[ns.Name] = ns, ns.LabelSet()
@@ -63,6 +73,7 @@ func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
 		}
 	}
 	sn.refs, sn.apiServerSources = newPolicyRefs(c.Policies), c.APIServerSources()
+	sn.peerIndex, sn.matchesByPeer = newPeerIndex(sn.refs.peers), make([][]classMatch, len(sn.refs.peers))
 	return sn
 }
 
@@ -102,11 +113,7 @@ func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 	}
 	ports := sn.refs.namedPortsKey(p)
 	key.WriteString(ports)
-	for i, peer := range sn.refs.peers {
-		if peer.addresses != nil && peer.addresses.Contains(a) {
-			fmt.Fprintf(&key, " %d", i)
-		}
-	}
+	fmt.Fprint(&key, sn.peerIndex.containing(a))
 	id, known := sn.podClassCache[key.String()]
 	if !known {
 		class := &addrClass{endpointType: Pod, pod: p, address: a, namedPorts: ports}
@@ -139,12 +146,15 @@ func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 // internClass returns the index of an existing class that no policy distinguishes from l. If there is none, it adds l
 // as a new class and returns the new index.
 func (sn *snapshot) internClass(class *addrClass) int32 {
-	class.peerMatches = make([]uint8, len(sn.refs.peers))
-	for i, p := range sn.refs.peers {
-		class.peerMatches[i] = sn.peerMatchBits(p, class)
+	var peers []int
+	var bits []uint8
+	for _, i := range sn.peerIndex.candidates(class) {
+		if b := sn.peerMatchBits(sn.refs.peers[i], class); b != 0 {
+			peers, bits = append(peers, i), append(bits, b)
+		}
 	}
 	class.apiServerPorts = sn.apiServerPortsKey(class.address)
-	key := fmt.Sprint(class.endpointType, class.roleFlags, class.policySetIDs, familyIndex(class.address), class.namedPorts, "\n") + string(class.peerMatches) + class.apiServerPorts
+	key := fmt.Sprint(class.endpointType, class.roleFlags, class.policySetIDs, familyIndex(class.address), class.namedPorts, "\n", peers, bits) + class.apiServerPorts
 	if class.pod != nil && sn.refs.comparesNamespaces {
 		key += "\n" + class.pod.Namespace
 	}
@@ -153,6 +163,9 @@ func (sn *snapshot) internClass(class *addrClass) int32 {
 		id = int32(len(sn.classes))
 		sn.classes = append(sn.classes, class)
 		sn.classByKey[key] = id
+		for n, i := range peers {
+			sn.matchesByPeer[i] = append(sn.matchesByPeer[i], classMatch{id, bits[n]})
+		}
 	}
 	return id
 }
@@ -207,26 +220,11 @@ type policySet struct {
 	comparesNamespaces bool
 }
 
-// candidatePolicies returns the sorted indexes of the policies that may select pods in namespace: all except the
-// NetworkPolicies of other namespaces.
-func (sn *snapshot) candidatePolicies(namespace string) []int {
-	indexes, known := sn.candidateCache[namespace]
-	if !known {
-		for i, q := range sn.cluster.Policies {
-			if q.Tier != policy.NetworkPolicy || q.Namespace == namespace {
-				indexes = append(indexes, i)
-			}
-		}
-		sn.candidateCache[namespace] = indexes
-	}
-	return indexes
-}
-
 // policySetID returns the index of the policySet that applies to p in direction d.
 func (sn *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
 	var key strings.Builder
 	var policyIndexes []int
-	for _, i := range sn.candidatePolicies(p.Namespace) {
+	for _, i := range sn.subjects.Candidates(p.Namespace, p.Labels) {
 		if q := sn.cluster.Policies[i]; q.RulesFor(d) != nil && q.Selects(p.Namespace, sn.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
 			policyIndexes = append(policyIndexes, i)
 			fmt.Fprintf(&key, "%d ", i)

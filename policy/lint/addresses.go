@@ -147,7 +147,7 @@ func (l *linter) lacksRule(s connectionSide) bool {
 		return false
 	}
 	isFix := func(p policy.Policy) bool { return s.subject.isSelectedBy(p) && hasRule(p) }
-	isFixed := slices.ContainsFunc(l.fixes[s.subject.Namespace], isFix) || slices.ContainsFunc(l.newRules[s.subject.Namespace], isFix)
+	isFixed := slices.ContainsFunc(l.fixes.matching(s.subject), isFix) || slices.ContainsFunc(l.newRules.matching(s.subject), isFix)
 	return !isFixed && !slices.ContainsFunc(s.subject.policies, hasRule) && !slices.ContainsFunc(l.ForeignPolicies, s.isAffectedBy)
 }
 

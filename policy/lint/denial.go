@@ -99,12 +99,12 @@ func (l *linter) deniesUnderKith(s connectionSide) bool {
 		l.lacksPods[s.subject.Namespace] = true
 		return false // the namespace's own NetworkPolicies would replace the Baseline
 	}
-	candidates := slices.Concat(s.subject.policies, l.policies[""], l.fixes[s.subject.Namespace])
+	candidates := slices.Concat(s.subject.policies, l.policies[""], l.fixes.possible(s.subject))
 	if s.subject.isSynthetic() {
 		candidates = append(candidates, l.policies[s.subject.Namespace]...)
 	}
 	isFix := func(p policy.Policy) bool { return s.mayBeAllowedBy(p) && s.isPeerOf(p) }
-	return !slices.ContainsFunc(candidates, s.mayBeAllowedBy) && !slices.ContainsFunc(l.newRules[s.subject.Namespace], isFix)
+	return !slices.ContainsFunc(candidates, s.mayBeAllowedBy) && !slices.ContainsFunc(l.newRules.possible(s.subject), isFix)
 }
 
 // isPeerOf reports whether the rule of a fix is known to be for the side's peer. An unknown client, such as an ingress

@@ -78,13 +78,13 @@ func (l *linter) edit(p policy.Policy, op, field string, value any) Edit {
 // assumeFixed makes later checks treat the traffic of the given rules as allowed for the pods that p selects.
 func (l *linter) assumeFixed(p policy.Policy, d policy.Direction, rules ...policy.Rule) {
 	if p.Tier == policy.NetworkPolicy {
-		l.fixes[p.Namespace] = append(l.fixes[p.Namespace], withRules(p, d, rules))
+		l.fixes.add(withRules(p, d, rules))
 	}
 }
 
 // assumeNewRule is like assumeFixed, but only for the peers that the rule certainly matches.
 func (l *linter) assumeNewRule(p policy.Policy, d policy.Direction, rule policy.Rule) {
-	l.newRules[p.Namespace] = append(l.newRules[p.Namespace], withRules(p, d, policy.Rules{rule}))
+	l.newRules.add(withRules(p, d, policy.Rules{rule}))
 }
 
 func withRules(p policy.Policy, d policy.Direction, rules policy.Rules) policy.Policy {

@@ -37,6 +37,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/labelindex"
 )
 
 // IgnoreKey is the annotation that silences findings about an object. Its value is a comma-separated list of codes.
@@ -121,13 +122,16 @@ type linter struct {
 	namespaceNames      []string // of all namespaces that the input mentions, sorted
 	namespaces          map[string]identity.Namespace
 	pods                map[string][]pod
+	podsByLabel         labelindex.Pods // indexes into pods
 	services            map[string][]service
+	serviceByName       map[[2]string]service // by namespace and name
 	servicesByPod       map[*Workload][]service
 	policies            map[string][]policy.Policy // the ClusterNetworkPolicies have the key ""
-	fixes               map[string][]policy.Policy // what the fixes of the findings so far would allow
-	newRules            map[string][]policy.Policy // the same for the fixes that add a rule
-	lacksPods           map[string]bool            // set if a policy refers to pods that may exist outside the input
-	unchecked           map[string][]string        // the names of other unknown things, by the text that introduces them
+	policiesByPod       *policyIndex
+	fixes               *policyIndex        // what the fixes of the findings so far would allow
+	newRules            *policyIndex        // the same for the fixes that add a rule
+	lacksPods           map[string]bool     // set if a policy refers to pods that may exist outside the input
+	unchecked           map[string][]string // the names of other unknown things, by the text that introduces them
 	reportedConnections map[connectionKey]bool
 	declaredConnections []declaredConnection
 	countedPorts        map[declaration][][]policy.Port // the ports of each counted connection
@@ -209,29 +213,36 @@ func NewFindings(before, after Input) []Finding {
 		return nil
 	}
 	// The connection identifies a finding whose object was renamed, as kustomize does with each changed ConfigMap.
-	old, wasDenied := newLinter(before).findDenials(), map[connectionKey]bool{}
-	for _, f := range old {
+	wasFound, wasDenied := map[findingID]bool{}, map[connectionKey]bool{}
+	for _, f := range newLinter(before).findDenials() {
+		wasFound[f.id()] = true
 		if f.Code == AddressDenied {
 			wasDenied[f.Connection.key()] = true
 		}
 	}
 	return mergeByCause(slices.DeleteFunc(found, func(f Finding) bool {
 		isOldConnection := f.Code == AddressDenied && wasDenied[f.Connection.key()]
-		return isOldConnection || slices.ContainsFunc(old, f.isSame)
+		return isOldConnection || wasFound[f.id()]
 	}))
 }
 
-func (f Finding) isSame(g Finding) bool {
-	return f.Object == g.Object && f.Code == g.Code && f.key == g.key
+// findingID identifies a finding in different versions of the input.
+type findingID struct {
+	object Object
+	code   Code
+	key    any
 }
+
+func (f Finding) id() findingID { return findingID{f.Object, f.Code, f.key} }
 
 func newLinter(in Input) *linter {
 	l := &linter{
 		Input: in, report: Report{Findings: []Finding{}, Policies: len(in.Cluster.Policies), unmatchedSelectors: map[string]bool{}},
 		namespaces: map[string]identity.Namespace{}, pods: map[string][]pod{}, services: map[string][]service{},
-		policies: map[string][]policy.Policy{}, fixes: map[string][]policy.Policy{}, lacksPods: map[string]bool{}, unchecked: map[string][]string{},
+		policies: map[string][]policy.Policy{}, fixes: newPolicyIndex(), lacksPods: map[string]bool{}, unchecked: map[string][]string{},
 		servicesByPod: map[*Workload][]service{}, reportedConnections: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
-		newRules: map[string][]policy.Policy{}, countedPorts: map[declaration][][]policy.Port{},
+		newRules: newPolicyIndex(), countedPorts: map[declaration][][]policy.Port{}, policiesByPod: newPolicyIndex(),
+		podsByLabel: labelindex.Pods{}, serviceByName: map[[2]string]service{},
 	}
 	l.report.UncheckedPolicies = in.ForeignPolicyCount + len(in.Cluster.Audited)
 	names := map[string]bool{}
@@ -241,13 +252,22 @@ func newLinter(in Input) *linter {
 	for _, p := range in.Cluster.Policies {
 		l.policies[p.Namespace], names[p.Namespace] = append(l.policies[p.Namespace], p), true
 	}
+	for _, namespace := range slices.Sorted(maps.Keys(l.policies)) { // the ClusterNetworkPolicies come first
+		for _, p := range l.policies[namespace] {
+			l.policiesByPod.add(p)
+		}
+	}
 	for i, w := range in.Workloads {
 		ns := w.Pod.Namespace
+		l.podsByLabel.Add(len(l.pods[ns]), ns, w.Pod.Labels)
 		l.pods[ns], names[ns] = append(l.pods[ns], l.newPod(w.Pod, &in.Workloads[i])), true
 	}
 	for _, s := range in.Services {
 		resolved := l.newService(s)
 		l.services[s.Object.Namespace] = append(l.services[s.Object.Namespace], resolved)
+		if _, isRepeated := l.findService(s.Object.Namespace, s.Object.Name); !isRepeated {
+			l.serviceByName[[2]string{s.Object.Namespace, s.Object.Name}] = resolved
+		}
 		for _, p := range resolved.backends {
 			l.servicesByPod[p.workload] = append(l.servicesByPod[p.workload], resolved)
 		}

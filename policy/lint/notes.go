@@ -2,12 +2,12 @@ package lint
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/labelindex"
 )
 
 // The texts of the notes that warn about ipBlocks that contain the cluster's pod or node IPs.
@@ -100,18 +100,13 @@ func unusedPolicies(c policy.Cluster) (selectNoPod, noNamespace []string) {
 	for _, ns := range c.Namespaces {
 		namespaces[ns.Name] = ns
 	}
-	kinds := map[identity.Key]*identity.Identity{}
-	for _, p := range c.Pods {
-		id := identity.New(namespaces[p.Namespace], p)
-		kinds[id.Key()] = id
-	}
-	all := slices.Collect(maps.Values(kinds))
-	for _, p := range c.Policies {
+	isUsed := labelindex.SelectAny(c)
+	for i, p := range c.Policies {
 		_, known := namespaces[p.Namespace]
 		switch {
 		case p.Namespace != "" && !known:
 			noNamespace = append(noNamespace, p.Key().String())
-		case !slices.ContainsFunc(all, func(id *identity.Identity) bool { return p.Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) }):
+		case !isUsed[i]:
 			selectNoPod = append(selectNoPod, p.Key().String())
 		}
 	}

@@ -34,14 +34,10 @@ type pod struct {
 func (l *linter) newPod(from identity.Pod, w *Workload) pod {
 	p := pod{Pod: from, workload: w}
 	p.namespaceLabels, p.knowsNamespace = l.labelsOf(from.Namespace)
-	for _, scope := range []string{"", p.Namespace} {
-		for _, candidate := range l.policies[scope] {
-			knowsLabels := w != nil || hasAllKeys(p.Labels, candidate.Subject)
-			if knowsLabels && p.isSelectedBy(candidate) {
-				p.policies = append(p.policies, candidate)
-			}
-		}
-	}
+	p.policies = filter(l.policiesByPod.matching(p), func(candidate policy.Policy) bool {
+		knowsLabels := w != nil || hasAllKeys(p.Labels, candidate.Subject)
+		return knowsLabels && p.isSelectedBy(candidate)
+	})
 	return p
 }
 
@@ -193,7 +189,11 @@ func (l *linter) namespacesOf(scope policy.Policy) []string {
 // selectedPods returns the pods of the input that scope selects.
 func (l *linter) selectedPods(scope policy.Policy) (all []pod) {
 	for _, namespace := range l.namespacesOf(scope) {
-		all = append(all, filter(l.pods[namespace], func(p pod) bool { return p.isSelectedBy(scope) })...)
+		for _, i := range l.podsByLabel.Candidates(namespace, scope.Subject) {
+			if p := l.pods[namespace][i]; p.isSelectedBy(scope) {
+				all = append(all, p)
+			}
+		}
 	}
 	return all
 }
@@ -260,12 +260,8 @@ func (l *linter) newService(s Service) service {
 }
 
 func (l *linter) findService(namespace, name string) (service, bool) {
-	for _, s := range l.services[namespace] {
-		if s.Object.Name == name {
-			return s, true
-		}
-	}
-	return service{}, false
+	s, found := l.serviceByName[[2]string{namespace, name}]
+	return s, found
 }
 
 // servicesOf returns the Services that select a pod.

@@ -44,6 +44,6 @@ func WarningsOfChange(before, after Input, changed []policy.Name) []Finding {
 	old := warningsOf(before)
 	return filter(warningsOf(after), func(f Finding) bool {
 		isChanged := slices.ContainsFunc(f.policies, func(name policy.Name) bool { return slices.Contains(changed, name) })
-		return isChanged || !slices.ContainsFunc(old, f.isSame)
+		return isChanged || !slices.ContainsFunc(old, func(g Finding) bool { return g.id() == f.id() })
 	})
 }

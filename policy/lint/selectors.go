@@ -23,7 +23,7 @@ func (l *linter) checkSelectors(p policy.Policy) {
 	}
 	if intended := l.checkPodSelector(p, p, "spec.podSelector", rulesOf(p, policy.Ingress)); intended != nil {
 		p.Subject = intended
-		l.fixes[p.Namespace] = append(l.fixes[p.Namespace], p)
+		l.fixes.add(p)
 	}
 	for r := range eachRule(p) {
 		var inbound policy.Rules
