@@ -56,7 +56,7 @@ func (c console) runPolicyDiff(ctx context.Context, f *diffFlags, args []string)
 	if len(args) != 2 {
 		return fmt.Errorf("specify two versions, OLD and NEW, got %q", args)
 	}
-	o := diffcmd.DiffOptions{Old: args[0], New: args[1], Flows: f.flowsFile}
+	o := diffcmd.DiffOptions{Old: args[0], New: args[1], Flows: f.flowsFile, Grouping: diffcmd.GroupingFor(f.output.Format)}
 	if o.Old == "-" && o.New == "-" || slices.Contains(args, "-") && slices.Contains(f.files, "-") {
 		return errors.New("only one of OLD, NEW and -f can be standard input")
 	}

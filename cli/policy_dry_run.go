@@ -65,7 +65,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if err != nil {
 		return err
 	}
-	p := diffcmd.PolicyChange{Apply: manifest.Source{Paths: f.files, Stdin: os.Stdin}, Delete: f.policiesToDelete}
+	p := diffcmd.PolicyChange{Apply: manifest.Source{Paths: f.files, Stdin: os.Stdin}, Delete: f.policiesToDelete, Grouping: diffcmd.GroupingFor(f.output.Format)}
 	if p.Apply.Namespace, err = f.cluster.namespace(); err != nil {
 		return err
 	}

@@ -82,10 +82,15 @@ func (c console) lintInput(ctx context.Context, f *objectFlags) (result reposito
 	if source.PodCIDRs, err = f.parsePodCIDRs(); err != nil {
 		return result, err
 	}
-	in, err := readLintInput(ctx, f, source)
+	var in lint.Input
+	canSplit := repository.CanSplit(source)
+	hasDestinations := canSplit && repository.HasDestinations(source)
+	if !hasDestinations {
+		in, err = readLintInput(ctx, f, source)
+	}
 	_, isRefused := errors.AsType[*manifest.ValidationError](err)
 	_, isUnreadable := errors.AsType[*fs.PathError](err)
-	if repository.CanSplit(source) && (isRefused || isUnreadable || repository.HasDestinations(source)) {
+	if hasDestinations || canSplit && (isRefused || isUnreadable) {
 		defer interrupt.Cleanup(ctx, "removing temporary files")()
 		return repository.Lint(ctx, source)
 	}

@@ -21,6 +21,7 @@ type DiffOptions struct {
 	Old, New string // each is a file, a directory, a git REV:PATH, or "-" to read Shared.Stdin
 	Shared   manifest.Source
 	Flows    string // a file of recorded flows; optional
+	Grouping diff.Grouping
 }
 
 // Diff compares the two versions. It writes notes about the manifests to w.
@@ -34,7 +35,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	oldFirewalls, oldNotes := firewallsToCompare(before, after)
 	newFirewalls, newNotes := firewallsToCompare(after, before)
 	printNotes(w, []string{o.Old, o.New}, [2][]string{append(otherNotes(before), oldNotes...), append(otherNotes(after), newNotes...)})
-	r := DiffReport{result: diff.Compare(before.Cluster, after.Cluster), hostNetworkChanges: hostNetworkChanges(before, after)}
+	r := DiffReport{result: diff.Compare(before.Cluster, after.Cluster, o.Grouping), hostNetworkChanges: hostNetworkChanges(before, after)}
 	for _, name := range slices.Concat(after.UnevaluatedChanges, before.UnevaluatedChanges) {
 		r.omissions = append(r.omissions, "a change to "+name)
 	}

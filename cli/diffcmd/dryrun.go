@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/diff"
 	"github.com/kithnet/kith/policy/frontend"
 	"github.com/kithnet/kith/policy/lint"
 )
@@ -23,6 +24,8 @@ import (
 type PolicyChange struct {
 	Apply  manifest.Source // policies to apply; none if it has no paths
 	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
+	// Grouping applies to DryRunReport.Changes.
+	Grouping diff.Grouping
 }
 
 // readPolicies reads p.Apply. It refuses NodeFirewalls, whose effect a report without denials would hide.
@@ -76,7 +79,7 @@ func DryRun(ctx context.Context, client *cluster.Client, p PolicyChange, flows c
 	}
 	before.Namespaces = traffic.WithPeerNamespaces(snapshot, before.Namespaces)
 	after.Namespaces = before.Namespaces
-	e := evaluation{before: before, after: after, traffic: traffic, changedPolicies: changed, missingPermissions: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs()}
+	e := evaluation{before: before, after: after, traffic: traffic, changedPolicies: changed, missingPermissions: traffic.Unchecked(snapshot), nodeIPs: snapshot.HostIPs(), grouping: p.Grouping}
 	e.hasDNSCache, e.namespacePolicies = found.HasDNSCache(), namespacePoliciesAfter(found, applied)
 	r := e.report()
 	if !traffic.Uses(cluster.FromHistory) { // a history marks the API server, so its real endpoints are not needed

@@ -25,6 +25,7 @@ type evaluation struct {
 	missingPermissions []string                // what the user may not read
 	nodeIPs            map[string][]netip.Addr // IPs of the nodes that run a namespace's pods
 	hasDNSCache        bool                    // the nodes run NodeLocal DNSCache
+	grouping           diff.Grouping
 }
 
 func (e evaluation) report() DryRunReport {
@@ -46,7 +47,7 @@ func (e evaluation) report() DryRunReport {
 	}
 	hadDNS := func(pod flow.Endpoint, cache netip.Addr) bool { return mayQueryCache(e.before, pod, cache) }
 	r.UnknownConnections = append(r.UnknownConnections, e.lostDNS(hadDNS)...)
-	result := diff.CompareExisting(e.before, e.after)
+	result := diff.CompareExisting(e.before, e.after, e.grouping)
 	r.Changes = DiffReport{result: result, lineUsage: result.LineUsage(affected)}.changes()
 	r.classifyGaps(changeKinds{
 		widensAccess:  result.TooComplex || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Sign() == "+" }),

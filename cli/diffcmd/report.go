@@ -83,6 +83,14 @@ type changeCause struct {
 
 func (c changeCause) String() string { return c.Direction + ": " + c.After + "; before: " + c.Before }
 
+// GroupingFor returns the grouping of the changes in an output format. Only programs get every exact cause.
+func GroupingFor(format output.Format) diff.Grouping {
+	if format.Structured() {
+		return diff.ByCause
+	}
+	return diff.ByServer
+}
+
 // Changed reports whether any connection is affected.
 func (r DiffReport) Changed() bool {
 	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges)+len(r.serviceChanges)+len(r.firewallChanges)+len(r.gatewayChanges) > 0

@@ -113,7 +113,10 @@ func (r *reader) addPolicy(src sourceObject, p policy.Policy, problems []policyk
 		r.objects.invalidPolicies[p.Key()] = unreported[0].Field + ": " + unreported[0].Message + "; " + unreported[0].Fix
 	}
 	r.objects.cluster.Policies = append(r.objects.cluster.Policies, p)
-	if text, err := yaml.Marshal(src.node); err == nil && r.keepSources {
+	if !r.keepSources {
+		return
+	}
+	if text, err := yaml.Marshal(src.node); err == nil {
 		r.objects.sources[p.Key()] = text
 	}
 }

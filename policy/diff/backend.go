@@ -36,7 +36,7 @@ func CompareBackends(before, after policy.Cluster, was, now Backend) Result {
 		}
 	}
 	r := Result{Endpoints: slices.DeleteFunc(d.endpoints, func(e *Endpoint) bool { return e.isBackend })}
-	for _, l := range d.buildLines() {
+	for _, l := range d.buildLines(ByCause) {
 		if l.hasPort(now.Protocol, now.Port) {
 			l.Ports = []PortRange{{now.Protocol, now.Port, now.Port}}
 			r.Lines = append(r.Lines, l)

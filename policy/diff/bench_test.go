@@ -59,7 +59,7 @@ func BenchmarkDiff(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var r Result
 			for b.Loop() {
-				if r = Compare(before, after); r.TooComplex {
+				if r = Compare(before, after, ByCause); r.TooComplex {
 					b.Fatal("too complex")
 				}
 			}
@@ -82,7 +82,7 @@ func BenchmarkDiffWithIsolatedNamespaces(b *testing.B) {
 	for name, before := range map[string]policy.Cluster{"isolation": without, "one": one} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				if Compare(before, after).TooComplex {
+				if Compare(before, after, ByCause).TooComplex {
 					b.Fatal("too complex")
 				}
 			}
@@ -97,7 +97,7 @@ func BenchmarkDiffWithLongCIDRList(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			before, after := clustersWithCIDRList(n)
 			for b.Loop() {
-				Compare(before, after)
+				Compare(before, after, ByCause)
 			}
 		})
 	}

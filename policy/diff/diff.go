@@ -115,6 +115,7 @@ type Result struct {
 	TooComplex bool
 
 	labelKeys []string // the pod labels that a policy of either version uses
+	grouping  Grouping
 }
 
 // numVersions is the number of compared snapshots: index 0 is before the change and index 1 is after it.
@@ -124,18 +125,18 @@ const numVersions = 2
 const noIndex = -1
 
 // CompareExisting compares the verdicts of two clusters for the pods and nodes that exist in both.
-func CompareExisting(before, after policy.Cluster) Result {
+func CompareExisting(before, after policy.Cluster, g Grouping) Result {
 	d := newDiffer(before, after)
 	d.collectPods()
-	return d.run()
+	return d.run(g)
 }
 
 // Compare is like CompareExisting, but for two versions of manifests, which may describe only part of a cluster. It
 // also reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
-func Compare(before, after policy.Cluster) Result {
+func Compare(before, after policy.Cluster, g Grouping) Result {
 	d := newDiffer(before, after)
 	d.addNewWorkloads(d.collectPods())
-	r := d.run()
+	r := d.run(g)
 	lines, complete := d.diffSelectors(span{0, numPeerTypes})
 	r.addSelectors(lines)
 	r.TooComplex = !complete
@@ -187,7 +188,7 @@ func (d *differ) collectOtherEndpoints() {
 	d.groupEndpoints()
 }
 
-func (d *differ) run() Result {
+func (d *differ) run(g Grouping) Result {
 	d.collectOtherEndpoints()
 	for _, a := range d.endpointGroups {
 		for _, b := range d.endpointGroups {
@@ -196,7 +197,7 @@ func (d *differ) run() Result {
 		d.diffHairpin(a)
 	}
 	keys := slices.Compact(sortInPlace(slices.Concat(d.snapshots[0].refs.labelKeys, d.snapshots[1].refs.labelKeys)))
-	return Result{Lines: d.buildLines(), RemovedEndpoints: sortInPlace(d.removedNames), AddedEndpoints: sortInPlace(d.addedNames), Endpoints: d.endpoints, labelKeys: keys}
+	return Result{Lines: d.buildLines(g), RemovedEndpoints: sortInPlace(d.removedNames), AddedEndpoints: sortInPlace(d.addedNames), Endpoints: d.endpoints, labelKeys: keys, grouping: g}
 }
 
 func sortInPlace[T cmp.Ordered](all []T) []T {

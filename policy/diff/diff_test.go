@@ -95,9 +95,9 @@ type diffChecker struct {
 	linesByPair map[[2]*Endpoint][]Line
 }
 
-func newDiffChecker(before, after policy.Cluster) *diffChecker {
+func newDiffChecker(before, after policy.Cluster, g Grouping) *diffChecker {
 	d := &diffChecker{clusters: [numVersions]policy.Cluster{before, after}, linesByPair: map[[2]*Endpoint][]Line{}}
-	result := CompareExisting(before, after)
+	result := CompareExisting(before, after, g)
 	d.endpoints = result.Endpoints
 	for _, l := range result.Lines {
 		for from, to := range l.pairs() {
@@ -207,7 +207,7 @@ func checkRandomChange(t *testing.T, seed uint64) (flowsChecked, changes int) {
 	t.Helper()
 	r := random.New(seed)
 	before, after := randomClusterChange(r)
-	d := newDiffChecker(before, after)
+	d := newDiffChecker(before, after, Grouping(seed%2))
 	ports, endpoints := randomPorts(r), d.sampleEndpoints(r)
 	for _, from := range endpoints {
 		for _, to := range endpoints {

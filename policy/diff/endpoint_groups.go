@@ -3,6 +3,7 @@ package diff
 import (
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -18,6 +19,8 @@ type endpointGroup struct {
 	// nodeIDs records which nodes the members are on. For each IP family, it is a set of pairs: the node index before
 	// the change and the node index after it.
 	nodeIDs [2]map[[numVersions]int32]bool
+	// isUnchanged holds the result of differ.isUnchanged for each direction.
+	isUnchanged [2]bool
 }
 
 func (d *differ) groupEndpoints() {
@@ -33,6 +36,7 @@ func (d *differ) groupEndpoints() {
 		k := known[key]
 		if k == nil {
 			k = &endpointGroup{id: int32(len(d.endpointGroups)), classIDs: e.classIDs, nodeIDs: [2]map[[numVersions]int32]bool{{}, {}}}
+			k.isUnchanged = [2]bool{d.isUnchanged(e, policy.Ingress), d.isUnchanged(e, policy.Egress)}
 			known[key] = k
 			d.endpointGroups = append(d.endpointGroups, k)
 		}
@@ -42,6 +46,28 @@ func (d *differ) groupEndpoints() {
 			k.nodeIDs[f][[numVersions]int32{e.nodeIDs[0][f], e.nodeIDs[1][f]}] = true
 		}
 	}
+}
+
+// isUnchanged reports whether evaluatePair gets the same input for e in both versions: as a peer, and as a subject in
+// one direction. It is false for a node, because a pod's relation to the node may change.
+func (d *differ) isUnchanged(e *Endpoint, direction policy.Direction) bool {
+	if e.isNewPod || e.Type == Node {
+		return false
+	}
+	var inputs [numVersions][]any
+	for v, sn := range d.snapshots {
+		for _, id := range e.classIDs[v] {
+			if id == noIndex {
+				continue
+			}
+			class := sn.classes[id]
+			inputs[v] = append(inputs[v], class.address, class.domain, class.pod, sn.cluster.APIServer)
+			if class.pod != nil {
+				inputs[v] = append(inputs[v], sn.namespaces[class.pod.Namespace], sn.policySets[direction][class.policySetIDs[direction]].policies)
+			}
+		}
+	}
+	return reflect.DeepEqual(inputs[0], inputs[1])
 }
 
 func (g *endpointGroup) endpointType() EndpointType { return g.members[0].Type }
@@ -59,6 +85,9 @@ func (g *endpointGroup) hasFamily(f int) bool {
 // within a group is evaluated even if the group has only one pod, so that all pods that the policies treat alike can
 // share one output line.
 func (d *differ) diffGroups(a, b *endpointGroup) {
+	if a.isUnchanged[policy.Egress] && b.isUnchanged[policy.Ingress] {
+		return
+	}
 	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
 		return
 	}
@@ -131,7 +160,7 @@ func (d *differ) changesInFamily(a, b *endpointGroup, f int, relation PeerRelati
 			case v == 0 && (a.members[0].isNewPod || b.members[0].isNewPod):
 				return absentProfile
 			}
-			return sn.profileRow(subject, direction, k.nodeRelation(v, f, relation))[other]
+			return sn.profileID(subject, other, direction, k.nodeRelation(v, f, relation))
 		}
 		profileIDs[2*v+int(policy.Egress)], profileIDs[2*v+int(policy.Ingress)] = profile(a, policy.Egress, from, to), profile(b, policy.Ingress, to, from)
 	}
@@ -150,7 +179,7 @@ func (g *endpointGroup) nodeRelation(v, f int, relation PeerRelation) nodeRelati
 
 // diffHairpin records the verdict changes for pods of group k that connect to themselves through a Service.
 func (d *differ) diffHairpin(k *endpointGroup) {
-	if k.endpointType() != Pod || k.members[0].isNewPod {
+	if k.endpointType() != Pod || k.members[0].isNewPod || k.isUnchanged == [2]bool{true, true} {
 		return
 	}
 	var found [2][]*verdictChange
@@ -220,34 +249,37 @@ func (d *differ) recordChanges(a, b *endpointGroup, relation PeerRelation, found
 
 // buildLines returns the sorted entries of the diff. Groups of pods whose verdicts change in the same way, for traffic
 // with the same peers, are merged into one Line.
-func (d *differ) buildLines() []Line {
+func (d *differ) buildLines(g Grouping) []Line {
 	type mergeKey struct {
 		change   *verdictChange
 		relation PeerRelation
 		family   int
+		names    [2]isolationNames // by direction
 		peerKey  string
 	}
-	subjects := map[mergeKey][]int32{}
-	for key, others := range d.peerGroupsByLine {
-		s := mergeKey{key.change, key.relation, key.family, ""}
-		if key.relation != SamePod {
-			s.peerKey = encodeIDs(others)
+	subjects, peers := map[mergeKey][]int32{}, map[string][]int32{}
+	for key, all := range d.peerGroupsByLine {
+		s := mergeKey{change: key.change, relation: key.relation, family: key.family}
+		s.names[policy.Ingress] = d.namesFor(key.change, policy.Ingress, key.subjectGroupID)
+		for clients, others := range d.splitPeers(key, all, g) {
+			if key.relation == SamePod {
+				others = nil
+			}
+			s.names[policy.Egress], s.peerKey = clients, encodeIDs(others)
+			subjects[s], peers[s.peerKey] = append(subjects[s], key.subjectGroupID), others
 		}
-		subjects[s] = append(subjects[s], key.subjectGroupID)
 	}
 	out := make([]Line, 0, len(subjects))
 	for s, groupIDs := range subjects {
 		slices.Sort(groupIDs)
-		others := d.peerGroupsByLine[lineKey{s.change, groupIDs[0], s.relation, s.family}]
-		if s.relation == SamePod {
-			others = nil
-		} else if len(groupIDs) == 1 && slices.Equal(groupIDs, others) && len(d.endpointGroups[groupIDs[0]].members) == 1 {
+		others := peers[s.peerKey]
+		if len(groupIDs) == 1 && slices.Equal(groupIDs, others) && len(d.endpointGroups[groupIDs[0]].members) == 1 {
 			continue // the group's only pod cannot be its own peer
 		}
 		l := Line{
 			subjectGroupIDs: groupIDs, peerGroupIDs: others, Peers: d.groupsByID(others),
 			Direction: s.change.direction, Subjects: d.groupsByID(groupIDs), PeerRelation: s.relation, Family: familyName(s.family),
-			Ports: s.change.ports, Allowed: s.change.allowed, DecisionChanges: s.change.decisionChanges,
+			Ports: s.change.ports, Allowed: s.change.allowed, DecisionChanges: withNames(s.change.decisionChanges, s.names),
 		}
 		out = append(out, l)
 	}

@@ -25,11 +25,14 @@ func (l Line) compare(m Line) int {
 		}
 		return 0
 	}
-	return cmp.Or(
+	order := cmp.Or(
 		strings.Compare(first(l.Subjects), first(m.Subjects)), cmp.Compare(l.Direction, m.Direction), cmp.Compare(verdict(l), verdict(m)),
 		strings.Compare(first(l.Peers), first(m.Peers)), cmp.Compare(l.PeerRelation, m.PeerRelation), strings.Compare(l.Family, m.Family),
-		strings.Compare(fmt.Sprint(l.Ports, l.DecisionChanges), fmt.Sprint(m.Ports, m.DecisionChanges)), cmp.Compare(len(l.Subjects), len(m.Subjects)),
 	)
+	if order != 0 {
+		return order
+	}
+	return cmp.Or(strings.Compare(fmt.Sprint(l.Ports, l.DecisionChanges), fmt.Sprint(m.Ports, m.DecisionChanges)), cmp.Compare(len(l.Subjects), len(m.Subjects)))
 }
 
 func (l Line) hasOneSubject() bool { return len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 }

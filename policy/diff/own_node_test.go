@@ -39,7 +39,7 @@ func TestDenyOfNodesAddsNothingToDefaultDeny(t *testing.T) {
 		Tier: policy.Admin, Name: "nodes", Namespaces: labels.SelectorFromSet(labels.Set{"kubernetes.io/metadata.name": "shop"}), Subject: labels.Everything(),
 		Egress: &policy.Rules{{Action: policy.Deny, Peers: []policy.Peer{{Nodes: labels.Everything()}}, AllPorts: true}},
 	}
-	r := Compare(policy.Cluster{Policies: []policy.Policy{defaultDeny, denyNodes}}, policy.Cluster{Policies: []policy.Policy{defaultDeny}})
+	r := Compare(policy.Cluster{Policies: []policy.Policy{defaultDeny, denyNodes}}, policy.Cluster{Policies: []policy.Policy{defaultDeny}}, ByCause)
 	for _, l := range r.Selectors {
 		t.Errorf("got a change to allowed: %t for %s to %v, want none", l.New.Allowed, l.Subject, l.Peers)
 	}

@@ -138,9 +138,24 @@ type profileRowKey struct {
 	namespace   string // the subject's, if the policies compare it with the peer's
 }
 
-// profileRow returns the IDs of the port profiles between the subject pod class and every peer address class, indexed
-// by peer class. Rows are cached, and subjects with the same policies share a row.
-func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) []int32 {
+// profileRow caches the port profiles between a subject and its peers.
+type profileRow struct {
+	peerClasses []int32 // the result of snapshot.peerClasses
+	profileIDs  []int32 // by number in peerClasses; noIndex until the profile is needed
+}
+
+// profileID returns the ID of the port profile between a subject pod class and a peer class.
+func (sn *snapshot) profileID(subject, peer int32, d policy.Direction, r nodeRelation) int32 {
+	row := sn.profileRow(subject, d, r)
+	id := &row.profileIDs[row.peerClasses[peer]]
+	if *id == noIndex {
+		*id = sn.evaluatePair(pairQuery{sn.classes[subject], sn.classes[peer], d, r})
+	}
+	return *id
+}
+
+// profileRow returns the row of a subject pod class. Subjects with the same policies share a row.
+func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) *profileRow {
 	ac := sn.classes[subject]
 	if ac.profileRows[d][r] != nil {
 		return ac.profileRows[d][r]
@@ -155,18 +170,8 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 	}
 	row, known := sn.profileRows[key]
 	if !known {
-		row = make([]int32, len(sn.classes))
 		classes := sn.peerClasses(s, d, key.namespace)
-		profileByClass := slices.Repeat([]int32{noIndex}, int(slices.Max(classes))+1)
-		for i, class := range classes {
-			if r == onPeerNode && sn.classes[i].endpointType != Node {
-				continue
-			}
-			if profileByClass[class] == noIndex {
-				profileByClass[class] = sn.evaluatePair(pairQuery{ac, sn.classes[i], d, r})
-			}
-			row[i] = profileByClass[class]
-		}
+		row = &profileRow{classes, slices.Repeat([]int32{noIndex}, int(slices.Max(classes))+1)}
 		sn.profileRows[key] = row
 	}
 	ac.profileRows[d][r] = row
@@ -178,7 +183,7 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 // set, are kept apart from other pods.
 func (sn *snapshot) peerClasses(s *policySet, d policy.Direction, subjectNamespace string) []int32 {
 	out := slices.Clone(sn.baseClasses(baseClassKey{d, len(s.namedPorts) > 0, subjectNamespace}))
-	next := int32(len(out))
+	next := slices.Max(out) + 1
 	for _, p := range s.peerIDs { // each peer splits the classes that it matches from the others with their number
 		split := map[classMatch]int32{}
 		for _, m := range sn.matchesByPeer[p] {
@@ -285,7 +290,7 @@ func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide
 			if !protocolUsed {
 				position = (numProtocolSlots - 1) << 16
 			}
-			cause = sn.internDecisionCause(s, decide(protocolAt(position), uint16(position)))
+			cause = sn.internDecisionCause(decide(protocolAt(position), uint16(position)))
 		}
 		if !protocolUsed {
 			unusedProtocolCause = cause
@@ -297,10 +302,10 @@ func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide
 	return sn.profileTable.internProfile(segments)
 }
 
-func (sn *snapshot) internDecisionCause(s *policySet, d policy.Decision) int32 {
+func (sn *snapshot) internDecisionCause(d policy.Decision) int32 {
 	c := Cause{Allowed: d.Allowed, Tier: d.Tier, Policy: d.Policy, Rule: d.Rule}
 	if !d.Allowed && d.Policy == (policy.Name{}) {
-		c.IsolatedBy = s.isolatedBy
+		c.IsolatedBy = unnamedPolicies
 	}
 	return sn.profileTable.internCause(c)
 }

@@ -59,7 +59,7 @@ func TestSelectorLinesRelateThePeersNamespaceToTheSubjects(t *testing.T) {
 				{[]policy.Policy{onlyWeb}, []policy.Policy{isolation}, "all pods in all namespaces: [pods {app!=web} in the same namespace], allowed true, partial false"},
 				{[]policy.Policy{redAlone}, []policy.Policy{redTogether}, "all pods in namespaces {team=red}: [all pods in other namespaces {team=red}], allowed true, partial false"},
 			} {
-				got := selectorTexts(Compare(policy.Cluster{Policies: tt.before}, policy.Cluster{Policies: tt.after}))
+				got := selectorTexts(Compare(policy.Cluster{Policies: tt.before}, policy.Cluster{Policies: tt.after}, ByCause))
 				if diff := cmp.Diff([]string{tt.want}, got); diff != "" {
 					t.Errorf("%s %s (-want +got):\n%s", tier, d, diff)
 				}
@@ -93,7 +93,7 @@ func TestSameNamespacePeerEqualsAPolicyForEachNamespace(t *testing.T) {
 				after.Policies = append(after.Policies, limited)
 			}
 		}
-		if r := Compare(before, after); len(r.Selectors) > 0 || r.TooComplex {
+		if r := Compare(before, after, ByCause); len(r.Selectors) > 0 || r.TooComplex {
 			t.Fatalf("seed %d: got the changes %q (too complex: %t), want none\n%s", seed, selectorTexts(r), r.TooComplex, random.Describe(c))
 		}
 	}
@@ -126,7 +126,7 @@ func TestRelabeledPodLosesAccessToUnknownPodsOfItsNamespace(t *testing.T) {
 		return policy.Cluster{Namespaces: []identity.Namespace{{Name: "shop"}}, Pods: []identity.Pod{pod}, Policies: []policy.Policy{onlyWeb}}
 	}
 	want := []string{"all pods in namespace shop: [shop/web], allowed false, partial false"}
-	if diff := cmp.Diff(want, selectorTexts(Compare(withLabel("web"), withLabel("other")))); diff != "" {
+	if diff := cmp.Diff(want, selectorTexts(Compare(withLabel("web"), withLabel("other"), ByCause))); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

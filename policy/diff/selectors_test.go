@@ -59,7 +59,7 @@ func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
 			continue
 		}
 		after := randomEdit(r, before)
-		result := Compare(policy.Cluster{Policies: before, APIServer: first.APIServer}, policy.Cluster{Policies: after, APIServer: first.APIServer})
+		result := Compare(policy.Cluster{Policies: before, APIServer: first.APIServer}, policy.Cluster{Policies: after, APIServer: first.APIServer}, ByCause)
 		if result.TooComplex {
 			t.Fatalf("seed %d: too complex", seed)
 		}
@@ -136,7 +136,7 @@ func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 			p.Egress = split(p.Egress)
 			after.Policies = append(after.Policies, p)
 		}
-		if r := Compare(before, after); len(r.Selectors) > 0 || r.TooComplex {
+		if r := Compare(before, after, ByCause); len(r.Selectors) > 0 || r.TooComplex {
 			t.Fatalf("seed %d: got changes %+v (too complex: %t), want none", seed, r.Selectors, r.TooComplex)
 		}
 	}
@@ -152,10 +152,10 @@ func TestCompareReportsTooComplexAtStepLimit(t *testing.T) {
 			Namespace: "a", Name: fmt.Sprint(i), Subject: member, Ingress: &policy.Rules{{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: member}}}},
 		})
 	}
-	if !Compare(policy.Cluster{}, c).TooComplex {
+	if !Compare(policy.Cluster{}, c, ByCause).TooComplex {
 		t.Error("the limit was not reported")
 	}
-	if Compare(c, c).TooComplex {
+	if Compare(c, c, ByCause).TooComplex {
 		t.Error("got TooComplex for identical policies, want false")
 	}
 }

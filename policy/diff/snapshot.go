@@ -27,7 +27,7 @@ type snapshot struct {
 	classByKey       map[string]int32 // class index, keyed by which policies and peers match the class
 	policySets       [2][]*policySet  // indexed by direction
 	policySetIDs     [2]map[string]int32
-	profileRows      map[profileRowKey][]int32
+	profileRows      map[profileRowKey]*profileRow
 	subjects         labelindex.Selectors
 	peerIndex        peerIndex
 	matchesByPeer    [][]classMatch // the classes that each of refs.peers matches
@@ -53,13 +53,13 @@ type addrClass struct {
 	policySetIDs   [2]int32 // index of the pod's policySet, by direction
 	namedPorts     string   // map key for the port numbers that the policies' named ports resolve to on the pod
 	apiServerPorts string   // map key for the ports on which the API server listens at address
-	profileRows    [2][numNodeRelations][]int32
+	profileRows    [2][numNodeRelations]*profileRow
 }
 
 func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
 	sn := &snapshot{
 		cluster: c, profileTable: all, namespaces: map[string]identity.Namespace{}, namespaceLabels: map[string]identity.Labels{}, podByAddr: map[netip.Addr]*identity.Pod{},
-		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[profileRowKey][]int32{},
+		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[profileRowKey]*profileRow{},
 		subjects: labelindex.Subjects(c.Policies), baseClassCache: map[baseClassKey][]int32{},
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {

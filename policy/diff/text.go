@@ -20,6 +20,7 @@ type NameIndex struct {
 	addrCountByNode map[string]int // number of IPs of each node
 	totalNodeAddrs  int            // total number of node IPs
 	apiServerAddrs  [2]int         // number of IPs of the API server by family, including those of nodes
+	grouping        Grouping
 }
 
 // workload is the pods of one controller, named namespace/name. A pod without a controller is its own workload.
@@ -34,7 +35,7 @@ type workloadCount struct{ workload, pods int }
 
 // NameIndex returns an index for abbreviating the endpoints of r.
 func (r Result) NameIndex() NameIndex {
-	n := NameIndex{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}}
+	n := NameIndex{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}, grouping: r.grouping}
 	known := map[string]*workload{}
 	for _, e := range r.Endpoints {
 		if e.isAPIServer() {
@@ -200,8 +201,31 @@ func (n NameIndex) podNames(s podSelection) []string {
 		return []string{"all pods"}
 	case len(out) > 0 && len(out)+1 < len(in):
 		return []string{"all pods (but not " + strings.Join(out, ", ") + ")"}
+	case n.grouping == ByServer:
+		return withNamespaceExceptions(in, out)
 	}
 	return in
+}
+
+// withNamespaceExceptions replaces a long list of one namespace's pods with the namespace and its exceptions, if that
+// is shorter. in and out are results of listPods that complement each other.
+func withNamespaceExceptions(in, out []string) (names []string) {
+	for len(in) > 0 {
+		namespace, _, _ := strings.Cut(in[0], "/")
+		isElsewhere := func(name string) bool { return !strings.HasPrefix(name, namespace+"/") }
+		end := slices.IndexFunc(in, isElsewhere)
+		if end < 0 {
+			end = len(in)
+		}
+		listed := in[:end]
+		if in = in[end:]; len(listed) > maxNamedClients {
+			if except := slices.DeleteFunc(slices.Clone(out), isElsewhere); len(except)+1 < len(listed) {
+				listed = []string{namespace + "/* (but not " + strings.Join(except, ", ") + ")"}
+			}
+		}
+		names = append(names, listed...)
+	}
+	return names
 }
 
 // listPods returns the names of the selected pods, abbreviating complete workloads and namespaces.

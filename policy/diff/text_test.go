@@ -18,7 +18,7 @@ func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 	for seed := range testscale.Seeds(t, 200) {
 		r := random.New(seed)
 		c := random.Cluster(r)
-		endpoints := slices.DeleteFunc(CompareExisting(c, policy.Cluster{Policies: c.Policies}).Endpoints, func(e *Endpoint) bool { return e.Type != Network })
+		endpoints := slices.DeleteFunc(CompareExisting(c, policy.Cluster{Policies: c.Policies}, ByCause).Endpoints, func(e *Endpoint) bool { return e.Type != Network })
 		var some []*Endpoint
 		for _, e := range endpoints {
 			if r.IntN(2) == 0 {
@@ -67,7 +67,7 @@ func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	before := policy.Cluster{Namespaces: []identity.Namespace{{Name: "a"}}, Pods: []identity.Pod{pod("stays", "10.0.0.1"), pod("goes", "10.0.0.2"), pod("six", "10.0.0.3")}, Nodes: []policy.Node{{Name: "one"}}}
 	after := before
 	after.Pods, after.Nodes = []identity.Pod{pod("stays", "10.0.0.2"), pod("comes", "10.0.0.1"), pod("six", "fd00::3")}, nil
-	r := CompareExisting(before, after)
+	r := CompareExisting(before, after, ByCause)
 	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.RemovedEndpoints, want) {
 		t.Errorf("got the removed endpoints %v, want %v", r.RemovedEndpoints, want)
 	}

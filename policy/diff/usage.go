@@ -104,45 +104,50 @@ func (r Result) possibleFlows(s *RecordedFlow, find func(flow.Endpoint) candidat
 // candidates are the Endpoints that one end of a recorded flow may be.
 type candidates struct{ all, onePerGroup []*Endpoint }
 
-// candidateFinder returns findEndpoints with a cache, because the search for a deleted pod visits all its replicas.
+// candidateFinder returns a function that finds the Endpoints for a flow record's endpoint. For a pod that r lacks,
+// they are the pods of the same workload that no selector can tell from the recorded pod.
 func (r Result) candidateFinder(endpoints map[string][]*Endpoint) func(flow.Endpoint) candidates {
-	byOwner := map[string]candidates{}
+	replicas := map[string]candidates{} // the deleted pods of a workload share one search
 	return func(p flow.Endpoint) candidates {
 		if p.QualifiedPodName() == "" {
-			return candidates{all: r.findEndpoints(p, endpoints)}
+			e := cmp.Or(r.apiServerEndpointFor(p), cmp.Or(endpoints[p.Address.String()]...), r.externalEndpoint(p.Address))
+			return candidates{all: slices.DeleteFunc([]*Endpoint{e}, func(e *Endpoint) bool { return e == nil })}
 		}
-		key := fmt.Sprint(*p.Owner, cmp.Or(p.Summary, &flow.EndpointSummary{}).OmittedLabels)
-		found, isKnown := byOwner[key]
+		known := r.knownLabels(p)
+		isOtherPod := func(e *Endpoint) bool { return contradicts(e.pods[0], known) && contradicts(e.pods[1], known) }
+		for _, e := range endpoints[p.QualifiedPodName()] {
+			// A pod without a UID may be a placeholder, which has the name of its workload.
+			if e.Name == p.QualifiedPodName() && (e.pods[1].UID != "" || !isOtherPod(e)) {
+				return candidates{[]*Endpoint{e}, []*Endpoint{e}}
+			}
+		}
+		workload := cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels))
+		name, historyName := p.Namespace+"/"+workloadBaseName(workload), p.Namespace+"/"+history.WorkloadName(p.Pod, workload)
+		key := fmt.Sprintln(name, historyName, known)
+		found, isKnown := replicas[key]
 		if !isKnown {
-			found.all = r.findEndpoints(p, endpoints)
+			found.all = slices.DeleteFunc(slices.Concat(endpoints[name], endpoints[historyName]), isOtherPod)
 			sorted := slices.SortedStableFunc(slices.Values(found.all), func(a, b *Endpoint) int { return cmp.Compare(a.groupID, b.groupID) })
 			found.onePerGroup = slices.CompactFunc(sorted, func(a, b *Endpoint) bool { return a.groupID == b.groupID })
-			byOwner[key] = found
+			replicas[key] = found
 		}
 		return found
 	}
 }
 
-// findEndpoints returns the Endpoint for a flow record's endpoint. For a pod that r lacks, it returns the pods of the
-// same workload that no selector can tell from the recorded pod.
-func (r Result) findEndpoints(p flow.Endpoint, endpoints map[string][]*Endpoint) []*Endpoint {
-	if p.QualifiedPodName() == "" {
-		e := cmp.Or(r.apiServerEndpointFor(p), cmp.Or(endpoints[p.Address.String()]...), r.externalEndpoint(p.Address))
-		return slices.DeleteFunc([]*Endpoint{e}, func(e *Endpoint) bool { return e == nil })
-	}
-	differs := func(pod *identity.Pod) bool {
-		return pod == nil || len(p.Labels) > 0 && slices.ContainsFunc(r.labelKeys, func(key string) bool { return pod.Labels[key] != p.Labels[key] && !p.OmitsLabel(key) })
-	}
-	isOtherPod := func(e *Endpoint) bool { return differs(e.pods[0]) && differs(e.pods[1]) }
-	for _, e := range endpoints[p.QualifiedPodName()] {
-		// A pod without a UID may be a placeholder, which has the name of its workload.
-		if e.Name == p.QualifiedPodName() && (e.pods[1].UID != "" || !isOtherPod(e)) {
-			return []*Endpoint{e}
+// knownLabels returns the keys and values that a record shows of the labels that policies use. An absent label has the
+// empty value.
+func (r Result) knownLabels(p flow.Endpoint) (known [][2]string) {
+	for _, key := range r.labelKeys {
+		if len(p.Labels) > 0 && !p.OmitsLabel(key) {
+			known = append(known, [2]string{key, p.Labels[key]})
 		}
 	}
-	workload := cmp.Or(p.Workload, flow.InferWorkload(p.Pod, p.Labels))
-	replicas := slices.Concat(endpoints[p.Namespace+"/"+workloadBaseName(workload)], endpoints[p.Namespace+"/"+history.WorkloadName(p.Pod, workload)])
-	return slices.DeleteFunc(replicas, isOtherPod)
+	return known
+}
+
+func contradicts(pod *identity.Pod, known [][2]string) bool {
+	return pod == nil || slices.ContainsFunc(known, func(label [2]string) bool { return pod.Labels[label[0]] != label[1] })
 }
 
 // endpointsByName lists a pod under its own name, its workload's name, and that workload's name in a traffic history.

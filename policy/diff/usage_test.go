@@ -56,7 +56,7 @@ func TestLineUsageOfPodsThatHaveBeenReplaced(t *testing.T) {
 			after := before
 			after.Policies = []policy.Policy{{Namespace: "shop", Name: "db", Subject: tt.subject.AsSelector(), Ingress: &policy.Rules{}}}
 			record := flow.Record{Direction: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Count: 7, Source: ends[0], Destination: ends[1]}
-			r := CompareExisting(before, after)
+			r := CompareExisting(before, after, ByCause)
 			got := r.LineUsage(EvaluateRecords(before, after, []flow.Record{record}))
 			if len(got) != 1 || got[0] != tt.want {
 				t.Errorf("got %+v, want one line with %+v", got, tt.want)

@@ -50,7 +50,7 @@ func (l *linter) unknownService(client pod, name Object, a Address, alternatives
 	for _, p := range l.policies[name.Namespace] {
 		wanted, exact := exactLabels(p.Subject)
 		hasSameName := appName(wanted) == name.Name || wanted[CNPGClusterLabel]+"-rw" == name.Name
-		if exact && len(wanted) == 1 && hasSameName && len(l.selectedPods(p)) == 0 {
+		if exact && len(wanted) == 1 && hasSameName && !l.selectsPod(p) {
 			return service{s, []pod{l.syntheticPod(name.Namespace, wanted)}}
 		}
 	}

@@ -41,7 +41,7 @@ func (l *linter) checkSplitPeers(p policy.Policy) {
 // "". It also returns the index of that other peer.
 func (l *linter) splitPeerEvidence(r rule, i int) (evidence string, index int) {
 	peer, namespace := r.Peers[i], r.policy.Namespace
-	if !peer.OwnNamespace || !requiresPodLabel(peer) || misspelledKey(peer) != "" || len(l.selectedPods(scopeOf(r.policy, peer))) > 0 {
+	if !peer.OwnNamespace || !requiresPodLabel(peer) || misspelledKey(peer) != "" || l.selectsPod(scopeOf(r.policy, peer)) {
 		return "", 0
 	}
 	dnsServer, _ := l.dnsServer()

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -187,15 +188,30 @@ func (l *linter) namespacesOf(scope policy.Policy) []string {
 }
 
 // selectedPods returns the pods of the input that scope selects.
-func (l *linter) selectedPods(scope policy.Policy) (all []pod) {
-	for _, namespace := range l.namespacesOf(scope) {
-		for _, i := range l.podsByLabel.Candidates(namespace, scope.Subject) {
-			if p := l.pods[namespace][i]; p.isSelectedBy(scope) {
-				all = append(all, p)
+func (l *linter) selectedPods(scope policy.Policy) []pod {
+	return slices.Collect(l.eachSelectedPod(scope))
+}
+
+func (l *linter) selectsPod(scope policy.Policy) bool {
+	for range l.eachSelectedPod(scope) {
+		return true
+	}
+	return false
+}
+
+func (l *linter) eachSelectedPod(scope policy.Policy) iter.Seq[pod] {
+	return func(yield func(pod) bool) {
+		if scope.Subject == nil { // a peer that is no pod
+			return
+		}
+		for _, namespace := range l.namespacesOf(scope) {
+			for _, i := range l.podsByLabel.Candidates(namespace, scope.Subject) {
+				if p := l.pods[namespace][i]; p.isSelectedBy(scope) && !yield(p) {
+					return
+				}
 			}
 		}
 	}
-	return all
 }
 
 // possiblePods is like selectedPods, and adds a synthetic pod for each namespace in which scope may mean pods outside
@@ -266,6 +282,9 @@ func (l *linter) findService(namespace, name string) (service, bool) {
 
 // servicesOf returns the Services that select a pod.
 func (l *linter) servicesOf(p pod) []service {
+	if !p.isSynthetic() {
+		return l.servicesByPod[p.workload]
+	}
 	return filter(l.servicesByPod[p.workload], func(s service) bool { return slices.ContainsFunc(s.backends, p.isSame) })
 }
 

@@ -12,38 +12,63 @@ func (l *linter) checkPorts(p policy.Policy) {
 	if p.Tier != policy.NetworkPolicy {
 		return
 	}
-	subjects := l.possiblePods(p)
 	for r := range eachRule(p) {
-		if r.AllPorts {
+		// The ports of such a rule may be those of hosts outside the cluster.
+		isForHosts := r.direction == policy.Egress && slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool { return !peer.SelectsPods() })
+		if r.AllPorts || isForHosts {
 			continue
 		}
-		var peers []pod
+		clientScopes, serverScopes := []policy.Policy{p}, []policy.Policy(nil)
 		for _, peer := range r.Peers {
-			peers = append(peers, l.possiblePods(scopeOf(p, peer))...)
+			serverScopes = append(serverScopes, scopeOf(p, peer))
 		}
-		clients, servers := subjects, peers
 		if r.direction == policy.Ingress {
-			clients, servers = peers, subjects
-		} else if slices.ContainsFunc(r.Peers, func(peer policy.Peer) bool { return !peer.SelectsPods() }) {
-			continue // the ports may be those of hosts outside the cluster
-		}
-		if len(clients) == 0 && r.direction == policy.Ingress {
-			clients = []pod{{}}
+			clientScopes, serverScopes = serverScopes, clientScopes
 		}
 		for i, port := range r.Ports {
-			mayServe := func(server pod) bool {
-				if l.listensOn(server, port) {
-					return true
-				}
-				// A Service shows the numbers of a synthetic pod's ports, but not their names.
-				isPortUnknown := port.Name != "" || l.servicesOf(server) == nil
-				return server.isSynthetic() && isPortUnknown
+			mayServe := func(scope policy.Policy) bool { return l.mayServe(scope, port) }
+			if slices.ContainsFunc(serverScopes, mayServe) || injectedPort.MatchString(port.Name) {
+				continue
 			}
-			if len(servers) > 0 && !slices.ContainsFunc(servers, mayServe) && !injectedPort.MatchString(port.Name) {
+			clients, servers := l.possiblePodsOfAny(clientScopes), l.possiblePodsOfAny(serverScopes)
+			if len(clients) == 0 && r.direction == policy.Ingress {
+				clients = []pod{{}}
+			}
+			if len(servers) > 0 {
 				l.checkUnservedPort(r, i, clients, servers)
 			}
 		}
 	}
+}
+
+func (l *linter) possiblePodsOfAny(scopes []policy.Policy) (all []pod) {
+	for _, scope := range scopes {
+		all = append(all, l.possiblePods(scope)...)
+	}
+	return all
+}
+
+// scopePort identifies a port of the pods that a scope selects.
+type scopePort struct {
+	namespace        string
+	namespaces, pods selectorKey
+	port             policy.Port
+}
+
+// mayServe reports whether one of the possible pods of scope may listen on a port. It caches the result, because many
+// policies have the same rule for all pods, such as one for DNS.
+func (l *linter) mayServe(scope policy.Policy, port policy.Port) bool {
+	key := scopePort{scope.Namespace, keyOfSelector(scope.Namespaces), keyOfSelector(scope.Subject), port}
+	serves, isKnown := l.servedPorts[key]
+	if !isKnown {
+		serves = slices.ContainsFunc(l.possiblePods(scope), func(server pod) bool {
+			// A Service shows the numbers of a synthetic pod's ports, but not their names.
+			isPortUnknown := port.Name != "" || l.servicesOf(server) == nil
+			return l.listensOn(server, port) || server.isSynthetic() && isPortUnknown
+		})
+		l.servedPorts[key] = serves
+	}
+	return serves
 }
 
 // checkUnservedPort checks port i of a rule, which none of the servers declares. That alone is no mistake for a number,
@@ -105,7 +130,7 @@ func (l *linter) hasAllServers(r rule) bool {
 		namespaces := l.namespacesOf(scope)
 		isFixedList := scope.Namespaces == nil || selectsByName(scope.Namespaces)
 		isOneNamespace := isFixedList && len(namespaces) == 1
-		return isOneNamespace && len(l.selectedPods(scope)) > 0 && l.hasAllPodsWith(namespaces[0], withRequired(nil, scope.Subject))
+		return isOneNamespace && l.selectsPod(scope) && l.hasAllPodsWith(namespaces[0], withRequired(nil, scope.Subject))
 	}
 	if r.direction == policy.Ingress {
 		return hasAll(r.policy)

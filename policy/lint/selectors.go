@@ -68,7 +68,7 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 	maps.DeleteFunc(intended, func(key, value string) bool {
 		return own[key] == value && !slices.Contains([]string{"controller", "Helm"}, value) && !proxyWords.occursIn(value)
 	})
-	if !exact || peer.OwnNamespace || len(intended) == len(wanted) || len(intended) == 0 || len(l.selectedPods(scopeOf(p, peer))) > 0 {
+	if !exact || peer.OwnNamespace || len(intended) == len(wanted) || len(intended) == 0 || l.selectsPod(scopeOf(p, peer)) {
 		return nil
 	}
 	corrected := peer
@@ -96,7 +96,7 @@ func (l *linter) checkCopiedLabels(p policy.Policy, peer policy.Peer, field stri
 // selected pods are the servers. It returns the selector that later checks should assume instead, if any.
 func (l *linter) checkPodSelector(p, scope policy.Policy, field string, inbound policy.Rules) labels.Selector {
 	namespaces := l.namespacesOf(scope)
-	if len(namespaces) != 1 || selectsAllNamespaces(scope) || len(l.selectedPods(scope)) > 0 {
+	if len(namespaces) != 1 || selectsAllNamespaces(scope) || l.selectsPod(scope) {
 		return nil
 	}
 	namespace := namespaces[0]

@@ -10,7 +10,7 @@ import (
 
 // checkUnprotected finds a NetworkPolicy that selects no pod, while a workload that it seems to be meant for is open.
 func (l *linter) checkUnprotected(p policy.Policy) {
-	if p.Tier != policy.NetworkPolicy || len(l.selectedPods(p)) > 0 || l.maySelectMissingPods(p) {
+	if p.Tier != policy.NetworkPolicy || l.selectsPod(p) || l.maySelectMissingPods(p) {
 		return
 	}
 	f := Finding{Code: UnprotectedWorkload, Location: l.locate(p, "spec.podSelector")}

@@ -121,7 +121,7 @@ func FuzzFlows(f *testing.F) {
 		if err != nil && !located.MatchString(err.Error()) {
 			t.Fatalf("error without a line: %v", err)
 		}
-		diff.CompareExisting(c, c).LineUsage(diff.EvaluateRecords(c, c, records))
+		diff.CompareExisting(c, c, diff.ByCause).LineUsage(diff.EvaluateRecords(c, c, records))
 		_, _ = suggest.Suggest(suggest.Request{Cluster: c, Records: records, Targets: []suggest.Target{{Namespace: "a"}}, Directions: []policy.Direction{policy.Ingress, policy.Egress}})
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/kithnet/kith/cli/suggestcmd"
 	"github.com/kithnet/kith/cli/ui"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/diff"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/suggest"
 	"github.com/kithnet/kith/policy/why"
@@ -21,7 +22,7 @@ func (b *Backend) DryRun(ctx context.Context, manifests string) (ui.DryRunResult
 	source := manifest.Source{
 		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: b.DefaultNamespace, PodCIDRs: b.PodCIDRs,
 	}
-	r, err := diffcmd.DryRun(ctx, b.Client, diffcmd.PolicyChange{Apply: source}, cluster.FlowSource{})
+	r, err := diffcmd.DryRun(ctx, b.Client, diffcmd.PolicyChange{Apply: source, Grouping: diff.ByServer}, cluster.FlowSource{})
 	if err != nil {
 		return ui.DryRunResult{}, err
 	}
