@@ -24,7 +24,9 @@ func (s *inputObject) sortKeysByVersion() [2]string {
 func (a *tierAssigner) rejectAmbiguousOrder() {
 	for i, s := range a.sections {
 		first := s.origin.input
-		for _, t := range a.sections[i+1:] {
+		_, later := a.index.candidates(i)
+		for _, j := range later {
+			t := a.sections[j]
 			second := t.origin.input
 			if first.family != familyCalico || second.family != familyCalico || first.order != second.order {
 				break
@@ -62,8 +64,11 @@ func (s ruleSection) precedes(t ruleSection) bool {
 func (a *tierAssigner) isFollowedBy(i, n int, action policy.Action) bool {
 	s := a.sections[i]
 	conflicts := func(r parsedRule) bool { return r.Action == action && a.mayShareTraffic(s.rules[n], r) }
-	return s.origin.input.family == familyCalico && (slices.ContainsFunc(s.rules[n+1:], conflicts) ||
-		slices.ContainsFunc(a.sections[i+1:], func(later ruleSection) bool { return s.precedes(later) && slices.ContainsFunc(later.rules, conflicts) }))
+	hasConflict := func(j int) bool {
+		return slices.ContainsFunc(a.sections[j].rules, conflicts) && s.precedes(a.sections[j])
+	}
+	_, later := a.index.candidates(i)
+	return s.origin.input.family == familyCalico && (slices.ContainsFunc(s.rules[n+1:], conflicts) || slices.ContainsFunc(later, hasConflict))
 }
 
 // dropRedundantDenies removes each Calico Deny rule that follows Kubernetes' NetworkPolicies and precedes no Allow for
@@ -88,29 +93,32 @@ type placedSection struct {
 	priority int32
 }
 
-// emitAdminRules emits a section's rules for the Admin tier, and returns placed with that section added. A Calico
+// emitAdminRules emits the rules of section i for the Admin tier, and adds that section to placed. A Calico
 // section gets the lowest priority that follows all placed sections that may treat the same traffic differently.
-func (a *tierAssigner) emitAdminRules(s ruleSection, rules []parsedRule, placed []placedSection) []placedSection {
+func (a *tierAssigner) emitAdminRules(i int, rules []parsedRule, placed map[int]placedSection) {
+	s := a.sections[i]
 	s.rules = rules
 	if s.origin.input.family == familyCilium {
 		a.emitClusterPolicies(s, policy.Admin, denyPriority, s.rulesWithAction(policy.Deny))
 		a.emitClusterPolicies(s, policy.Admin, lastPriority, s.rulesWithAction(policy.Accept))
-		return placed
+		return
 	}
 	if !slices.ContainsFunc(rules, func(r parsedRule) bool { return r.Action != policy.Accept || r.precedesDeny }) {
 		a.emitClusterPolicies(s, policy.Admin, lastPriority, rules)
-		return placed
+		return
 	}
 	priority := int32(denyPriority)
-	for _, earlier := range placed {
-		if earlier.priority >= priority && earlier.precedes(s) && anyPair(earlier.rules, rules, func(r, q parsedRule) bool { return r.Action != q.Action }) {
+	positions, _ := a.index.candidates(i)
+	for _, j := range positions {
+		earlier, isPlaced := placed[j]
+		if isPlaced && earlier.priority >= priority && earlier.precedes(s) && anyPair(earlier.rules, rules, func(r, q parsedRule) bool { return r.Action != q.Action }) {
 			priority = earlier.priority + 1
 		}
 	}
 	if priority >= lastPriority {
 		s.origin.reject(fmt.Sprintf("follows %d policies that may select the same pods, and the Admin tier has no priority left; merge some of them", lastPriority-denyPriority))
-		return placed
+		return
 	}
 	a.emitClusterPolicies(s, policy.Admin, priority, rules)
-	return append(placed, placedSection{s, priority})
+	placed[i] = placedSection{s, priority}
 }

@@ -25,6 +25,7 @@ const (
 type tierAssigner struct {
 	Options
 	sections  []ruleSection // in Calico's order of evaluation
+	index     sectionIndex
 	native    []policy.Policy
 	isolators [2][]isolator // indexed by direction
 	// names of the input's Namespace objects
@@ -59,14 +60,16 @@ func assignTiers(in *input, o Options) {
 			a.sections = append(a.sections, s.sections...)
 		}
 	}
+	a.index = sectionIndex{a.sections, map[string]sectionsByValue{}}
 	a.collectIsolators()
 	a.rejectAmbiguousOrder()
 	a.dropRedundantDenies()
-	var placed []placedSection
+	placed := map[int]placedSection{}
 	var remaining []remainingRules
-	for i, s := range a.sections {
+	for i := range a.sections {
 		adminRules, rest := a.splitRules(i)
-		placed, remaining = a.emitAdminRules(s, adminRules, placed), append(remaining, rest)
+		a.emitAdminRules(i, adminRules, placed)
+		remaining = append(remaining, rest)
 	}
 	for _, d := range bothDirections() {
 		a.copyNamespaces[d] = a.namespacesNeedingCopies(d, remaining)
