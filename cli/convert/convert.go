@@ -156,9 +156,10 @@ func (p *parser) parsePolicy(s *inputObject) {
 func render(sources []*inputObject) []byte {
 	var out []byte
 	var problems []error
+	var renderer suggestcmd.Renderer
 	for _, s := range sources {
 		if s.Status != NotConvertible && len(s.output) > 0 {
-			text, err := suggestcmd.RenderManifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
+			text, err := renderer.Manifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
 			out, problems = append(append(out, "---\n"...), text...), append(problems, err)
 		}
 	}

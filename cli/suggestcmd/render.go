@@ -40,7 +40,7 @@ func (in Input) renderPolicies(all []suggest.Policy, format output.Format) ([]by
 		text, err := json.MarshalIndent(list, "", "  ")
 		return append(text, '\n'), err
 	}
-	text, err := yamlDocuments(objects, all)
+	text, err := new(Renderer).yamlDocuments(objects, all)
 	return append([]byte(kinds.OmittedLine("# ", in.OmittedKinds)), text...), err
 }
 
@@ -74,26 +74,39 @@ func apiObject(p policy.Policy) any {
 	return toClusterNetworkPolicy(p)
 }
 
-// RenderManifests renders policies as YAML documents, each preceded by comment.
-func RenderManifests(all []policy.Policy, comment string) ([]byte, error) {
+// Renderer renders policies as YAML. The zero value is ready to use.
+type Renderer struct {
+	// scalars caches the encoding of each string, which takes a YAML encoder and a parser of its own.
+	scalars map[string]yaml.Node
+}
+
+// Manifests renders policies as YAML documents, each preceded by comment.
+func (r *Renderer) Manifests(all []policy.Policy, comment string) ([]byte, error) {
 	var objects []any
 	for _, p := range all {
 		objects = append(objects, apiObject(p))
 	}
-	return yamlDocuments(objects, slices.Repeat([]suggest.Policy{{Description: comment}}, len(all)))
+	return r.yamlDocuments(objects, slices.Repeat([]suggest.Policy{{Description: comment}}, len(all)))
 }
 
 // yamlDocuments renders API objects as YAML documents. The YAML comments for objects[i] are generated from all[i].
-func yamlDocuments(objects []any, all []suggest.Policy) ([]byte, error) {
+func (r *Renderer) yamlDocuments(objects []any, all []suggest.Policy) ([]byte, error) {
+	if r.scalars == nil {
+		r.scalars = map[string]yaml.Node{}
+	}
 	var out bytes.Buffer
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	encoder.CompactSeqIndent()
 	for i, o := range objects {
-		n, err := commentedYAML(o, all[i])
+		n, err := r.commentedYAML(o, all[i])
 		if err != nil {
 			return nil, err
 		}
+		if i > 0 {
+			out.WriteString("---\n")
+		}
+		// An encoder keeps the events of all its documents in memory.
+		encoder := yaml.NewEncoder(&out)
+		encoder.SetIndent(2)
+		encoder.CompactSeqIndent()
 		if err := encoder.Encode(n); err != nil {
 			return nil, fmt.Errorf("write policy: %w", err)
 		}
@@ -103,7 +116,7 @@ func yamlDocuments(objects []any, all []suggest.Policy) ([]byte, error) {
 
 // commentedYAML returns the API object o as a YAML node, with its fields in the conventional order and with comments
 // from p.
-func commentedYAML(o any, p suggest.Policy) (*yaml.Node, error) {
+func (r *Renderer) commentedYAML(o any, p suggest.Policy) (*yaml.Node, error) {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return nil, fmt.Errorf("write policy: %w", err)
@@ -113,7 +126,7 @@ func commentedYAML(o any, p suggest.Policy) (*yaml.Node, error) {
 		return nil, fmt.Errorf("write policy: %w", err)
 	}
 	root := document.Content[0]
-	normalizeStyle(root)
+	r.normalizeStyle(root)
 	root.HeadComment = p.Description
 	for _, direction := range []policy.Direction{policy.Ingress, policy.Egress} {
 		rules := p.RulesFor(direction)
@@ -128,11 +141,17 @@ func commentedYAML(o any, p suggest.Policy) (*yaml.Node, error) {
 }
 
 // normalizeStyle recursively converts n to block style, and sorts its keys in the conventional order of a manifest.
-func normalizeStyle(n *yaml.Node) {
+func (r *Renderer) normalizeStyle(n *yaml.Node) {
 	n.Style = 0
 	if n.Tag == "!!str" {
-		// Re-encoding quotes the strings that kubectl, which reads YAML 1.1, would parse as a boolean or a number.
-		_ = n.Encode(n.Value)
+		encoded, isKnown := r.scalars[n.Value]
+		if !isKnown {
+			// Re-encoding quotes the strings that kubectl, which reads YAML 1.1, would parse as a boolean or a number.
+			encoded = *n
+			_ = encoded.Encode(n.Value)
+			r.scalars[n.Value] = encoded
+		}
+		*n = encoded
 	}
 	if n.Kind == yaml.MappingNode {
 		order := []string{
@@ -153,7 +172,7 @@ func normalizeStyle(n *yaml.Node) {
 		}
 	}
 	for _, below := range n.Content {
-		normalizeStyle(below)
+		r.normalizeStyle(below)
 	}
 }
 

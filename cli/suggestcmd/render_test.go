@@ -15,7 +15,7 @@ import (
 // remain strings for kubectl.
 func TestYAMLQuotesLabelValuesThatLookLikeOtherTypes(t *testing.T) {
 	for _, value := range []string{"yes", "on", "n", "true", "1", "1e3", "null", ""} {
-		text, err := RenderManifests([]policy.Policy{{Subject: labels.SelectorFromSet(labels.Set{"app": value})}}, "")
+		text, err := new(Renderer).Manifests([]policy.Policy{{Subject: labels.SelectorFromSet(labels.Set{"app": value})}}, "")
 		if err != nil {
 			t.Fatal(err)
 		}
