@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -37,7 +39,7 @@ func benchCommands() []benchCommand {
 		{"diff-markdown", diff + " -o markdown"},
 		{"diff-flows-json", diff + " --flows flows.json -f pods.yaml -o json"},
 		{"diff-first-policies", "diff none.yaml policies.yaml -f workloads.yaml"},
-		{"matrix", "matrix --ports 8000" + all},
+		{"matrix-to-one", "matrix --ports 8000 --to team0/app=app0" + all},
 		{"matrix-list", "matrix --ports 8000 -o list" + all},
 		{"matrix-to-one-json", "matrix --ports 8000 --to team0/app=app0 -o json" + all},
 		{"matrix-expect", "matrix --expect expected.txt" + all},
@@ -78,7 +80,7 @@ func BenchmarkPolicyCommands(b *testing.B) {
 }
 
 // write returns a directory with the files for a number of workloads.
-func (s repositoryShape) write(b *testing.B, workloads int) (dir string) {
+func (s repositoryShape) write(b testing.TB, workloads int) (dir string) {
 	b.Helper()
 	dir = filepath.Join(cmp.Or(*benchDir, b.TempDir()), fmt.Sprint(s.name, "-", workloads))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -127,4 +129,31 @@ func (c *commandCost) add(b *testing.B, dir string, command benchCommand) {
 	c.outputBytes += written.Size()
 	c.processorTime += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	c.peakBytes = max(c.peakBytes, int64(cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)<<10)
+}
+
+// TestSuggestAndConvertAllocateInProportionToTheInput counts bytes, because a scan of all policies or pods for each
+// workload copies what it compares.
+func TestSuggestAndConvertAllocateInProportionToTheInput(t *testing.T) {
+	const growth, maxGrowth = 8, 10
+	shape := repositoryShape{name: "one-namespace", perNamespace: 1000}
+	smallDir, largeDir := shape.write(t, 25), shape.write(t, 25*growth)
+	allocated := func(dir, args string) float64 {
+		t.Chdir(dir)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		if code, _, stderr := runKith(t, strings.Fields("policy "+args)...); code != 0 {
+			t.Fatalf("%s: got exit code %d, want 0\n%s", args, code, stderr)
+		}
+		runtime.ReadMemStats(&after)
+		return float64(after.TotalAlloc - before.TotalAlloc)
+	}
+	for _, command := range benchCommands() {
+		if !slices.Contains([]string{"suggest", "suggest-existing", "suggest-namespace-existing", "convert-calico"}, command.name) {
+			continue
+		}
+		got := allocated(largeDir, command.args) / allocated(smallDir, command.args)
+		if got > maxGrowth {
+			t.Errorf("%s: %d times the input allocates %.1f times the bytes, want at most %d", command.name, growth, got, maxGrowth)
+		}
+	}
 }

@@ -28,7 +28,6 @@ var otherTextReaders = map[string]string{
 	"cluster.followNode":               "anyone; it only skips a repetition",
 	"cli.explainNotFound":              "the CLI",
 	"suggest.classifyTraffic":          "the CLI",
-	"suggest.addOmission":              "the CLI; it only skips a repetition",
 	"diffcmd.otherNotes":               "the CLI; it only skips a repetition",
 	"diffcmd.rulesOf":                  "the CLI",
 	"install.ownershipWarnings":        "the CLI",

@@ -83,8 +83,8 @@ func (m *Matrix) selectingPolicies(id *identity.Identity) []int {
 	if known {
 		return found
 	}
-	for i, p := range m.cluster.Policies {
-		if p.Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) {
+	for _, i := range m.subjects.Candidates(id.Namespace(), id.Labels().Map()) {
+		if m.cluster.Policies[i].Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) {
 			found = append(found, i)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/phrase"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/labelindex"
 )
 
 // Endpoint is a traffic endpoint: a pod, or an IP that belongs to no pod.
@@ -66,6 +67,7 @@ type Matrix struct {
 	nodeAddrs          map[netip.Addr]bool // the IPs of all nodes
 	podHasNodeAddr     bool                // whether any pod has the same IP as a node
 	blocks             []policy.IPBlock
+	subjects           labelindex.Selectors // of cluster.Policies
 	classIDs           map[string]int
 	policiesByIdentity map[identity.Key][]int // indexes of the policies that select each identity
 	addrInfos          map[netip.Addr]*addrInfo
@@ -77,7 +79,7 @@ type Matrix struct {
 func New(c policy.Cluster) *Matrix {
 	m := &Matrix{
 		cluster: c, namespaces: map[string]identity.Namespace{}, podByAddr: map[netip.Addr]*identity.Pod{},
-		nodeAddrs: map[netip.Addr]bool{}, blocks: distinctBlocks(c.Policies), classIDs: map[string]int{},
+		nodeAddrs: map[netip.Addr]bool{}, blocks: distinctBlocks(c.Policies), classIDs: map[string]int{}, subjects: labelindex.Subjects(c.Policies),
 		policiesByIdentity: map[identity.Key][]int{}, addrInfos: map[netip.Addr]*addrInfo{}, verdictCache: map[verdictKey]*policy.Verdict{}, maxCacheEntries: maxCachedVerdicts,
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {

@@ -24,7 +24,10 @@ func (r *Result) classifyTraffic(req Request) {
 	}
 	stats, hasDomain := newTrafficStats(all), domainPorts(all)
 	stillDenied := 0
-	for _, t := range all {
+	r.trafficOf, r.allowedTrafficOf = trafficByWorkload{}, trafficByWorkload{}
+	for i, t := range all {
+		t.position = i
+		r.trafficOf.add(t)
 		if !concerns(t) {
 			continue
 		}
@@ -57,6 +60,7 @@ func (r *Result) classifyTraffic(req Request) {
 		}
 		r.AllowedCount += t.count()
 		r.allowedTraffic = append(r.allowedTraffic, t)
+		r.allowedTrafficOf.add(t)
 	}
 	switch {
 	case stillDenied > 0 && req.IncludeDenied && req.ByNamespace:
@@ -71,7 +75,11 @@ func (r *Result) classifyTraffic(req Request) {
 
 // listOmissions adds the omitted traffic to r.Omissions, unless a rule for other traffic allows it anyway.
 func (r *Result) listOmissions(directions []policy.Direction, added []policy.Policy) {
-	with := *r.snapshot
+	addedTo, positions := map[string]*policyIndex{}, map[Omission]int{}
+	for _, p := range added {
+		addedTo[p.Namespace] = cmp.Or(addedTo[p.Namespace], &policyIndex{})
+		addedTo[p.Namespace].add(p.Namespace, p.Subject, p)
+	}
 	for _, o := range r.omittedTraffic {
 		isAllowed := !o.isDenied && len(o.samples) > 0
 		for _, d := range directions {
@@ -79,32 +87,29 @@ func (r *Result) listOmissions(directions []policy.Direction, added []policy.Pol
 			if !isAllowed || !r.isSubject[w] {
 				continue
 			}
-			with.Policies = slices.DeleteFunc(slices.Clone(added), func(p policy.Policy) bool { return p.Namespace != w.namespace })
-			isAllowed = len(with.Policies) > 0 && !with.needsRule(o.trafficGroup, d)
+			isAllowed = addedTo[w.namespace] != nil && !r.snapshot.needsRuleWith(o.trafficGroup, d, addedTo[w.namespace])
 		}
 		if isAllowed {
 			r.AllowedCount += o.count()
 		} else {
-			r.addOmission(o.trafficGroup, o.reason)
+			r.addOmission(o.trafficGroup, o.reason, positions)
 		}
 	}
 }
 
 // addOmission adds t to r.Omissions, the list of connections that the policies will not allow. It merges entries that
-// differ only in the external client's IP or in the ports of a scan.
-func (r *Result) addOmission(t *trafficGroup, reason string) {
-	l := Omission{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Reason: reason}
+// differ only in the external client's IP or in the ports of a scan. positions has the entries without their counts.
+func (r *Result) addOmission(t *trafficGroup, reason string, positions map[Omission]int) {
+	l := Omission{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Reason: reason}
 	if t.from.isExternal() {
 		l.From = "outside the cluster"
 	}
 	if reason == reasonPortScan {
 		l.Port = "at many ports"
 	}
-	for i, known := range r.Omissions {
-		if known.From == l.From && known.To == l.To && known.Port == l.Port && known.Reason == l.Reason {
-			r.Omissions[i].Count += l.Count
-			return
-		}
+	if _, isKnown := positions[l]; !isKnown {
+		positions[l] = len(r.Omissions)
+		r.Omissions = append(r.Omissions, l)
 	}
-	r.Omissions = append(r.Omissions, l)
+	r.Omissions[positions[l]].Count += max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress])
 }

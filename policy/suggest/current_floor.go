@@ -16,8 +16,8 @@ func isForAllPods(p policy.Policy) bool {
 
 // hasAnyFloor reports whether the cluster has a floor, even one that the user has edited.
 func (cs *clusterSnapshot) hasAnyFloor() bool {
-	return slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
-		isGenerated := p.Tier == policy.Baseline && p.Ingress != nil && cs.namespacePolicies[p.Key()]
+	return slices.ContainsFunc(cs.baseline, func(p policy.Policy) bool {
+		isGenerated := p.Ingress != nil && cs.namespacePolicies[p.Key()]
 		return cs.isFloorDenial(p) || isGenerated && slices.ContainsFunc(*p.Ingress, isDenial)
 	})
 }
@@ -41,7 +41,7 @@ func (cs *clusterSnapshot) isFloorDenial(p policy.Policy) bool {
 
 // hasFloor reports whether the current floor isolates a namespace, and no other Baseline policy restricts it further.
 func (cs *clusterSnapshot) hasFloor(namespace string) (found bool) {
-	for _, p := range cs.Policies {
+	for _, p := range cs.baseline {
 		switch {
 		case cs.isFloorDenial(p):
 			found = found || p.Namespaces.Matches(cs.namespaceLabels(namespace))
@@ -54,7 +54,7 @@ func (cs *clusterSnapshot) hasFloor(namespace string) (found bool) {
 
 // floorClientRules returns the rules with which the current floor admits clients to all pods.
 func (cs *clusterSnapshot) floorClientRules() (rules []rule) {
-	for _, p := range cs.Policies {
+	for _, p := range cs.baseline {
 		if cs.namespacePolicies[p.Key()] && isForAllPods(p) {
 			rules = append(rules, repeatedRules(p)...)
 		}
@@ -65,8 +65,8 @@ func (cs *clusterSnapshot) floorClientRules() (rules []rule) {
 // baselinePolicies returns the Baseline policies that decide on the ingress of a namespace's pods, up to the floor's
 // denial. A NetworkPolicy replaces the Baseline tier for its pods, so the first one must repeat what these admit.
 func (cs *clusterSnapshot) baselinePolicies(namespace string) (all []policy.Policy) {
-	for _, p := range slices.SortedFunc(slices.Values(cs.Policies), policy.Policy.Compare) {
-		if p.Tier != policy.Baseline || p.Ingress == nil || p.Subject == nil || p.Namespaces == nil || !p.Namespaces.Matches(cs.namespaceLabels(namespace)) {
+	for _, p := range slices.SortedFunc(slices.Values(cs.baseline), policy.Policy.Compare) {
+		if p.Ingress == nil || p.Subject == nil || p.Namespaces == nil || !p.Namespaces.Matches(cs.namespaceLabels(namespace)) {
 			continue
 		}
 		if all = append(all, p); cs.isFloorDenial(p) {

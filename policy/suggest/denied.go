@@ -34,7 +34,7 @@ func (cs *clusterSnapshot) repairsClient(client endpoint) bool {
 }
 
 // limitsFor returns the policies that must allow a connection of t for it to get a rule.
-func (cs *clusterSnapshot) limitsFor(t *trafficGroup) []policy.Policy {
+func (cs *clusterSnapshot) limitsFor(t *trafficGroup) *policyIndex {
 	if cs.repairsClient(t.from) {
 		return cs.limitingPolicies
 	}
@@ -93,8 +93,7 @@ func (r *Result) assumeHiddenFloor(req Request) {
 	}
 	floor := floorDenial().Policy
 	floor.Name = floorDenialName
-	cs.current = append(slices.Clone(cs.current), floor)
-	cs.Policies, cs.limitingPolicies = cs.current, slices.Clone(cs.current)
+	cs.setCurrentPolicies(append(slices.Clone(cs.Policies), floor))
 	cs.namespacePolicies = map[policy.Name]bool{floor.Key(): true}
 	maps.Copy(cs.namespacePolicies, req.NamespacePolicies)
 	r.addUndecided("a ClusterNetworkPolicy that you may not read seems to isolate the pods; the result replaces it without its unrecorded clients, " +
@@ -113,7 +112,7 @@ func (cs *clusterSnapshot) permitDenied(namespace string, subject labels.Selecto
 	} else {
 		p.Egress = all
 	}
-	cs.limitingPolicies = append(cs.limitingPolicies, p)
+	cs.limitingPolicies.add(namespace, subject, p)
 }
 
 // limitToRepairs keeps a request for denied connections from isolating anything new, if it names the clients. It does

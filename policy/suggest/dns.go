@@ -22,8 +22,8 @@ func dnsPorts() []policy.Port {
 // dnsServers returns the peer for the cluster's DNS servers, with the label that they have in this cluster.
 func (cs *clusterSnapshot) dnsServers() policy.Peer {
 	value := policy.DNSLabelValue
-	if i := slices.IndexFunc(cs.workloads, (*workload).isClusterDNS); i >= 0 {
-		value = cs.workloads[i].pods[0].Labels[policy.DNSLabel]
+	if cs.dnsWorkload != nil {
+		value = cs.dnsWorkload.pods[0].Labels[policy.DNSLabel]
 	}
 	return policy.Peer{Namespaces: namespaceNamed(policy.DNSNamespace), Pods: labels.SelectorFromSet(labels.Set{policy.DNSLabel: value})}
 }
@@ -50,7 +50,7 @@ func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*t
 		return r.unrecordedDNSClientRule(s, members)
 	}
 	isQueryOfPod := func(t *trafficGroup) bool { return t.to.workload == s && t.peerKindFor(d) == dnsPeers }
-	if !s.isClusterDNS() || slices.ContainsFunc(r.allowedTraffic, isQueryOfPod) {
+	if !s.isClusterDNS() || slices.ContainsFunc(r.allowedTrafficOf[s], isQueryOfPod) {
 		return dns, false
 	}
 	return r.clusterDNSRule(dnsPorts()), true
@@ -63,7 +63,7 @@ func (r *Result) unrecordedDNSRule(s *workload, d policy.Direction, members []*t
 func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (dns rule, isNeeded bool) {
 	isTightened := r.snapshot.isTightened(s, policy.Egress)
 	isNeeded = len(members) > 0
-	for _, t := range r.allowedTraffic {
+	for _, t := range r.allowedTrafficOf[s] {
 		if t.from.workload != s {
 			continue
 		}
@@ -79,8 +79,8 @@ func (r *Result) unrecordedDNSClientRule(s *workload, members []*trafficGroup) (
 		return dns, false
 	}
 	servers := []policy.Peer{r.snapshot.dnsServers()}
-	if i := slices.IndexFunc(r.snapshot.workloads, (*workload).isClusterDNS); i >= 0 {
-		servers, _ = r.snapshot.podPeers(s, []*peerPorts{{endpoint: endpoint{workload: r.snapshot.workloads[i]}}})
+	if r.snapshot.dnsWorkload != nil {
+		servers, _ = r.snapshot.podPeers(s, []*peerPorts{{endpoint: endpoint{workload: r.snapshot.dnsWorkload}}})
 	}
 	return widenedRule(policy.Rule{Ports: dnsPorts(), Peers: servers}, "DNS; no query was recorded, but a new pod probably resolves its servers"), true
 }

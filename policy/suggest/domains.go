@@ -30,8 +30,8 @@ func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endp
 func (cs *clusterSnapshot) canUseDomains(wl *workload) bool {
 	allowed, cached := cs.domainsAllowed[wl]
 	if !cached {
-		allowed = !cs.byAddress && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
-			denies := p.Tier == policy.Baseline && p.Egress != nil && slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny })
+		allowed = !cs.byAddress && !slices.ContainsFunc(cs.baseline, func(p policy.Policy) bool {
+			denies := p.Egress != nil && slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny })
 			return denies && slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool {
 				return p.Selects(pod.Namespace, cs.namespaceLabels(pod.Namespace), labels.Set(cs.pods[pod.Key()].Labels))
 			})
@@ -51,13 +51,13 @@ func (cs *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
 }
 
 // noteExternalDestinations warns about egress rules with IPs where a domain name would last longer.
-func (r *Result) noteExternalDestinations(req Request, subjects []*workload) {
+func (r *Result) noteExternalDestinations(req Request) {
 	if req.ByAddress || !slices.Contains(req.Directions, policy.Egress) {
 		return
 	}
 	var unnamed []string
 	for _, t := range r.allowedTraffic {
-		if !slices.Contains(subjects, t.from.workload) || !t.to.isExternal() || t.isDNS() || !r.snapshot.needsRule(t, policy.Egress) {
+		if !r.isSubject[t.from.workload] || !t.to.isExternal() || t.isDNS() || !r.snapshot.needsRule(t, policy.Egress) {
 			continue
 		}
 		switch {
@@ -86,7 +86,7 @@ func (r *Result) noteExternalDestinations(req Request, subjects []*workload) {
 
 // uncapturedDNSServerOf returns an external DNS server of a workload for which no domain name was recorded, or "".
 func (r *Result) uncapturedDNSServerOf(w *workload) (server string) {
-	for _, t := range r.allowedTraffic {
+	for _, t := range r.allowedTrafficOf[w] {
 		switch {
 		case t.from.workload != w:
 		case t.recordedDomain != "":

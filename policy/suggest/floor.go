@@ -89,7 +89,7 @@ func (r *Result) addFloorPolicy(p Policy, name string) {
 // exemptUndecidedNamespaces takes the namespaces out of the floor's denial in which it would cut a recorded connection.
 // That happens only where a pod could get no policy by namespace, or where its namespace is in audit mode.
 func (r *Result) exemptUndecidedNamespaces(denial *Policy) {
-	with := slices.Concat(r.snapshot.Policies, r.separateUnenforced().Policies)
+	with := indexPolicies(slices.Concat(r.snapshot.Policies, r.separateUnenforced().Policies))
 	var exempt []string
 	for _, t := range r.allowedTraffic {
 		for _, s := range t.samples {

@@ -45,9 +45,9 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 	cs := r.snapshot
 	scope := namespaceScope{namespace: workloads[0].namespace, direction: d}
 	pods := cs.withAllLabels(podsExcept(workloads))
-	own, open := cs.specificPolicies(scope.namespace, d), pods
+	own := cs.specificPolicies(scope.namespace, d)
+	selected, open := podsByPolicy(pods, own)
 	for _, p := range own {
-		open = nonMatchingPods(open, p.Subject)
 		scope.except = append(scope.except, p.Key())
 		if p.Tier == policy.Baseline {
 			r.addUndecided("the pods that the Baseline policy %s selects get no policy by namespace for %s, because that would override its denials; "+
@@ -60,7 +60,7 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 			r.addNote("%s gets no policy by namespace for %s, because %s applies to all of its pods", scope.namespace, d, p.Key())
 			return scope
 		}
-		exclusions = append(exclusions, exclusionOf(p.Subject, pods, open))
+		exclusions = append(exclusions, exclusionOf(p.Subject, selected[p.Key()], open))
 	}
 	earlier := cs.earlierPolicies(scope.namespace, d)
 	hasFloor := d == policy.Ingress && cs.hasFloor(scope.namespace)
@@ -86,6 +86,21 @@ func (r *Result) scopeOf(workloads []*workload, d policy.Direction) namespaceSco
 			"add a label, or generate a policy for that workload", cs.workloadByPod[p.Key()], d)
 	}
 	return scope
+}
+
+// podsByPolicy returns the pods whose labels the subject of each policy matches, and the pods that none matches.
+func podsByPolicy(pods []identity.Pod, policies []policy.Policy) (selected map[policy.Name][]identity.Pod, open []identity.Pod) {
+	selected, index := map[policy.Name][]identity.Pod{}, indexPolicies(policies)
+	for _, pod := range pods {
+		matching := slices.DeleteFunc(index.candidates(pod), func(p policy.Policy) bool { return !p.Subject.Matches(labels.Set(pod.Labels)) })
+		for _, p := range matching {
+			selected[p.Key()] = append(selected[p.Key()], pod)
+		}
+		if len(matching) == 0 {
+			open = append(open, pod)
+		}
+	}
+	return selected, open
 }
 
 // earlierPolicies returns the current policies by namespace for direction d, without those for outside clients.
@@ -138,11 +153,11 @@ func (cs *clusterSnapshot) isBaselineDenial(p policy.Policy, namespace string, d
 
 // exclusionOf returns a requirement that no pod of a selector meets, and that as many of the open pods as possible do.
 // It prefers to negate a part of the selector, because that also holds for pods that start later.
-func exclusionOf(selector labels.Selector, pods, open []identity.Pod) labels.Requirement {
+func exclusionOf(selector labels.Selector, selected, open []identity.Pod) labels.Requirement {
 	requirements, _ := selector.Requirements()
 	requirements = slices.Clone(requirements)
 	slices.SortStableFunc(requirements, func(a, b labels.Requirement) int { return compareLabelKeys(a.Key(), b.Key()) })
-	shared, _ := labels.SelectorFromSet(commonStableLabels(matchingPods(pods, selector))).Requirements()
+	shared, _ := labels.SelectorFromSet(commonStableLabels(selected)).Requirements()
 	opposite := map[selection.Operator]selection.Operator{
 		selection.Equals: selection.NotIn, selection.In: selection.NotIn, selection.NotIn: selection.In,
 		selection.Exists: selection.DoesNotExist, selection.DoesNotExist: selection.Exists,

@@ -50,12 +50,12 @@ func (p publicPortSet) isUndecided(t *trafficGroup) bool {
 func (r *Result) publicPorts(s *workload) publicPortSet {
 	ports := publicPortSet{map[string]bool{}, map[string]bool{}}
 	networks, hasPrivateClients := map[string]map[netip.Prefix]bool{}, map[string]bool{}
-	for _, t := range r.allTraffic {
+	for _, t := range r.trafficOf[s] {
 		if t.to.workload == s && t.count() > 0 && t.from.address.IsValid() && t.peerKindFor(policy.Ingress) == externalPeers {
 			hasPrivateClients[t.portText()] = true
 		}
 	}
-	for _, t := range r.allowedTraffic {
+	for _, t := range r.allowedTrafficOf[s] {
 		if t.to.workload != s || t.peerKindFor(policy.Ingress) != publicClients {
 			continue
 		}

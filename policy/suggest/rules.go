@@ -85,13 +85,20 @@ func (l *peerList) add(peer endpoint, kind peerKind, t *trafficGroup) {
 // neededTraffic returns the traffic of the workloads in direction d, except what existing policies or the given ingress
 // rules already allow. The workloads must share a namespace.
 func (r *Result) neededTraffic(workloads []*workload, d policy.Direction, given ...rule) []*trafficGroup {
-	with := *r.snapshot
+	var further []policy.Policy
 	if len(given) > 0 {
-		with.Policies = append(slices.Clip(with.Policies), policy.Policy{Namespace: workloads[0].namespace, Subject: labels.Everything(), Ingress: plainRules(given)})
+		further = []policy.Policy{{Namespace: workloads[0].namespace, Subject: labels.Everything(), Ingress: plainRules(given)}}
 	}
-	return slices.DeleteFunc(slices.Clone(r.allowedTraffic), func(t *trafficGroup) bool {
-		return !slices.Contains(workloads, t.subject(d).workload) || !with.needsRule(t, d)
-	})
+	var needed []*trafficGroup
+	for _, w := range workloads {
+		for _, t := range r.allowedTrafficOf[w] {
+			if t.subject(d).workload == w && r.snapshot.needsRuleWith(t, d, r.snapshot.kept, further...) {
+				needed = append(needed, t)
+			}
+		}
+	}
+	slices.SortFunc(needed, func(a, b *trafficGroup) int { return cmp.Compare(a.position, b.position) })
+	return needed
 }
 
 // rulesFor returns the rules that allow some traffic of s in direction d.
@@ -329,7 +336,8 @@ func (cs *clusterSnapshot) sharedSelector(namespace string, workloads []*workloa
 		return nil, ""
 	}
 	var names []string
-	var selectedPods, otherPods []identity.Pod
+	var selectedPods []identity.Pod
+	var others []*workload
 	for _, wl := range cs.workloads {
 		switch {
 		case wl.namespace != namespace:
@@ -337,16 +345,17 @@ func (cs *clusterSnapshot) sharedSelector(namespace string, workloads []*workloa
 			selectedPods = append(selectedPods, wl.pods...)
 			names = append(names, wl.shortName())
 		default:
-			otherPods = append(otherPods, wl.labeledPods...)
+			others = append(others, wl)
 		}
 	}
 	hasCommonLabel := len(commonStableLabels(selectedPods)) > 0
-	if len(otherPods) == 0 && !hasCommonLabel {
+	if len(others) == 0 && !hasCommonLabel {
 		return labels.Everything(), "all pods of " + namespace + ", because each of its workloads was recorded and they share no label"
 	}
 	if !hasCommonLabel {
 		return nil, ""
 	}
+	otherPods := podsExcept(others)
 	selector := minimalSelector(selectedPods, otherPods)
 	if slices.ContainsFunc(otherPods, func(p identity.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }) {
 		return nil, ""

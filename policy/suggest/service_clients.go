@@ -17,7 +17,7 @@ func (cs *clusterSnapshot) frontendsOf(k trafficKey) (all []frontend.Port) {
 	if k.to.workload == nil || k.port == 0 {
 		return nil
 	}
-	for _, f := range cs.frontends {
+	for _, f := range cs.frontendIndex.candidates(cs.withAllLabels(k.to.pods)...) {
 		if f.Namespace != k.to.namespace || f.Target.Protocol != protocolOf(k.protocol) {
 			continue
 		}
@@ -100,7 +100,7 @@ func (r *Result) addServiceClients(s *workload, needed *peerList, traffic []*tra
 // recorded clients may be partners, or a current policy lists the clients. needed is the traffic that needs a rule.
 func (r *Result) restrictedPorts(s *workload, needed []*trafficGroup, public publicPortSet) map[string]bool {
 	ports := map[string]bool{}
-	for _, t := range r.allowedTraffic {
+	for _, t := range r.allowedTrafficOf[s] {
 		if t.to.workload == s && public.isUndecided(t) && !t.isInSourceRanges() {
 			ports[t.portText()] = true
 		}
@@ -129,7 +129,7 @@ func (r *Result) admitsNodes(d frontend.NodeDependence, t *trafficGroup, needed 
 	if len(r.snapshot.Nodes) > 0 {
 		return !d.DeniesNodes
 	}
-	return slices.ContainsFunc(r.allowedTraffic, func(other *trafficGroup) bool {
+	return slices.ContainsFunc(r.allowedTrafficOf[t.to.workload], func(other *trafficGroup) bool {
 		isFromNode := other.mayBeForwarded() && !other.from.isExternal()
 		return isFromNode && other.to == t.to && other.portText() == t.portText() && !slices.Contains(needed, other)
 	})
@@ -231,11 +231,11 @@ func serviceNames(peerGroup []*peerPorts, keep func(frontend.Port) bool) string 
 
 // noteNodeDependences reports the subjects' ports on which the receiving node decides, once the policies are added.
 // Such a port is undecided if the current policies deny a recorded client that passes through other nodes.
-func (r *Result) noteNodeDependences(subjects []*workload, added []policy.Policy) {
+func (r *Result) noteNodeDependences(added []policy.Policy) {
 	cs := r.snapshot
 	c := cs.Cluster
 	c.Policies = slices.Concat(c.Policies, added)
-	c.Pods = slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool { return !slices.Contains(subjects, cs.workloadByPod[p.Key()]) })
+	c.Pods = slices.DeleteFunc(slices.Clone(c.Pods), func(p identity.Pod) bool { return !r.isSubject[cs.workloadByPod[p.Key()]] })
 	for _, d := range frontend.NodeDependences(c, cs.frontends) {
 		isDeniedAfterMove := func(t *trafficGroup) bool {
 			isToPort := t.to.workload == cs.workloadByPod[d.Pod.Key()] && t.port == d.TargetPortOn(d.Pod)

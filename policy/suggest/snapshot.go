@@ -19,6 +19,7 @@ import (
 type clusterSnapshot struct {
 	policy.Cluster
 	workloads         []*workload
+	dnsWorkload       *workload // the first that is the cluster's DNS, or nil
 	workloadByPod     map[identity.PodKey]*workload
 	pods              map[identity.PodKey]identity.Pod
 	nodeByAddr        map[netip.Addr]policy.Node // keyed by each of the node's IPs
@@ -51,21 +52,42 @@ type clusterSnapshot struct {
 	// labelsAtStart has the labels of the pods from which withoutRuntimeLabels has removed some.
 	labelsAtStart map[identity.PodKey]map[string]string
 	// current are the cluster's policies. Cluster.Policies lacks those in replaced; see hideNamespacePolicies.
-	current, replaced []policy.Policy
+	current  *policyIndex
+	replaced []policy.Policy
+	// kept has Cluster.Policies, and baseline those of them in the Baseline tier. See setPolicies.
+	kept          *policyIndex
+	baseline      []policy.Policy
+	frontendIndex selectorIndex[frontend.Port]
 	// limitingPolicies are the policies that must allow a connection for it to get a rule. They are the current
 	// policies, unless permitDenied has added some.
-	limitingPolicies []policy.Policy
+	limitingPolicies *policyIndex
+}
+
+// setPolicies replaces Cluster.Policies.
+func (cs *clusterSnapshot) setPolicies(all []policy.Policy) {
+	cs.Policies, cs.kept = all, indexPolicies(all)
+	cs.baseline = slices.DeleteFunc(slices.Clone(all), func(p policy.Policy) bool { return p.Tier != policy.Baseline })
+}
+
+// setCurrentPolicies is like setPolicies, and also makes them the current and the limiting policies.
+func (cs *clusterSnapshot) setCurrentPolicies(all []policy.Policy) {
+	cs.setPolicies(all)
+	cs.current, cs.limitingPolicies = cs.kept, indexPolicies(all)
 }
 
 func newClusterSnapshot(req Request) *clusterSnapshot {
 	w := &clusterSnapshot{
 		Cluster: req.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{},
 		domainsAllowed: map[*workload]bool{}, byAddress: req.ByAddress, partialNamespaces: req.PartialNamespaces,
-		nodeCIDRs: req.NodeCIDRs, limitingPolicies: slices.Clone(req.Cluster.Policies), nodesAfterMove: withPodsOnOtherNode(req.Cluster.Nodes),
+		nodeCIDRs: req.NodeCIDRs, nodesAfterMove: withPodsOnOtherNode(req.Cluster.Nodes),
 		frontends: req.Frontends, hasProxyOnNodes: req.HasProxyOnNodes, hasSeveralNodes: hasSeveralNodes(req), mayWatchAPI: map[identity.PodKey]bool{},
 		byNamespace: req.ByNamespace, namespacePolicies: req.NamespacePolicies, templates: req.Templates, wholeNamespaces: map[string]*workload{},
-		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: req.IncludeDenied, current: req.Cluster.Policies, hasDNSCache: req.HasDNSCache,
+		labelsAtStart: map[identity.PodKey]map[string]string{}, allowsDenied: req.IncludeDenied, hasDNSCache: req.HasDNSCache,
 		accounts: req.Accounts, isForOneConnection: req.isForOneConnection, onlyRepairs: req.isForOneConnection,
+	}
+	w.setCurrentPolicies(req.Cluster.Policies)
+	for _, f := range req.Frontends {
+		w.frontendIndex.add(f.Namespace, f.Selector, f)
 	}
 	for _, n := range req.Cluster.Nodes {
 		for _, a := range n.AllIPs() {
@@ -91,29 +113,37 @@ func newClusterSnapshot(req Request) *clusterSnapshot {
 			w.addRecordedPorts(recordedEndpoint, r.Protocol)
 		}
 	}
+	w.findWorkloads()
+	return w
+}
+
+// findWorkloads groups the current and the recorded pods into workloads.
+func (cs *clusterSnapshot) findWorkloads() {
 	byNamespace, isLive := map[string][]identity.Pod{}, map[identity.PodKey]bool{}
-	for _, p := range req.Cluster.Pods {
+	for _, p := range cs.Pods {
 		isLive[p.Key()] = true
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(w.pods), comparePods) {
-		byNamespace[key.Namespace] = append(byNamespace[key.Namespace], w.pods[key])
+	for _, key := range slices.SortedFunc(maps.Keys(cs.pods), comparePods) {
+		byNamespace[key.Namespace] = append(byNamespace[key.Namespace], cs.pods[key])
 	}
 	for _, name := range slices.Sorted(maps.Keys(byNamespace)) {
 		pods := withoutRunLabels(byNamespace[name], isLive)
-		w.workloads = append(w.workloads, groupIntoWorkloads(name, w.withoutRuntimeLabels(pods), pods)...)
+		cs.workloads = append(cs.workloads, groupIntoWorkloads(name, cs.withoutRuntimeLabels(pods), pods)...)
 	}
-	for _, wl := range w.workloads {
+	for _, wl := range cs.workloads {
 		wl.isRunning = slices.ContainsFunc(wl.pods, func(p identity.Pod) bool { return isLive[p.Key()] })
-		wl.sharedService = w.sharedService(wl)
-		w.copyPortsToDeletedPods(wl, isLive)
-		if slices.Contains(w.partialNamespaces, wl.namespace) {
+		if cs.dnsWorkload == nil && wl.isClusterDNS() {
+			cs.dnsWorkload = wl
+		}
+		wl.sharedService = cs.sharedService(wl)
+		cs.copyPortsToDeletedPods(wl, isLive)
+		if slices.Contains(cs.partialNamespaces, wl.namespace) {
 			wl.narrowSelector()
 		}
 		for _, p := range wl.pods {
-			w.workloadByPod[p.Key()] = wl
+			cs.workloadByPod[p.Key()] = wl
 		}
 	}
-	return w
 }
 
 // runningPods counts the pods of a workload that exist now.
@@ -158,11 +188,11 @@ type flowSample struct {
 	apiServer  []netip.AddrPort // the endpoints that the record marks as the API server
 }
 
-// decide evaluates a sample against the given policies.
-func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Verdict {
+// decide evaluates a sample against the policies of an index, and any further ones.
+func (cs *clusterSnapshot) decide(s flowSample, with *policyIndex, further ...policy.Policy) policy.Verdict {
 	c := cs.Cluster
 	c.Pods = s.pods
-	c.Policies = with
+	c.Policies = append(with.candidates(s.pods...), further...)
 	c.DNSAnswers = slices.Concat(cs.DNSAnswers, s.dnsAnswers)
 	c.APIServer = slices.Concat(cs.APIServer, s.apiServer)
 	return policy.Decide(c, s.Flow)
@@ -172,12 +202,17 @@ func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Ver
 // the workload is isolated and runs on another node, given only the existing policies' rules. Those must also
 // select a new pod of the workload, which has no role yet.
 func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
+	return cs.needsRuleWith(t, d, cs.kept)
+}
+
+// needsRuleWith is like needsRule, but with other policies than the existing ones.
+func (cs *clusterSnapshot) needsRuleWith(t *trafficGroup, d policy.Direction, with *policyIndex, further ...policy.Policy) bool {
 	denyAll := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
-	with := slices.Concat(cs.Policies, []policy.Policy{denyAll})
+	further = append(slices.Clip(further), denyAll)
 	moved := *cs
 	moved.Nodes = cs.nodesAfterMove
 	isDenied := func(s flowSample) bool {
-		v := moved.decide(s, with)
+		v := moved.decide(s, with, further...)
 		return d == policy.Egress && !v.Egress.Allowed || d == policy.Ingress && !v.Ingress.Allowed
 	}
 	for _, s := range t.samples {
@@ -199,10 +234,10 @@ func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
 // withInferredDNSAnswer returns s with a made-up DNS answer for its destination, if the current policies allow s only
 // through a domain name rule. The connection was allowed, so the source must have resolved such a name.
 func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
-	if len(s.pods) == 0 || cs.decide(s, cs.Policies).Allowed {
+	if len(s.pods) == 0 || cs.decide(s, cs.kept).Allowed {
 		return s
 	}
-	for _, p := range cs.Policies {
+	for _, p := range cs.kept.candidates(s.pods...) {
 		if p.Egress == nil {
 			continue
 		}
@@ -211,7 +246,7 @@ func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 				for _, domain := range peer.Domains {
 					with := s
 					with.dnsAnswers = []policy.DNSAnswer{{Pod: s.pods[0].Key(), Name: exampleDomainName(domain), Address: s.Destination}}
-					if cs.decide(with, cs.Policies).Allowed {
+					if cs.decide(with, cs.kept).Allowed {
 						return with
 					}
 				}
@@ -231,7 +266,7 @@ func exampleDomainName(d policy.Domain) policy.Domain {
 
 // isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
 func (cs *clusterSnapshot) isolatingPolicies(wl *workload, d policy.Direction) (names []string) {
-	for _, p := range cs.Policies {
+	for _, p := range cs.kept.candidates(cs.withAllLabels(wl.pods)...) {
 		if p.Tier == policy.NetworkPolicy && p.RulesFor(d) != nil && p.Namespace == wl.namespace && cs.selectsAnyPod(p.Subject, wl) {
 			names = append(names, p.Key().String())
 		}

@@ -23,7 +23,7 @@ func (r *Result) memberTraffic(s *workload) (all []*trafficGroup) {
 		return nil
 	}
 	cs := r.snapshot
-	recorded := slices.DeleteFunc(slices.Clone(r.allowedTraffic), func(t *trafficGroup) bool { return t.from.workload != s || t.to.workload != s })
+	recorded := slices.DeleteFunc(slices.Clone(r.allowedTrafficOf[s]), func(t *trafficGroup) bool { return t.from.workload != s || t.to.workload != s })
 	isAllowedNow := func(t *trafficGroup) bool {
 		return !slices.ContainsFunc(slices.Collect(maps.Values(t.samples)), func(x flowSample) bool { return !cs.decide(x, cs.current).Allowed })
 	}
@@ -72,7 +72,7 @@ func (cs *clusterSnapshot) declaredPorts(w *workload) (all []identity.NamedPort)
 		for _, p := range slices.Concat(cs.templates[Target{w.namespace, workloadName(pod)}].Ports, pod.Ports) {
 			add(p.Protocol, p.Number)
 		}
-		for _, f := range cs.frontends {
+		for _, f := range cs.frontendIndex.candidates(pod) {
 			add(f.Target.Protocol, f.TargetPortOn(pod))
 		}
 	}

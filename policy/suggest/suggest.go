@@ -123,6 +123,8 @@ type Result struct {
 	omittedTraffic             []omittedGroup
 	snapshot                   *clusterSnapshot
 	allTraffic, allowedTraffic []*trafficGroup
+	// trafficOf and allowedTrafficOf have the same groups in the same order, by the workload at either end.
+	trafficOf, allowedTrafficOf trafficByWorkload
 }
 
 // Policy is a suggested policy. Description names the workloads that it selects.
@@ -190,11 +192,11 @@ func Suggest(req Request) (Result, error) {
 	r.noteIsolatedWorkloads(req)
 	r.noteAuditedPolicies(req)
 	r.noteAuditedRepairs()
-	r.noteExternalDestinations(req, subjects)
+	r.noteExternalDestinations(req)
 	all := r.plainPolicies()
 	r.listOmissions(req.Directions, all)
 	if slices.Contains(req.Directions, policy.Ingress) {
-		r.noteNodeDependences(subjects, all)
+		r.noteNodeDependences(all)
 	}
 	return r, r.Check(all)
 }
@@ -287,7 +289,7 @@ func (r *Result) setRules(p *Policy, d policy.Direction, rules []rule) {
 // Check returns an error if adding the given policies to the cluster would deny a connection that the result is meant
 // to allow.
 func (r Result) Check(added []policy.Policy) error {
-	with := slices.Concat(r.snapshot.Policies, added)
+	with := indexPolicies(slices.Concat(r.snapshot.Policies, added))
 	if err := checkDomainLimit(slices.Concat(r.snapshot.Policies, r.snapshot.Audited), added); err != nil {
 		return err
 	}

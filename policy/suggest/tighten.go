@@ -22,7 +22,7 @@ func (r *Result) hideNamespacePolicies(req Request) {
 			}
 		}
 	}
-	cs.Policies = slices.DeleteFunc(slices.Clone(cs.Policies), func(p policy.Policy) bool {
+	cs.setPolicies(slices.DeleteFunc(slices.Clone(cs.Policies), func(p policy.Policy) bool {
 		isTarget := cs.namespacePolicies[p.Key()] && slices.Contains(req.Targets, Target{Namespace: p.Namespace})
 		hasOtherDirection := len(req.Directions) == 1 && p.RulesFor(req.Directions[0].Opposite()) != nil
 		switch {
@@ -37,7 +37,7 @@ func (r *Result) hideNamespacePolicies(req Request) {
 		}
 		cs.replaced = append(cs.replaced, p)
 		return !isExternalPolicy(p)
-	})
+	}))
 }
 
 // selectsWholeWorkload reports whether a workload can take over the rules of p without giving them to further pods.
@@ -84,6 +84,7 @@ func (cs *clusterSnapshot) isTightened(w *workload, d policy.Direction) bool {
 // order.
 func (r *Result) addDefaultDenyPolicies() {
 	var names []string
+	isReplaced := map[policy.Name]bool{}
 	for _, old := range r.snapshot.replaced {
 		deny := policy.Policy{Namespace: old.Namespace, Name: old.Name, Subject: labels.Everything()}
 		if isExternalPolicy(old) { // Kith's admission policy warns of a selector that becomes empty
@@ -97,11 +98,12 @@ func (r *Result) addDefaultDenyPolicies() {
 			deny.Egress = &policy.Rules{}
 			r.noteUnusedRules(old, policy.Egress)
 		}
-		r.snapshot.Policies = slices.DeleteFunc(r.snapshot.Policies, func(p policy.Policy) bool { return p.Key() == old.Key() })
+		isReplaced[old.Key()] = true
 		r.Policies = append(r.Policies, Policy{Policy: deny, Description: "a default deny that replaces the policy by namespace"})
 		names = append(names, old.Key().String())
 	}
 	if len(names) > 0 {
+		r.snapshot.setPolicies(slices.DeleteFunc(r.snapshot.Policies, func(p policy.Policy) bool { return isReplaced[p.Key()] }))
 		r.addNote("a default deny replaces %s; it denies what was not recorded, including wider rules that you added, and later pods such as a certificate's HTTP solver", joinNames(names))
 	}
 }
@@ -112,12 +114,11 @@ func (r *Result) noteUnusedRules(old policy.Policy, d policy.Direction) {
 	if isExternalPolicy(old) {
 		return
 	}
-	alone := *r.snapshot
 	isUnused := func(part policy.Rule) bool {
-		alone.Policies = []policy.Policy{{Namespace: old.Namespace, Subject: old.Subject, Ingress: &policy.Rules{part}, Egress: &policy.Rules{part}}}
+		alone := policy.Policy{Namespace: old.Namespace, Subject: old.Subject, Ingress: &policy.Rules{part}, Egress: &policy.Rules{part}}
 		return !slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool {
 			w := t.subject(d).workload
-			return w != nil && w.namespace == old.Namespace && !alone.needsRule(t, d)
+			return w != nil && w.namespace == old.Namespace && !r.snapshot.needsRuleWith(t, d, &policyIndex{}, alone)
 		})
 	}
 	for i, whole := range *old.RulesFor(d) {

@@ -81,6 +81,7 @@ func (k trafficKey) peer(d policy.Direction) endpoint {
 // trafficGroup aggregates the recorded connections with one trafficKey.
 type trafficGroup struct {
 	trafficKey
+	position          int                      // in Result.allTraffic
 	samples           map[sampleKey]flowSample // the connections that may get a rule
 	deniedSamples     map[sampleKey]flowSample // the others, which were denied when they were recorded
 	frontends         []frontend.Port          // the Services' ports that lead to the server's port
@@ -107,6 +108,15 @@ type trafficGroup struct {
 	isDeclared                        bool   // the connections are made up from the ports that a StatefulSet declares
 	needsPortNumber                   bool   // the rule is for a namespace, in which a port's name has a different number on each pod
 	oneOffException                   string // why a single connection gets a rule; usually ""
+}
+
+type trafficByWorkload map[*workload][]*trafficGroup
+
+// add lists t for the workloads at its ends.
+func (m trafficByWorkload) add(t *trafficGroup) {
+	for _, w := range slices.Compact([]*workload{t.from.workload, t.to.workload}) {
+		m[w] = append(m[w], t)
+	}
 }
 
 // sampleKey identifies a connection's endpoints by both pod and IP, because a pod can get a new IP and an IP can be

@@ -114,15 +114,19 @@ func groupIntoWorkloads(namespace string, pods, labeled []identity.Pod) []*workl
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		all = append(all, byName[name])
 	}
+	index := indexWorkloads(all)
 	for i := 0; i < len(all); {
-		all[i].selector = minimalSelector(all[i].pods, podsExcept(all, all[i]))
-		j := slices.IndexFunc(all, func(o *workload) bool { return o != all[i] && slices.ContainsFunc(o.labeledPods, all[i].matches) })
-		if j < 0 {
+		similar := itemsAt(all, index.Candidates(namespace, leadingSelector(all[i].pods)))
+		all[i].selector = minimalSelector(all[i].pods, podsExcept(similar, all[i]))
+		n := slices.IndexFunc(similar, func(o *workload) bool { return o != all[i] && slices.ContainsFunc(o.labeledPods, all[i].matches) })
+		if n < 0 {
 			i++
 			continue
 		}
+		j := slices.Index(all, similar[n])
 		all[i].merge(all[j])
 		all = slices.Delete(all, j, j+1)
+		index = indexWorkloads(all)
 		if j < i {
 			i--
 		}
@@ -197,16 +201,7 @@ func minimalSelector(pods, others []identity.Pod) labels.Selector {
 		return labels.SelectorFromSet(ofService) // any team can later create a Service of the same name
 	}
 	chosen, stillMatched := labels.Set{}, others
-	keys := slices.SortedFunc(maps.Keys(shared), compareLabelKeys)
-	// A number may identify one replica, such as a Spark executor, so such a label is the last choice.
-	rank := func(key string) int {
-		if generatedValue.MatchString(shared[key]) && !slices.Contains(conventionalLabels(), key) {
-			return 1
-		}
-		return 0
-	}
-	slices.SortStableFunc(keys, func(a, b string) int { return rank(a) - rank(b) })
-	for _, key := range keys {
+	for _, key := range selectorKeys(shared) {
 		if len(chosen) > 0 && len(stillMatched) == 0 {
 			break
 		}
@@ -219,6 +214,31 @@ func minimalSelector(pods, others []identity.Pod) labels.Selector {
 		return withoutOtherApplications(labels.SelectorFromSet(chosen), pods, stillMatched)
 	}
 	return jobSelector(pods, others)
+}
+
+// leadingSelector returns a selector that matches each of the other pods that can affect minimalSelector for pods.
+func leadingSelector(pods []identity.Pod) labels.Selector {
+	shared := commonStableLabels(pods)
+	keys := selectorKeys(shared)
+	// minimalSelector treats a missing label like an empty one.
+	if len(keys) == 0 || shared[keys[0]] == "" || frontend.ServiceLBLabels(shared) != nil {
+		return labels.Everything()
+	}
+	return labels.SelectorFromValidatedSet(labels.Set{keys[0]: shared[keys[0]]})
+}
+
+// selectorKeys returns the keys of the shared labels, in the order in which a selector prefers them.
+func selectorKeys(shared map[string]string) []string {
+	keys := slices.SortedFunc(maps.Keys(shared), compareLabelKeys)
+	// A number may identify one replica, such as a Spark executor, so such a label is the last choice.
+	rank := func(key string) int {
+		if generatedValue.MatchString(shared[key]) && !slices.Contains(conventionalLabels(), key) {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(keys, func(a, b string) int { return rank(a) - rank(b) })
+	return keys
 }
 
 // jobSelector returns a selector for pods whose only labels come from the Job controller, or nil if they are not Job

@@ -13,7 +13,7 @@ func (r *Result) addWorkloadPolicies(subjects []*workload, directions []policy.D
 	var withoutTraffic []string
 	for _, s := range subjects {
 		members := r.memberTraffic(s)
-		hasTraffic := slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool { return t.from.workload == s || t.to.workload == s })
+		hasTraffic := len(r.allowedTrafficOf[s]) > 0
 		isTightened := slices.ContainsFunc(directions, func(d policy.Direction) bool { return r.snapshot.isTightened(s, d) })
 		needsRulesAnyway := len(members) > 0 || len(r.snapshot.inheritedRules(s)) > 0 || s.isClusterDNS()
 		switch {
@@ -95,7 +95,7 @@ func (r *Result) repairIsolatedParts(s *workload, d policy.Direction) bool {
 // isolate all of its pods in any role.
 func (cs *clusterSnapshot) isolatedParts(w *workload, d policy.Direction) (parts []labels.Selector) {
 	names, openPods := cs.isolatingPolicies(w, d), slices.Concat(w.pods, cs.withAllLabels(w.pods))
-	for _, p := range cs.Policies {
+	for _, p := range cs.kept.candidates(cs.withAllLabels(w.pods)...) {
 		if slices.Contains(names, p.Key().String()) {
 			requirements, _ := p.Subject.Requirements()
 			parts, openPods = append(parts, w.selector.Add(requirements...)), nonMatchingPods(openPods, p.Subject)
