@@ -187,7 +187,7 @@ func (c Cluster) evaluateClusterTier(d Decision, t Tier, side flowSide, f Flow) 
 
 // evaluateNetworkPolicies decides f for a pod that NetworkPolicies isolate. "The only allowed connections are those
 // allowed by the rules of some NetworkPolicy that applies to the pod. The effects of those lists combine additively."
-func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, side flowSide, f Flow) Decision {
+func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []*Policy, side flowSide, f Flow) Decision {
 	d.Tier = NetworkPolicy.String()
 	if side.isHairpin() {
 		return d.allowWithReason(d.Reason + "a pod may always reach itself")
@@ -217,7 +217,7 @@ func (d *Decision) allowWithReason(reason string) Decision {
 func (d Decision) hasDecidingTier() bool { return d.Tier != "" }
 
 // describeRule returns a human-readable reference to rule n of p, such as "ingress rule 0 of shop/web".
-func describeRule(p Policy, n int, r Rule, d Direction) string {
+func describeRule(p *Policy, n int, r Rule, d Direction) string {
 	s := fmt.Sprintf("%s rule %d of %s", d, n, p.Key())
 	if p.Tier != NetworkPolicy {
 		s = p.Tier.String() + " " + s
@@ -234,11 +234,12 @@ func describeRule(p Policy, n int, r Rule, d Direction) string {
 // applicablePolicies returns the policies of tier t that select the subject and cover its direction, in evaluation
 // order. "By default, a pod is non-isolated; all connections are allowed. A pod is isolated if there is any
 // NetworkPolicy that both selects the pod and has the direction in its policyTypes."
-func (c Cluster) applicablePolicies(t Tier, side flowSide) []Policy {
+func (c Cluster) applicablePolicies(t Tier, side flowSide) []*Policy {
 	ns, _ := c.findNamespace(side.subject.Namespace)
 	var namespaceLabels labels.Labels // built once, and only for a tier that selects by them
-	var out []Policy
-	for _, p := range c.Policies {
+	var out []*Policy
+	for i := range c.Policies {
+		p := &c.Policies[i]
 		if p.Tier != t || p.RulesFor(side.direction) == nil {
 			continue
 		}
@@ -249,7 +250,7 @@ func (c Cluster) applicablePolicies(t Tier, side flowSide) []Policy {
 			out = append(out, p)
 		}
 	}
-	slices.SortFunc(out, Policy.Compare)
+	slices.SortFunc(out, func(p, q *Policy) int { return p.Compare(*q) })
 	return out
 }
 
@@ -281,7 +282,7 @@ func IsNodeLocal(a netip.Addr) bool {
 
 // matchRule reports whether f matches both a peer and a port of r. An empty list matches nothing here, because the
 // translation from API objects has already turned the API's empty lists into AllPeers or AllPorts.
-func (c Cluster) matchRule(p Policy, r Rule, side flowSide, f Flow) bool {
+func (c Cluster) matchRule(p *Policy, r Rule, side flowSide, f Flow) bool {
 	if side.direction == Egress && c.IsToAPIServer(f) && r.MatchesAPIServerPort(f.Port) {
 		return true
 	}
@@ -314,7 +315,7 @@ func (c Cluster) couldMatchByDomain(r Rule, side flowSide, f Flow) bool {
 //   - A CIDR block matches any IP, including pod IPs. A node's mesh IP is treated as its node IP.
 //   - A node selector matches a node's mesh IPs and the IPs that [Node.IPsForAction] returns.
 //   - Pod and namespace selectors match pods by label.
-func (c Cluster) matchPeer(p Policy, action Action, peer Peer, side flowSide) bool {
+func (c Cluster) matchPeer(p *Policy, action Action, peer Peer, side flowSide) bool {
 	switch {
 	case len(peer.Domains) > 0:
 		return c.subjectResolvedPeer(side, peer.Domains) && (p.Tier != NetworkPolicy || !c.peerIsInCluster(side))
@@ -438,7 +439,7 @@ func (n Node) hasAddr(a netip.Addr) bool {
 	return slices.Contains(n.Addresses, a) || slices.Contains(n.MeshIPs, a)
 }
 
-func joinPolicyNames(ps []Policy) string {
+func joinPolicyNames(ps []*Policy) string {
 	s := make([]string, len(ps))
 	for i, p := range ps {
 		s[i] = p.Key().String()

@@ -90,7 +90,11 @@ func ApplicablePolicies(c Cluster, f Flow, d Direction, t Tier) []Policy {
 	if side.subject == nil {
 		return nil
 	}
-	return c.applicablePolicies(t, side)
+	var all []Policy
+	for _, p := range c.applicablePolicies(t, side) {
+		all = append(all, *p)
+	}
+	return all
 }
 
 // sideOf returns f as seen from its source (Egress) or its destination (Ingress).
@@ -100,7 +104,7 @@ func (c Cluster) sideOf(f Flow, d Direction) flowSide {
 }
 
 // ruleMismatches describes why f does not match r. It returns nil if f matches.
-func (c Cluster) ruleMismatches(p Policy, r Rule, side flowSide, f Flow) []string {
+func (c Cluster) ruleMismatches(p *Policy, r Rule, side flowSide, f Flow) []string {
 	if c.matchRule(p, r, side, f) {
 		return nil
 	}
@@ -235,7 +239,7 @@ func (p Port) describe(side flowSide) string {
 }
 
 // peerMismatches describes why the flow's peer does not match one peer entry of a rule.
-func (c Cluster) peerMismatches(p Policy, action Action, peer Peer, side flowSide) []string {
+func (c Cluster) peerMismatches(p *Policy, action Action, peer Peer, side flowSide) []string {
 	switch {
 	case peer.APIServer:
 		return []string{fmt.Sprintf("%s is not %s", c.describeAddr(side.peerAddr), c.describeAPIServer())}

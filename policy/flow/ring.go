@@ -249,6 +249,7 @@ func (r *Ring) RecordsFrom(position uint64) (records []Record, next, missed uint
 		missed, position = r.evictedCount-position, r.evictedCount
 	}
 	from := min(int(position-r.evictedCount), len(r.records))
+	records = slices.Grow(records, len(r.records)-from)
 	for _, x := range r.records[from:] {
 		records = append(records, *x)
 	}
