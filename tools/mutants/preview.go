@@ -61,6 +61,11 @@ func historyMutants() []mutant {
 			pkg: "./policy/flow/observe", test: "TestFloodLosesOnlyItsOwnNamespacesRecords",
 		},
 		{
+			name: "a delayed flow gets the pods and policies of a later time", file: "agent/policy.go", tags: kernelTag,
+			right: "return pc.flowObserver.Drain(ctx)", wrong: "return nil",
+			pkg: "./agent", test: "TestDelayedFlowKeepsThePodAndPolicyOfItsTime", wantOutput: "want one of shop/client",
+		},
+		{
 			name: "the history samples connections", file: "policy/flow/capture/reader.go", tags: kernelTag,
 			right: "if !r.NeverSample {", wrong: "if true {",
 			pkg: "./policy/flow/capture", test: "TestAllConnectionsReportsALastingFloodInFull",
