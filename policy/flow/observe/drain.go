@@ -41,19 +41,21 @@ func (o *Observer) expediteDelayedEvents() {
 	o.delayedQueued.Notify()
 }
 
-// startReading stores the delayed connections for a reader of allowed connections. For a follower, it also ends delays
-// until stop is called.
-func (o *Observer) startReading(ctx context.Context, backlogs []*backlog, follows bool) (stop func()) {
-	stop = func() {}
+// startFollowing prevents delays until stop is called, if backlogs include that of allowed connections.
+func (o *Observer) startFollowing(backlogs []*backlog) (stop func()) {
 	if !slices.Contains(backlogs, o.allowed) {
-		return stop
+		return func() {}
 	}
-	if follows {
-		o.followers.Add(1)
-		stop = func() { o.followers.Add(-1) }
+	o.followers.Add(1)
+	return func() { o.followers.Add(-1) }
+}
+
+// drainInto stores the delayed connections, if backlogs include that of allowed connections.
+func (o *Observer) drainInto(ctx context.Context, backlogs []*backlog) {
+	if !slices.Contains(backlogs, o.allowed) {
+		return
 	}
 	if stored := o.Drain(ctx); stored != nil {
 		<-stored
 	}
-	return stop
 }

@@ -24,7 +24,10 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
-	defer o.startReading(ctx, o.backlogsFor(q), q.Follow)()
+	if q.Follow {
+		defer o.startFollowing(o.backlogsFor(q))()
+	}
+	o.drainInto(ctx, o.backlogsFor(q))
 	positions := o.startPositions(q, matches)
 	records := q.Newest(o.readFrom(o.backlogsFor(q), positions, matches))
 	if q.Coverage {
@@ -60,7 +63,8 @@ func (o *Observer) Follow(ctx context.Context, s flow.Subscription, handle func(
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
-	defer o.startReading(ctx, backlogs, true)()
+	defer o.startFollowing(backlogs)()
+	o.drainInto(ctx, backlogs)
 	positions := make([]uint64, len(backlogs))
 	for stopped := false; !stopped; {
 		select {
