@@ -89,6 +89,19 @@ func withPoliciesFor(clusters [numVersions]policy.Cluster, namespaces map[string
 	return clusters
 }
 
+// withPoliciesIn returns the clusters without the policies that have no subject in a region.
+func (s *connectionSpace) withPoliciesIn(clusters [numVersions]policy.Cluster, subjects region) [numVersions]policy.Cluster {
+	for v, c := range clusters {
+		clusters[v].Policies = nil
+		for _, q := range c.Policies {
+			if s.and(s.subjectRegion(q, v), subjects) != emptyRegion {
+				clusters[v].Policies = append(clusters[v].Policies, q)
+			}
+		}
+	}
+	return clusters
+}
+
 // linesAsPeer compares the decisions in scope that all pods that could exist make about p. It covers only the
 // subjects of the candidates that distinguish the versions of p, because p's change does not affect other pods.
 func (s *connectionSpace) linesAsPeer(clusters [numVersions]policy.Cluster, candidates [numVersions][]policy.Policy, p changedPod, scope region) []SelectorLine {
@@ -107,7 +120,7 @@ func (s *connectionSpace) linesAsPeer(clusters [numVersions]policy.Cluster, cand
 	if clusterWide := namespaces[""]; !clusterWide {
 		clusters = withPoliciesFor(clusters, namespaces)
 	}
-	return s.compareWithFixedPeer(clusters, p, s.and(subjects, scope))
+	return s.compareWithFixedPeer(s.withPoliciesIn(clusters, subjects), p, s.and(subjects, scope))
 }
 
 // compareWithFixedPeer returns the changes among the connections in scope whose peer is p.
@@ -156,7 +169,7 @@ func (s *connectionSpace) linesAsSubject(clusters [numVersions]policy.Cluster, p
 	if p.versions[0] == nil {
 		compare = s.newWorkloadLines
 	}
-	for _, l := range compare(clusters, s.and(scope, asSubject)) {
+	for _, l := range compare(s.withPoliciesIn(clusters, fullRegion), s.and(scope, asSubject)) {
 		l.Subject, l.subjectFilter = p.workload, p.filter()
 		lines = append(lines, l)
 	}

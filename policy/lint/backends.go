@@ -196,17 +196,32 @@ func (l *linter) knownScraper(server pod) pod {
 	return pod{}
 }
 
-// sameNamespaceClients returns the pods of a backend's own namespace that may be its client. A pod may be a route's
-// controller if it has a role or is named like a proxy. It needs both if it is itself behind such a route.
+// backendKind is what decides the possible clients of a backend.
+type backendKind struct {
+	namespace, kind string
+	denialCode      Code
+}
+
+// sameNamespaceClients returns the pods of a backend's own namespace that may be its client.
 func (l *linter) sameNamespaceClients(b BackendRef) []pod {
-	namespace, isForProxy := b.Namespace, false
+	key := backendKind{b.Namespace, b.Object.Kind, b.DenialCode}
+	if _, isKnown := l.neighborClients[key]; !isKnown {
+		l.neighborClients[key] = slices.Clip(l.findSameNamespaceClients(key))
+	}
+	return l.neighborClients[key]
+}
+
+// findSameNamespaceClients takes a pod for a route's controller if it has a role or is named like a proxy. It needs both
+// if it is itself behind such a route.
+func (l *linter) findSameNamespaceClients(b backendKind) []pod {
+	namespace, isForProxy := b.namespace, false
 	namesClient, labelsClient := proxyWords.occursIn, proxyWords.occursIn
 	switch {
-	case b.DenialCode == ScrapeDenied:
+	case b.denialCode == ScrapeDenied:
 		namesClient, labelsClient = scraperWords.occursIn, scraperWords.occursIn
-	case b.DenialCode == WebhookDenied:
+	case b.denialCode == WebhookDenied:
 		namesClient, labelsClient = apiProxyWords.occursIn, apiProxyWords.occursIn
-	case b.Object.Kind == "VirtualService":
+	case b.kind == "VirtualService":
 		namesClient, labelsClient = istioGatewayName.MatchString, istioGatewayLabels.MatchString
 	default:
 		isForProxy = true
@@ -223,8 +238,8 @@ func (l *linter) sameNamespaceClients(b BackendRef) []pod {
 		hasName := namesClient(p.String()) || labelsClient(labels.Set(p.Labels).String())
 		// A controller under any other name still needs a role, to find the routes.
 		hasRole := isForProxy && l.hasActiveRole(Object{"ServiceAccount", namespace, p.workload.ServiceAccount})
-		if b.DenialCode == RouteDenied && hasName != hasRole {
-			return !l.isBehindRoute(p, b.Object.Kind)
+		if b.denialCode == RouteDenied && hasName != hasRole {
+			return !l.isBehindRoute(p, b.kind)
 		}
 		return hasName
 	})

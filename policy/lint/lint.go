@@ -137,6 +137,7 @@ type linter struct {
 	countedPorts        map[declaration][][]policy.Port // the ports of each counted connection
 	hasProxy            map[*Workload]bool              // caches usesProxy
 	servedPorts         map[scopePort]bool              // caches mayServe
+	neighborClients     map[backendKind][]pod           // caches sameNamespaceClients
 	hasMonitors         bool                            // the input has a ServiceMonitor or a PodMonitor
 	addOns              []pod                           // the ingress controllers and scrapers
 	hasScraper          bool                            // the input has a monitor, or a namespace for monitoring
@@ -243,7 +244,8 @@ func newLinter(in Input) *linter {
 		policies: map[string][]policy.Policy{}, fixes: newPolicyIndex(), lacksPods: map[string]bool{}, unchecked: map[string][]string{},
 		servicesByPod: map[*Workload][]service{}, reportedConnections: map[connectionKey]bool{}, hasProxy: map[*Workload]bool{},
 		newRules: newPolicyIndex(), countedPorts: map[declaration][][]policy.Port{}, policiesByPod: newPolicyIndex(),
-		podsByLabel: labelindex.Pods{}, servedPorts: map[scopePort]bool{}, serviceByName: map[[2]string]service{},
+		podsByLabel: labelindex.Pods{}, servedPorts: map[scopePort]bool{},
+		neighborClients: map[backendKind][]pod{}, serviceByName: map[[2]string]service{},
 	}
 	l.report.UncheckedPolicies = in.ForeignPolicyCount + len(in.Cluster.Audited)
 	names := map[string]bool{}

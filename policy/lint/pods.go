@@ -97,6 +97,8 @@ func (p pod) withAssumedLabels(scope policy.Policy) (pod, bool) {
 	}
 	if p.isSynthetic() {
 		p.Labels = withRequired(p.Labels, scope.Subject)
+	} else if scope.Subject == nil || !scope.Subject.Matches(labels.Set(p.Labels)) {
+		return p, false // no label of the namespace can help
 	}
 	if !p.knowsNamespace && scope.Namespaces != nil {
 		p.namespaceLabels = withRequired(p.namespaceLabels, scope.Namespaces)

@@ -24,6 +24,9 @@ func (x *policyIndex) add(p policy.Policy) {
 
 // matching returns the candidates for a pod's known labels.
 func (x *policyIndex) matching(p pod) []policy.Policy {
+	if len(x.all) == 0 {
+		return nil
+	}
 	return itemsAt(x.all, x.bySubject.Candidates(p.Namespace, p.Labels))
 }
 

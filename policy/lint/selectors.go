@@ -234,12 +234,16 @@ func (l *linter) checkNamespaceSelector(p policy.Policy, peer policy.Peer, field
 // with the same key and nearly the same value, or with the same value under another key.
 func correctedLabels(wanted, have labels.Set) labels.Set {
 	intended := labels.Set{}
-	keys := slices.Sorted(maps.Keys(have))
 	for key, value := range wanted {
-		i := slices.IndexFunc(keys, func(other string) bool {
-			if have.Has(key) {
-				return other == key && isTypo(value, have[key])
+		if have.Has(key) {
+			if !isTypo(value, have[key]) {
+				return nil
 			}
+			intended[key] = have[key]
+			continue
+		}
+		keys := slices.Sorted(maps.Keys(have))
+		i := slices.IndexFunc(keys, func(other string) bool {
 			isUnrelatedFlag := value == "true" && !isTypo(key, other)
 			return have[other] == value && !isUnrelatedFlag
 		})

@@ -14,6 +14,9 @@ import (
 // isUnlisted reports whether a kustomization leaves out a file or directory that none names: the path is below that
 // kustomization or in one of its comments, and neither the user, Flux nor Argo CD applies the path in another way.
 func (r *repository) isUnlisted(path string) bool {
+	if len(r.kustomizations) == 0 {
+		return false
+	}
 	isBelowKustomization := false
 	for each := path; ; each = filepath.Dir(each) {
 		if k := r.kustomizations[absolute(each)]; k != nil && k.err != nil {
