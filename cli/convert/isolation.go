@@ -155,8 +155,8 @@ func isolatedSubsets(subject podSelector, namespace string, isolators []isolator
 // NetworkPolicies, which would multiply the output.
 func (a *tierAssigner) emitClusterDefaultDeny(i int, remaining remainingRules) {
 	s := a.sections[i]
-	for j, t := range a.sections {
-		if j != i && t.isolates && t.direction == s.direction && t.subject.contains(s.subject) && (j < i || !s.subject.contains(t.subject)) {
+	for _, j := range slices.Concat(a.index.candidates(i)) {
+		if t := a.sections[j]; t.isolates && t.direction == s.direction && t.subject.contains(s.subject) && (j < i || !s.subject.contains(t.subject)) {
 			return
 		}
 	}

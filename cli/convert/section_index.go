@@ -18,9 +18,10 @@ type sectionsByValue struct {
 // sections whose subject requires another value of a label than the subject of section i does.
 func (x sectionIndex) candidates(i int) (earlier, later []int) {
 	subject := x.sections[i].subject.labels
-	fewest := x.split("").others // no subject requires the empty key
+	fewest := x.split("").others                     // no subject requires the empty key
+	isContradictory := areDisjoint(subject, subject) // such a subject may imply several values of a label
 	for _, r := range requirements(subject) {
-		if value, isRequired := subject.RequiresExactMatch(r.Key()); isRequired {
+		if value, isRequired := subject.RequiresExactMatch(r.Key()); isRequired && !isContradictory {
 			if by := x.split(r.Key()); len(by.requiring[value])+len(by.others) < len(fewest) {
 				fewest = slices.Concat(by.requiring[value], by.others)
 				slices.Sort(fewest)

@@ -114,12 +114,13 @@ func (r *Result) noteUnusedRules(old policy.Policy, d policy.Direction) {
 	if isExternalPolicy(old) {
 		return
 	}
+	traffic := slices.DeleteFunc(slices.Clone(r.allowedTraffic), func(t *trafficGroup) bool {
+		w := t.subject(d).workload
+		return w == nil || w.namespace != old.Namespace
+	})
 	isUnused := func(part policy.Rule) bool {
 		alone := policy.Policy{Namespace: old.Namespace, Subject: old.Subject, Ingress: &policy.Rules{part}, Egress: &policy.Rules{part}}
-		return !slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool {
-			w := t.subject(d).workload
-			return w != nil && w.namespace == old.Namespace && !r.snapshot.needsRuleWith(t, d, &policyIndex{}, alone)
-		})
+		return !slices.ContainsFunc(traffic, func(t *trafficGroup) bool { return !r.snapshot.needsRuleWith(t, d, &policyIndex{}, alone) })
 	}
 	for i, whole := range *old.RulesFor(d) {
 		if isSameNamespaceRule(whole) && len(whole.Peers) == 1 || slices.Equal(whole.Ports, dnsPorts()) {
