@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -100,8 +101,7 @@ type commandCost struct {
 	peakBytes, outputBytes int64
 }
 
-// add runs a command in dir. The output goes to a file there, because Linux counts the memory of the benchmark's process
-// in the peak of its children.
+// add runs a command in dir, and writes its output to a file there.
 func (c *commandCost) add(b *testing.B, dir string, command benchCommand) {
 	b.Helper()
 	self, err := os.Executable()
@@ -118,6 +118,11 @@ func (c *commandCost) add(b *testing.B, dir string, command benchCommand) {
 	cmd.Args[0], cmd.Dir = "kith", dir // see TestMain
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+os.DevNull)
 	cmd.Stdout, cmd.Stderr = out, out
+	// A child inherits the peak memory of this process, so reset that peak; see proc_pid_clear_refs(5).
+	debug.FreeOSMemory()
+	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {
+		b.Fatal(err)
+	}
 	if err := cmd.Run(); err != nil && cmd.ProcessState.ExitCode() != exitDifferent {
 		text, _ := os.ReadFile(out.Name())
 		b.Fatalf("%s in %s: %v\n%s", command.args, dir, err, text[max(0, len(text)-500):])
