@@ -114,9 +114,12 @@ func (s Suite) UnpackAll(ctx context.Context, dir string, names ...string) error
 	return s.download(ctx, dir, append([]string{"install", "-y", "--no-install-recommends", "--download-only"}, names...))
 }
 
-// UnpackNewest extracts the package that a metapackage currently depends on into dir.
+// UnpackNewest extracts the package that a metapackage currently depends on into dir. A newer kernel's package is split,
+// so its binary and its modules are extracted too.
 func (s Suite) UnpackNewest(ctx context.Context, dir, meta string) error {
-	return s.download(ctx, dir, []string{"download", "?reverse-depends(?exact-name(" + meta + "))"})
+	newest := "?reverse-depends(?exact-name(" + meta + "))"
+	kernelParts := "?and(?or(?name(^linux-binary-),?name(^linux-modules-)),?reverse-depends(" + newest + "))"
+	return s.download(ctx, dir, []string{"download", "?or(" + newest + "," + kernelParts + ")"})
 }
 
 // FindMirror returns the URL of this machine's Debian mirror. It updates apt's lists if they name none, as on a new

@@ -37,6 +37,9 @@ const KernelEnv = "KITH_GUEST_KERNEL"
 // OldestSeries is the oldest kernel series that Kith supports. It comes from Debian 11.
 const OldestSeries = "5.10"
 
+// unstable can be used in place of a series. It selects the newest kernel that Debian has.
+const unstable = "sid"
+
 // ARM64 can be used in place of a series. Its kernel boots a Machine or a System with systemd, and no other guest.
 const ARM64 = "arm64"
 
@@ -70,6 +73,10 @@ func FetchWithModules(ctx context.Context, b *artifacts.Builder, series string, 
 		// Later kernels have these expressions in nf_tables itself.
 		modules = append(modules, "nft_counter", "nft_objref")
 		return fetchFromSuite(ctx, b, debian.Suite{Release: "bullseye", Architecture: "amd64"}, modules)
+	case unstable:
+		// Since Linux 6.14, nf_tables and SCTP call the CRC library directly.
+		modules = slices.DeleteFunc(modules, func(name string) bool { return name == "crc32c_generic" })
+		return fetchFromSuite(ctx, b, debian.Suite{Release: unstable, Architecture: "amd64"}, modules)
 	}
 	name, err := kernelPackage(ctx, series)
 	if err != nil {
@@ -168,6 +175,9 @@ func (k Kernel) populateCache(ctx context.Context, modules []string, unpack func
 
 func installImage(tree string, ready Kernel) (string, error) {
 	images, err := filepath.Glob(filepath.Join(tree, "boot", "vmlinuz-*"))
+	if len(images) == 0 { // newer packages keep the image with its modules
+		images, err = filepath.Glob(filepath.Join(tree, "usr", "lib", "modules", "*", "vmlinuz"))
+	}
 	if err != nil || len(images) != 1 {
 		return "", fmt.Errorf("%d kernel images in the package, want one", len(images))
 	}
@@ -175,7 +185,10 @@ func installImage(tree string, ready Kernel) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	release := strings.TrimPrefix(filepath.Base(images[0]), "vmlinuz-")
+	release, isInName := strings.CutPrefix(filepath.Base(images[0]), "vmlinuz-")
+	if !isInName {
+		release = filepath.Base(filepath.Dir(images[0]))
+	}
 	return release, os.WriteFile(ready.imagePath(), data, 0o644)
 }
 
