@@ -134,7 +134,7 @@ func (l *lane) applyLinkStep(link netlink.Link, step overlay.Step) error {
 	case overlay.SetMTU:
 		return l.rtnetlink.LinkSetMTU(link, s.MTU)
 	case overlay.SetUp:
-		return errors.Join(l.sysctls.applyDeviceSettings(l.name), l.rtnetlink.LinkSetUp(link))
+		return l.setUp(link)
 	case overlay.AddAddress:
 		addr := &netlink.Addr{IPNet: hostIPNet(s.Addr), Flags: unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE}
 		return l.rtnetlink.AddrReplace(link, addr)
@@ -146,6 +146,15 @@ func (l *lane) applyLinkStep(link netlink.Link, step overlay.Step) error {
 		return ignoreNotFound(l.rtnetlink.RouteDel(deviceRoute(link, overlay.Route{CIDR: s.CIDR, Table: s.Table})))
 	}
 	return fmt.Errorf("unknown step %T", step)
+}
+
+// setUp gives a device its settings, and sets it up.
+func (l *lane) setUp(link netlink.Link) error {
+	if l.mode == Kernel {
+		// The timeout only saves CPU time, so a node that forbids writes to sysfs runs without it.
+		_ = SetGROTimeout(l.name, GROTimeout)
+	}
+	return errors.Join(l.sysctls.applyDeviceSettings(l.name), l.rtnetlink.LinkSetGroup(link, overlay.LaneGroup), l.rtnetlink.LinkSetUp(link))
 }
 
 // setRoute adds or replaces a route. The kernel rejects a source IP that no interface has. A route to a node IP then

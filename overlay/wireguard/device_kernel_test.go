@@ -290,6 +290,7 @@ func TestExternalChangesAreReverted(t *testing.T) {
 		"device deleted":  netlink.LinkDel,
 		"device set down": netlink.LinkSetDown,
 		"MTU changed":     func(link netlink.Link) error { return netlink.LinkSetMTU(link, 1300) },
+		"group lost":      func(link netlink.Link) error { return netlink.LinkSetGroup(link, 0) },
 		"address deleted": func(link netlink.Link) error {
 			own := overlay.MeshAddress(a.object.PodCIDRs[0])
 			return netlink.AddrDel(link, &netlink.Addr{IPNet: &net.IPNet{IP: own.AsSlice(), Mask: net.CIDRMask(32, 32)}})

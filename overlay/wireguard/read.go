@@ -119,9 +119,10 @@ func (l *lane) reportedEndpoint(key claim.Key, current netip.AddrPort) netip.Add
 
 func (l *lane) readLink(into *overlay.Lane, link netlink.Link) error {
 	into.MTU = link.Attrs().MTU
-	// Report a device whose sysctls were modified as down, so that the next plan has a SetUp step, which restores the
-	// sysctls.
-	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.hasDeviceSettings(l.name)
+	// Report a device whose group or sysctls were modified as down, so that the next plan has a SetUp step, which
+	// restores them.
+	hasSettings := link.Attrs().Group == overlay.LaneGroup && l.sysctls.hasDeviceSettings(l.name)
+	into.Up = link.Attrs().Flags&net.FlagUp != 0 && hasSettings
 	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return l.rtnetlink.AddrList(link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list addresses of %s: %w", l.name, err)

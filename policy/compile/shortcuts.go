@@ -28,6 +28,7 @@ func (r *exceptionRules) addShortcuts() {
 	network := r.writer.current
 	ownCIDRs := network.LocalNode().PodCIDRs
 	r.add(base.ChainMeshNAT, rule.Shortcut(rule.Accept(ruleset.ToEthernet{}, rule.OutInterface(VethPrefix+"*"))))
+	r.add("postrouting", rule.Shortcut(rule.Accept(base.Lane(ruleset.OutInterface))))
 	for _, f := range ipFamilies() {
 		cluster := network.podSupernet(f)
 		i := slices.IndexFunc(ownCIDRs, cluster.Overlaps)
@@ -38,20 +39,18 @@ func (r *exceptionRules) addShortcuts() {
 		prerouting, postrouting := base.Shortcuts(own, cluster)
 		r.add("prerouting", prerouting...)
 		r.add("postrouting", postrouting...)
-		r.addKeepSourceShortcuts(f, own)
+		r.addKeepSourceShortcut(f, own)
 	}
 }
 
-// addKeepSourceShortcuts adds the shortcuts for new connections from the pod CIDR own to pods on other nodes.
-func (r *exceptionRules) addKeepSourceShortcuts(f ipFamily, own netip.Prefix) {
-	for _, device := range Devices {
-		exprs := []ruleset.Expr{ruleset.InPrefix{Field: f.source, Prefix: own}, rule.OutInterface(device)}
-		if len(r.writer.current.Exceptions.NodeAddresses) > 0 {
-			// With node encryption, connections to node IPs enter the tunnel too, and get another source.
-			exprs = append(exprs, rule.InSet(f.clusterSet, f.destination))
-		}
-		r.add(base.ChainMeshNAT, rule.Shortcut(rule.New(append(exprs, ruleset.KeepSource{Field: f.source})...)))
+// addKeepSourceShortcut adds the shortcut for new connections from the pod CIDR own to pods on other nodes.
+func (r *exceptionRules) addKeepSourceShortcut(f ipFamily, own netip.Prefix) {
+	exprs := []ruleset.Expr{base.Lane(ruleset.OutInterface), ruleset.InPrefix{Field: f.source, Prefix: own}}
+	if len(r.writer.current.Exceptions.NodeAddresses) > 0 {
+		// With node encryption, connections to node IPs enter the tunnel too, and get another source.
+		exprs = append(exprs, rule.InSet(f.clusterSet, f.destination))
 	}
+	r.add(base.ChainMeshNAT, rule.Shortcut(rule.New(append(exprs, ruleset.KeepSource{Field: f.source})...)))
 }
 
 // nodeShortcuts returns the rules that start the base chains of node encryption, by chain name. They accept the packets

@@ -117,6 +117,7 @@ func addAllExprTypes(r ruleset.Ruleset) {
 		exprList{ruleset.ClampMSS{}},
 		exprList{ruleset.SYNFlag{}, ruleset.NoDNAT{}, ruleset.Mark{Mask: ruleset.ArrivedBit}, accept},
 		exprList{ruleset.ECT1{}, ruleset.NotFromLoopback{}, ruleset.ToEthernet{}, accept},
+		exprList{ruleset.InterfaceGroup{Field: ruleset.InInterface, Number: 0x01020304}, ruleset.InterfaceGroup{Field: ruleset.OutInterface, Number: 7}, accept},
 		exprList{ruleset.Protocol{Number: 17}, ruleset.PortIs{Field: ruleset.SourcePort, Number: 0x0304}, accept},
 		exprList{ruleset.Protocol{Number: 17}, ruleset.PortIs{Field: ruleset.DestinationPort, Number: 1}, accept},
 		exprList{inPrefix(ruleset.IPSource, ruleset.Equal, "10.244.0.0/16"), inPrefix(ruleset.IPDestination, ruleset.NotEqual, "127.0.0.0/8"), accept},

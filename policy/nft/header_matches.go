@@ -30,6 +30,12 @@ func (w *ruleWriter) addHeaderMatch(e ruleset.Expr) {
 		w.matchECT1()
 	case ruleset.NotFromLoopback:
 		w.add(&expr.Meta{Key: expr.MetaKeyIIF, Register: firstRegister}, compareExpr(ruleset.NotEqual, nativeEndian32(loopbackIndex)))
+	case ruleset.InterfaceGroup:
+		load := &expr.Meta{Key: expr.MetaKeyIIFGROUP, Register: firstRegister}
+		if e.Field == ruleset.OutInterface {
+			load.Key = expr.MetaKeyOIFGROUP
+		}
+		w.add(load, compareExpr(ruleset.Equal, nativeEndian32(e.Number)))
 	case ruleset.ToEthernet:
 		w.add(&expr.Meta{Key: expr.MetaKeyOIFTYPE, Register: firstRegister}, compareExpr(ruleset.Equal, linkTypeEthernet))
 	}
@@ -91,4 +97,14 @@ func (r *ruleReader) readHeaderMatch() (ruleset.Expr, bool) {
 		return ruleset.ToLoopback{}, true
 	}
 	return nil, false
+}
+
+// readInterfaceGroup decodes a comparison of the group of the interface in field.
+func (r *ruleReader) readInterfaceGroup(field ruleset.Field) ruleset.Expr {
+	cmp, compared := r.peek(1).(*expr.Cmp)
+	if !compared || len(cmp.Data) != 4 {
+		return r.fail()
+	}
+	r.skip(2)
+	return ruleset.InterfaceGroup{Field: field, Number: parseNativeEndian32(string(cmp.Data))}
 }

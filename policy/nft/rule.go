@@ -109,7 +109,7 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, maskExpr(nativeEndian32(uint32(e.States))), compareExpr(ruleset.NotEqual, nativeEndian32(0)))
 	case ruleset.HasDNAT:
 		w.matchConnStatus(ctStatusDNAT, ruleset.NotEqual)
-	case ruleset.InPrefix, ruleset.PortIs, ruleset.SYNFlag, ruleset.ECT1, ruleset.NotFromLoopback, ruleset.ToEthernet, ruleset.ToLoopback:
+	case ruleset.InPrefix, ruleset.PortIs, ruleset.SYNFlag, ruleset.ECT1, ruleset.NotFromLoopback, ruleset.ToEthernet, ruleset.ToLoopback, ruleset.InterfaceGroup:
 		w.addHeaderMatch(e)
 	case ruleset.NoDNAT:
 		w.matchConnStatus(ctStatusDNAT, ruleset.Equal)

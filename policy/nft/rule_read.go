@@ -113,6 +113,10 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 		case expr.MetaKeyOIFTYPE:
 			r.skip(2)
 			return ruleset.ToEthernet{}
+		case expr.MetaKeyIIFGROUP:
+			return r.readInterfaceGroup(ruleset.InInterface)
+		case expr.MetaKeyOIFGROUP:
+			return r.readInterfaceGroup(ruleset.OutInterface)
 		case metaKeyTime:
 			return r.readTimeBefore()
 		}

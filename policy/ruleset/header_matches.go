@@ -19,6 +19,11 @@ type (
 		Field  Field
 		Number uint16
 	}
+	// InterfaceGroup matches if the interface in Field, which is InInterface or OutInterface, has the given group.
+	InterfaceGroup struct {
+		Field  Field
+		Number uint32
+	}
 	// SYNFlag matches TCP packets with the SYN flag, including SYN-ACK.
 	SYNFlag struct{}
 	// ECT1 matches IPv4 packets whose ECN field is ECT(1), which marks path MTU probes.
@@ -42,6 +47,14 @@ func (ToEthernet) String() string      { return "meta oiftype ether" }
 func (ECT1) String() string            { return "ip ecn ect1" }
 func (NoDNAT) String() string          { return "ct status ! dnat" }
 
+func (g InterfaceGroup) String() string {
+	if g.Field == InInterface {
+		return fmt.Sprint("iifgroup ", g.Number)
+	}
+	return fmt.Sprint("oifgroup ", g.Number)
+}
+
+func (InterfaceGroup) isExpr()  {}
 func (NotFromLoopback) isExpr() {}
 func (ToEthernet) isExpr()      {}
 func (InPrefix) isExpr()        {}

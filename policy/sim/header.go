@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -38,6 +39,12 @@ func (p Packet) matchHeader(e ruleset.Expr) (matches, known bool) {
 		return p.In != "lo", true
 	case ruleset.ToEthernet:
 		return p.Out != "" && p.Out != "lo" && !slices.Contains(compile.Devices[:], p.Out), true
+	case ruleset.InterfaceGroup:
+		device := p.In
+		if e.Field == ruleset.OutInterface {
+			device = p.Out
+		}
+		return e.Number == overlay.LaneGroup && slices.Contains(compile.Devices[:], device), true
 	case ruleset.Protocol:
 		return p.Protocol == e.Number, true
 	case ruleset.NotSYN:

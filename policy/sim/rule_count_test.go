@@ -123,46 +123,46 @@ var featureBudgets = []struct {
 		x := &c.Network.Exceptions
 		x.NodeTraffic.Addresses, x.NodeTraffic.SameSite = nil, nil
 		x.OnlyFromKnownNodes, x.TargetsBySource = true, map[netip.Addr][]netip.Addr{x.NodeAddresses[0]: x.NodeTraffic.PodTargets[:1]}
-	}, ruleBudget{[2]int{44, 67}, [2]int{115, 146}, 27}},
-	{"encryptPodsToNodes: false", func(*budgetCluster) {}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
-	{"hub", func(c *budgetCluster) { c.Network.Exceptions.Relay = overlay.RelayRange() }, ruleBudget{[2]int{39, 56}, [2]int{112, 137}, 20}},
-	{"deleted Node", func(c *budgetCluster) { c.Network.ReleasedCIDRs = kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{43, 63}, [2]int{114, 141}, 27}},
+	{"encryptPodsToNodes: false", func(*budgetCluster) {}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
+	{"hub", func(c *budgetCluster) { c.Network.Exceptions.Relay = overlay.RelayRange() }, ruleBudget{[2]int{38, 52}, [2]int{111, 132}, 20}},
+	{"deleted Node", func(c *budgetCluster) { c.Network.ReleasedCIDRs = kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64") }, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
 	{"known pod range", func(c *budgetCluster) {
 		c.Network.PodRanges, c.Network.APIService = kithtest.Prefixes("10.244.0.0/16", "fd00:1::/32"), kithtest.Addrs("10.96.0.1")[0]
-	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
-	{"unknown pod range", func(c *budgetCluster) { c.Network.NextPodCIDRs = kithtest.Prefixes("10.244.32.0/19", "fd00:1:20::/59") }, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
+	{"unknown pod range", func(c *budgetCluster) { c.Network.NextPodCIDRs = kithtest.Prefixes("10.244.32.0/19", "fd00:1:20::/59") }, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
 	{"noMasquerade", func(c *budgetCluster) {
 		c.Network.NoMasquerade = kithtest.Prefixes("198.51.100.0/24", "2001:db8:5::/64")
-	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
 	{"migration", func(c *budgetCluster) {
 		c.Network.Nodes = append(c.Network.Nodes, policy.Node{Name: "old", PodCIDRs: kithtest.Prefixes("10.244.3.0/24", "fd00:1:3::/64")})
 		c.Network.Exceptions.PreviousInterfaces, c.Network.Exceptions.PreviousNodes = []string{"flannel.1"}, []string{"old"}
-	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
-	{"strict reverse path check", func(c *budgetCluster) { c.Network.Exceptions.LaneMarks = overlay.LaneMarks() }, ruleBudget{[2]int{49, 66}, [2]int{120, 145}, 30}},
-	{"egress gateway on another node", func(c *budgetCluster) { c.Network.Egress = gatewayRules("two") }, ruleBudget{[2]int{66, 90}, [2]int{143, 177}, 30}},
-	{"egress gateway on this node", func(c *budgetCluster) { c.Network.Egress = gatewayRules("one") }, ruleBudget{[2]int{66, 90}, [2]int{143, 177}, 30}},
-	{"connection rate limit", func(c *budgetCluster) { c.rateLimit = 1000 }, ruleBudget{[2]int{33, 50}, [2]int{111, 138}, 20}},
+	}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
+	{"strict reverse path check", func(c *budgetCluster) { c.Network.Exceptions.LaneMarks = overlay.LaneMarks() }, ruleBudget{[2]int{48, 62}, [2]int{119, 140}, 30}},
+	{"egress gateway on another node", func(c *budgetCluster) { c.Network.Egress = gatewayRules("two") }, ruleBudget{[2]int{65, 86}, [2]int{142, 172}, 30}},
+	{"egress gateway on this node", func(c *budgetCluster) { c.Network.Egress = gatewayRules("one") }, ruleBudget{[2]int{65, 86}, [2]int{142, 172}, 30}},
+	{"connection rate limit", func(c *budgetCluster) { c.rateLimit = 1000 }, ruleBudget{[2]int{32, 46}, [2]int{110, 133}, 20}},
 	{"ClusterNetworkPolicy", func(c *budgetCluster) {
 		c.Policies[0].Tier, c.Policies[0].Namespace, c.Policies[0].Namespaces = policy.Admin, "", labels.Everything()
 		(*c.Policies[0].Egress)[0].Peers[0] = policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
-	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
 	{"same-namespace peer", func(c *budgetCluster) {
 		c.Policies[0].Tier, c.Policies[0].Namespace, c.Policies[0].Namespaces = policy.Baseline, "", labels.Everything()
-	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
 	{"policy in audit mode", func(c *budgetCluster) {
 		c.Policies = append(c.Policies, policy.Policy{Namespace: "a", Name: "draft", Subject: labels.Everything(), Ingress: &policy.Rules{}, Mode: policy.Audit})
-	}, ruleBudget{[2]int{33, 50}, [2]int{104, 129}, 20}},
-	{"no fast path", func(c *budgetCluster) { c.evaluation = true }, ruleBudget{[2]int{72, 95}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{32, 46}, [2]int{103, 124}, 20}},
+	{"no fast path", func(c *budgetCluster) { c.evaluation = true }, ruleBudget{[2]int{71, 91}, [2]int{103, 124}, 20}},
 	{"domain rule", func(c *budgetCluster) {
 		c.Policies[0].Egress = &policy.Rules{(*c.Policies[0].Egress)[0], {AllPorts: true, Peers: []policy.Peer{{Domains: []policy.Domain{"example.com"}}}}}
 		c.evaluation = true
-	}, ruleBudget{[2]int{72, 95}, [2]int{104, 129}, 20}},
+	}, ruleBudget{[2]int{71, 91}, [2]int{103, 124}, 20}},
 	{"scheduled policy", func(c *budgetCluster) {
 		c.Policies[0].Window = policy.EnforcementWindow{Until: time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)}
 		c.evaluation = true
-	}, ruleBudget{[2]int{74, 97}, [2]int{106, 131}, 20}},
-	{"encryptNodes", func(c *budgetCluster) { encryptNodes(&c.Network) }, ruleBudget{[2]int{56, 84}, [2]int{127, 163}, 33}},
-	{"node firewall", func(c *budgetCluster) { c.firewall = true }, ruleBudget{[2]int{39, 56}, [2]int{110, 135}, 24}},
+	}, ruleBudget{[2]int{73, 93}, [2]int{105, 126}, 20}},
+	{"encryptNodes", func(c *budgetCluster) { encryptNodes(&c.Network) }, ruleBudget{[2]int{55, 80}, [2]int{126, 158}, 33}},
+	{"node firewall", func(c *budgetCluster) { c.firewall = true }, ruleBudget{[2]int{38, 52}, [2]int{109, 130}, 24}},
 }
 
 // TestCrossNodePacketsStayWithinTheirRuleBudget guards the figures of BenchmarkCrossNode. Each rule costs about 0.2% of

@@ -152,11 +152,22 @@ func randomPacket(r *rand.Rand) sim.Packet {
 
 func isShortcut(r ruleset.Rule) bool { return r.Comment == ruleset.ShortcutComment }
 
-type withoutShortcuts struct{ sim.Table }
+func matchesGroup(r ruleset.Rule) bool {
+	return slices.ContainsFunc(r.Exprs, func(e ruleset.Expr) bool {
+		_, isGroup := e.(ruleset.InterfaceGroup)
+		return isGroup
+	})
+}
 
-func (t withoutShortcuts) Rules(chain string) ([]ruleset.Rule, error) {
+// withoutRules is a table that lacks the rules for which isOmitted is true.
+type withoutRules struct {
+	sim.Table
+	isOmitted func(ruleset.Rule) bool
+}
+
+func (t withoutRules) Rules(chain string) ([]ruleset.Rule, error) {
 	rules, err := t.Table.Rules(chain)
-	return slices.DeleteFunc(slices.Clone(rules), isShortcut), err
+	return slices.DeleteFunc(slices.Clone(rules), t.isOmitted), err
 }
 
 // observedTable has additional lookups in its rules, which always match and report how far a rule was evaluated.
@@ -212,6 +223,7 @@ func withLaterMasquerade(r ruleset.Ruleset) ruleset.Ruleset {
 }
 
 // TestShortcutsChangeNoResult compares random tables with and without their shortcuts, on random packets at each hook.
+// For the last third of the packets, the lanes have lost their group.
 func TestShortcutsChangeNoResult(t *testing.T) {
 	taken := map[string]bool{}
 	for seed := range testscale.Seeds(t, 60) {
@@ -223,10 +235,13 @@ func TestShortcutsChangeNoResult(t *testing.T) {
 					taken[chain] = true
 				}
 			})
-			for range 1500 {
+			for i := range 1500 {
+				if i == 1000 {
+					table = withoutRules{table, matchesGroup}
+				}
 				hook, p := firewalltest.Pick(r, "prerouting", "input", "forward", "output", "postrouting"), randomPacket(r)
 				got, gotPacket, err := sim.EvalHook(table, hook, p)
-				want, wantPacket, wantErr := sim.EvalHook(withoutShortcuts{compiletest.MemoryTable(rules)}, hook, p)
+				want, wantPacket, wantErr := sim.EvalHook(withoutRules{compiletest.MemoryTable(rules), isShortcut}, hook, p)
 				got.DroppedBy, _, _ = strings.Cut(got.DroppedBy, ":")
 				want.DroppedBy, _, _ = strings.Cut(want.DroppedBy, ":")
 				if err != nil || wantErr != nil || got != want {

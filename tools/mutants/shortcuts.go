@@ -9,6 +9,8 @@ func shortcutMutants() []mutant {
 	return []mutant{
 		compared("a shortcut accepts a pod's forged source", guards, ", notKithInterface(device))", ")"),
 		compared("a shortcut accepts cleartext to a pod", guards, " notIn(destination, cluster),", ""),
+		compared("a shortcut accepts any destination from the tunnel", guards, "Lane(ruleset.InInterface), toOwn", "Lane(ruleset.InInterface), ruleset.InPrefix{Field: toOwn.Field, Prefix: cluster}"),
+		compared("a shortcut lets a packet from the tunnel leave anywhere", nodes, "rule.Accept(base.Lane(ruleset.OutInterface))", "rule.Accept(base.Lane(ruleset.InInterface))"),
 		compared("a shortcut lets a pod reach the node's loopback", guards, `"127.0.0.0/8"`, `"126.0.0.0/8"`),
 		compared("a shortcut ignores a deleted node's pod CIDR", nodes, "slices.Concat(n.ReleasedCIDRs, n.PodRanges)", "slices.Concat(n.PodRanges)"),
 		compared("a shortcut ignores the pod range", nodes, "slices.Concat(n.ReleasedCIDRs, n.PodRanges)", "slices.Concat(n.ReleasedCIDRs)"),

@@ -18,6 +18,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/compiletest"
 	"github.com/kithnet/kith/policy/internal/nfttest"
@@ -202,7 +203,7 @@ func (l *lab) sendWithIPHeader(p ipPacket) {
 }
 
 // TestTunnelReachesOnlyLocalPodsAndMeshIP checks that packets from the tunnel are delivered only to this node's pods
-// and its mesh IP.
+// and its mesh IP, also after the device has lost its group.
 func TestTunnelReachesOnlyLocalPodsAndMeshIP(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -221,8 +222,11 @@ func TestTunnelReachesOnlyLocalPodsAndMeshIP(t *testing.T) {
 		} {
 			f := l.newFlow(l.remotePods[0], c.to, family, identity.SCTP, 80)
 			f.Destination = c.addr
-			if got := l.deliversSCTP(f, c.want.timeout()); got != bool(c.want) {
-				t.Errorf("%s: reached %v, want %v", name, got, c.want)
+			for _, group := range []int{overlay.LaneGroup, 0} {
+				l.setLaneGroup(group)
+				if got := l.deliversSCTP(f, c.want.timeout()); got != bool(c.want) {
+					t.Errorf("%s: reached %v, want %v, with the group %d", name, got, c.want, group)
+				}
 			}
 		}
 	})
@@ -306,6 +310,10 @@ func TestPodSourceIPSurvivesNodePort(t *testing.T) {
 			l.enforcePolicies()
 			if got := l.sourceSeenByServer(f); got != f.Source {
 				t.Errorf("%s first: a pod is seen as %s, want %s", first, got, f.Source)
+			}
+			l.setLaneGroup(0)
+			if got := l.sourceSeenByServer(f); got != f.Source {
+				t.Errorf("%s first, after the lane has lost its group: a pod is seen as %s, want %s", first, got, f.Source)
 			}
 		}
 	})

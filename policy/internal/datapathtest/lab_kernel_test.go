@@ -18,6 +18,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/internal/kithtest"
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/compile/compiletest"
@@ -237,6 +238,7 @@ func (l *lab) connectOutside() {
 
 func (l *lab) connectMesh() {
 	l.connectToRouter(l.mesh, compile.Devices[0], "eth0", 201)
+	l.setLaneGroup(overlay.LaneGroup)
 	for f := range 2 {
 		l.addAddress(l.router, compile.Devices[0], hostPrefix(localMeshIPs[f]))
 		l.addAddress(l.mesh, "eth0", hostPrefix(remoteMeshIPs[f]))
@@ -254,6 +256,11 @@ func (l *lab) connectMesh() {
 		}
 		l.remotePods = append(l.remotePods, r)
 	}
+}
+
+func (l *lab) setLaneGroup(group int) {
+	l.Helper()
+	must(l, "set the lane's group", l.router.handle.LinkSetGroup(l.linkByName(l.router, compile.Devices[0]), group))
 }
 
 // addPod creates local pod i, with its namespace, veth pair, addresses and routes.

@@ -2,8 +2,8 @@ package base
 
 import (
 	"net/netip"
-	"slices"
 
+	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -26,8 +26,7 @@ func Shortcuts(own, cluster netip.Prefix) (prerouting, postrouting []ruleset.Rul
 	underlay := func(device ruleset.Field) ruleset.Rule {
 		return rule.Accept(notIn(source, cluster), notIn(destination, cluster), notKithInterface(device))
 	}
-	prerouting = slices.Concat([]ruleset.Rule{underlay(ruleset.InInterface), fromPod},
-		perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(toOwn, rule.InInterface(device)) }))
+	prerouting = []ruleset.Rule{underlay(ruleset.InInterface), fromPod, rule.Accept(Lane(ruleset.InInterface), toOwn)}
 	postrouting = []ruleset.Rule{underlay(ruleset.OutInterface)}
 	for _, rules := range [][]ruleset.Rule{prerouting, postrouting} {
 		for i, r := range rules {
@@ -35,6 +34,14 @@ func Shortcuts(own, cluster netip.Prefix) (prerouting, postrouting []ruleset.Rul
 		}
 	}
 	return prerouting, postrouting
+}
+
+// Lane matches the two WireGuard devices by their group, which costs a third as much as comparing one name.
+//
+// Only shortcuts may use it. A device that has lost its group then meets the rules that compare names, and gets the same
+// verdicts. For that reason, no rule concludes from a group that an interface is not Kith's.
+func Lane(field ruleset.Field) ruleset.InterfaceGroup {
+	return ruleset.InterfaceGroup{Field: field, Number: overlay.LaneGroup}
 }
 
 func notIn(field ruleset.Field, p netip.Prefix) ruleset.InPrefix {
