@@ -24,6 +24,7 @@ import (
 	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/wireguard"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
@@ -60,12 +61,6 @@ func BenchmarkCrossNode(b *testing.B) {
 		l.useJumboFrames()
 		l.enforceWithDefaults(l.isolatedPods(), jumboMTU, func(*compile.Network) {})
 	})
-	ipv4.workloads = []workload{connections(connectionRate)}
-	ipv4.compare(b, "IPv4/record=denied", func(l crossNodeLab) {
-		l.recording.flows.Record = config.RecordDenied
-		enforceDefault(l)
-	})
-	newBaseline(0, []workload{connections(10)}).compare(b, "IPv4/rate=10", enforceDefault)
 }
 
 // crossNodeLab is two nodes with a tunnel and kube-proxy's table.
@@ -86,8 +81,17 @@ func newCrossNodeLab(b *testing.B, family int) crossNodeLab {
 	for _, n := range l.nodes {
 		l.runOn(n, "", "nft", "-f", fmt.Sprintf("testdata/kube-proxy%d.nft", []int{4, 6}[family]))
 	}
+	l.setGROTimeout(0)        // the baseline and the rivals have the kernel's default
 	l.measure(workloads()[0]) // completes the handshake and neighbor discovery
 	return l
+}
+
+func (l crossNodeLab) setGROTimeout(timeout time.Duration) {
+	for _, n := range l.nodes {
+		for _, device := range compile.Devices {
+			mustDo(l, "set the GRO timeout", n.do(func() error { return wireguard.SetGROTimeout(device, timeout) }))
+		}
+	}
 }
 
 // runOn runs a program in a node's network namespace.
@@ -230,6 +234,7 @@ func (l crossNodeLab) isolatedPods() crossNodeObjects {
 // enforce runs an enforcer on each node until it has isolated the pods and resumed the fast path. It then starts
 // the node's flow recorder.
 func (l crossNodeLab) enforce(objects crossNodeObjects, adjust func(*tunnelNode, *compile.Network)) {
+	l.setGROTimeout(wireguard.GROTimeout)
 	for _, n := range l.nodes {
 		network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
 		network.Ports = compile.Ports{Gossip: 7950, WireGuard: 51820, Probe: 7951, Announce: 7952}

@@ -64,8 +64,9 @@ func (base crossNodeBaseline) measure(b *testing.B) {
 	}
 }
 
-// settleTime is long enough for a recorder to process the events that it has been sent.
-const settleTime = time.Second
+// settleTime is long enough for a recorder to process the events that it has been sent, which it reads once a
+// second.
+const settleTime = 2 * time.Second
 
 // measure returns the CPU time per unit: that of the two ends, and of all other processes. The latter include the
 // recorders, and the kernel's threads, in which WireGuard runs.

@@ -68,7 +68,7 @@ type recorderInput struct {
 }
 
 type recorderReport struct {
-	Connections uint64 // recorded TCP connections to loadPort, with both pods and the policy that allowed them
+	Connections uint64 // recorded TCP connections, with both pods and the policy that allowed them
 	// GarbageCost is the share of a garbage collection that the allocations since the previous report cause. Collections
 	// are too rare for a short measurement to include their average cost.
 	GarbageCost time.Duration
@@ -177,7 +177,7 @@ func countRecordedConnections(ctx context.Context, pc *policyComponent) (n uint6
 	}
 	err = pc.flowObserver.Read(ctx, flow.Query{}, func(all []flow.Record) error {
 		for _, r := range all {
-			isLoad := r.Verdict == flow.Allowed && r.Protocol == "TCP" && r.Destination.Port == loadPort
+			isLoad := r.Verdict == flow.Allowed && r.Protocol == "TCP"
 			isAttributed := r.Source.Owner != nil && r.Destination.Owner != nil && r.Decision != nil && r.Decision.Policy != ""
 			if isLoad && isAttributed {
 				n += r.Count

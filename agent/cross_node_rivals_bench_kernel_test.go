@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,9 +17,12 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/kithnet/kith/cni"
 	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/internal/config"
 	"github.com/kithnet/kith/internal/kithtest"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
@@ -51,6 +55,24 @@ func BenchmarkCrossNodeRivals(b *testing.B) {
 		baseline.compare(b, size+"/kube-router", s.loadKubeRouter)
 		baseline.compare(b, size+"/kith", s.loadKith)
 	}
+	smallest := scenarios[0]
+	baseline.workloads = []workload{connections(connectionRate)}
+	baseline.compare(b, "record=denied", func(l crossNodeLab) {
+		l.recording.flows.Record = config.RecordDenied
+		smallest.loadKith(l)
+	})
+	newBaseline(0, []workload{connections(10)}).compare(b, "rate=10", smallest.loadKith)
+	newBaseline(0, []workload{distinctFlows()}).compare(b, "distinct", smallest.withDistinctPortsAllowed().loadKith)
+}
+
+// withDistinctPortsAllowed returns s with one more policy, which allows the ports of distinctFlows between all pods.
+func (s rivalScenario) withDistinctPortsAllowed() rivalScenario {
+	p := s.Policies[0].DeepCopy()
+	ports := []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromInt32(firstDistinctPort)), EndPort: new(int32(lastDistinctPort))}}
+	p.Name, p.Spec.PodSelector = "distinct", metav1.LabelSelector{}
+	p.Spec.Ingress[0].Ports, p.Spec.Egress[0].Ports = ports, ports
+	s.Policies = append(slices.Clone(s.Policies), p)
+	return s
 }
 
 func (s rivalScenario) loadFlannel(l crossNodeLab) {

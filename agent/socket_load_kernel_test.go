@@ -27,6 +27,8 @@ const (
 	// connectionRate is per second. The flow recorder works in batches, so its cost per connection depends on the rate.
 	connectionRate    = 90
 	connectionSeconds = 4
+
+	firstDistinctPort, lastDistinctPort = 11000, 29999
 )
 
 // workload is one kind of traffic. Both ends handle n units, and return an error if a unit is lost.
@@ -37,6 +39,8 @@ type workload struct {
 	client, server func(s loadSocket, n int) error
 	// interval, if set, is the time from one unit to the next. Each unit then has its own connection.
 	interval time.Duration
+	// nextPort, if set, gives each connection another server port than loadPort.
+	nextPort func() uint16
 }
 
 // loadSocket is a listening or bound socket for a server. For a client, it only has the server's address.
@@ -47,16 +51,29 @@ type loadSocket struct {
 
 func workloads() []workload {
 	return []workload{
-		{"request", unix.SOCK_STREAM, 500, sendRequests, answerRequests, 0},
-		{"stream", unix.SOCK_STREAM, 96, sendStream, discardStream, 0},
-		{"udp", unix.SOCK_DGRAM, 1280, sendDatagrams, echoDatagrams, 0},
+		{name: "request", socketType: unix.SOCK_STREAM, units: 500, client: sendRequests, server: answerRequests},
+		{name: "stream", socketType: unix.SOCK_STREAM, units: 96, client: sendStream, server: discardStream},
+		{name: "udp", socketType: unix.SOCK_DGRAM, units: 1280, client: sendDatagrams, server: echoDatagrams},
 		connections(connectionRate),
 	}
 }
 
 // connections returns a workload that opens a new connection for each request.
 func connections(perSecond int) workload {
-	return workload{"connect", unix.SOCK_STREAM, perSecond * connectionSeconds, sendRequests, answerRequests, time.Second / time.Duration(perSecond)}
+	return workload{
+		name: "connect", socketType: unix.SOCK_STREAM, units: perSecond * connectionSeconds,
+		client: sendRequests, server: answerRequests, interval: time.Second / time.Duration(perSecond),
+	}
+}
+
+// distinctFlows returns a workload in which each connection has a new server port, and thus its own flow record.
+func distinctFlows() workload {
+	w, used := connections(connectionRate), 0
+	w.nextPort = func() uint16 {
+		used++
+		return uint16(firstDistinctPort + used%(lastDistinctPort-firstDistinctPort))
+	}
+	return w
 }
 
 // rawCall makes a system call with a descriptor, a pointer and a number, and repeats it after a signal.
@@ -198,23 +215,18 @@ func (w workload) run(t testing.TB, from, to *testNetns, at netip.Addr) time.Dur
 	// A thread in a raw system call keeps its P, and would block a garbage collection.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	s := loadSocket{socketType: w.socketType, address: netip.AddrPortFrom(at, loadPort)}
-	mustDo(t, "listen", to.do(func() error {
-		fd, address, err := s.open()
-		s.fd = fd
-		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, address))
-		if err == nil && w.socketType == unix.SOCK_STREAM {
-			err = unix.Listen(fd, 128)
-		}
-		return err
-	}))
-	defer unix.Close(s.fd)
+	var sockets []loadSocket
+	for _, port := range w.serverPorts() {
+		s := w.listen(t, to, netip.AddrPortFrom(at, port))
+		defer unix.Close(s.fd)
+		sockets = append(sockets, s)
+	}
 	var used [2]time.Duration
 	results := make(chan error)
 	for i, ns := range []*testNetns{to, from} {
 		go func() {
 			results <- ns.do(func() (err error) {
-				used[i], err = w.runEnd(s, ns == from)
+				used[i], err = w.runEnd(sockets, ns == from)
 				return err
 			})
 		}()
@@ -223,8 +235,34 @@ func (w workload) run(t testing.TB, from, to *testNetns, at netip.Addr) time.Dur
 	return used[0] + used[1]
 }
 
+// serverPorts returns the ports of one run.
+func (w workload) serverPorts() (ports []uint16) {
+	if w.nextPort == nil {
+		return []uint16{loadPort}
+	}
+	for range w.units {
+		ports = append(ports, w.nextPort())
+	}
+	return ports
+}
+
+func (w workload) listen(t testing.TB, in *testNetns, at netip.AddrPort) loadSocket {
+	t.Helper()
+	s := loadSocket{socketType: w.socketType, address: at}
+	mustDo(t, "listen", in.do(func() error {
+		fd, address, err := s.open()
+		s.fd = fd
+		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, address))
+		if err == nil && w.socketType == unix.SOCK_STREAM {
+			err = unix.Listen(fd, 128)
+		}
+		return err
+	}))
+	return s
+}
+
 // runEnd runs one end on the calling thread. It returns the thread's CPU time, without the client's sleeps.
-func (w workload) runEnd(s loadSocket, isClient bool) (used time.Duration, err error) {
+func (w workload) runEnd(sockets []loadSocket, isClient bool) (used time.Duration, err error) {
 	// The Go runtime would interrupt a thread that waits in a raw system call every 10 ms.
 	preemption := unix.Sigset_t{}
 	preemption.Val[0] = 1 << (unix.SIGURG - 1)
@@ -245,7 +283,7 @@ func (w workload) runEnd(s loadSocket, isClient bool) (used time.Duration, err e
 			sleepUntil(first + time.Duration(i)*w.interval)
 		}
 		start := readClock(unix.CLOCK_THREAD_CPUTIME_ID)
-		err = end(s, units)
+		err = end(sockets[i%len(sockets)], units)
 		used += readClock(unix.CLOCK_THREAD_CPUTIME_ID) - start
 	}
 	return used, err
