@@ -115,10 +115,10 @@ func (s Suite) UnpackAll(ctx context.Context, dir string, names ...string) error
 }
 
 // UnpackNewest extracts the package that a metapackage currently depends on into dir. A newer kernel's package is split,
-// so its binary and its modules are extracted too.
+// so its parts are extracted too.
 func (s Suite) UnpackNewest(ctx context.Context, dir, meta string) error {
 	newest := "?reverse-depends(?exact-name(" + meta + "))"
-	kernelParts := "?and(?or(?name(^linux-binary-),?name(^linux-modules-)),?reverse-depends(" + newest + "))"
+	kernelParts := "?and(?name(^linux-.*-cloud-),?reverse-depends(" + newest + "))"
 	return s.download(ctx, dir, []string{"download", "?or(" + newest + "," + kernelParts + ")"})
 }
 
