@@ -23,7 +23,7 @@ type backlog struct {
 	occurrences    map[flow.KernelEvent]uint64   // number of occurrences of each pending event, by batchKey
 	countBySource  map[netip.Addr]int            // length of pending, by source IP
 	connectionEnds []connectionEnd
-	onStored       func()             // if set, must be called when the pending events are stored
+	onStored       func()             // if set, must be called at least once when the pending events are stored
 	lostByCause    map[loss]uint64    // number of lost records
 	lastLossReport map[loss]time.Time // has the losses that were recorded within the last flow.MergeWindow
 	ring           *flow.Ring
@@ -133,6 +133,9 @@ type eventBatch struct {
 func (b *backlog) takeBatch() eventBatch {
 	batch := eventBatch{b.pending, b.occurrences, b.connectionEnds, slices.Collect(maps.Keys(b.lostByCause)), b.onStored}
 	b.pending, b.onStored = nil, nil
+	if batch.onStored == nil {
+		batch.onStored = func() {}
+	}
 	clear(b.countBySource)
 	b.occurrences = map[flow.KernelEvent]uint64{}
 	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))

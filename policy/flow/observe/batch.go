@@ -66,20 +66,36 @@ func (o *Observer) processAllowed(ctx context.Context, pause func()) (more bool)
 	return more
 }
 
-// processBacklog converts the events of b to records. It stores each query's records before the next query, so that it
-// holds the policies of only a few flows.
+// processBacklog converts the events of b to records.
 func (o *Observer) processBacklog(ctx context.Context, b *backlog, builder recordBuilder, pause func()) (more bool) {
 	o.mu.Lock()
 	batch := b.takeBatch()
 	o.mu.Unlock()
-	if batch.onStored != nil {
-		defer batch.onStored()
+	defer batch.onStored()
+	ready, waiting := splitAtSocketNotices(b.verdict, batch.events)
+	err := o.recordEvents(ctx, b, builder, ready, batch.occurrences)
+	if err == nil && len(waiting) > 0 {
+		batch.onStored() // the pause is longer than maxDrainWait
+		pause()
+		err = o.recordEvents(ctx, b, builder, waiting, batch.occurrences)
 	}
-	batch.events = o.awaitSocketNotices(b.verdict, batch.events, pause)
-	if o.AwaitNames != nil && slices.ContainsFunc(batch.events, func(e flow.KernelEvent) bool { return e.Direction == flow.Egress }) {
+	if err != nil {
+		return false // the agent is shutting down
+	}
+	o.notifySinkOfEnds(b.verdict, batch)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return b.finishBatch(batch, o.Node, time.Now())
+}
+
+// recordEvents stores a record in b for each event that is not a lookup. It stores each query's records before the next
+// query, so that it holds the policies of only a few flows.
+func (o *Observer) recordEvents(ctx context.Context, b *backlog, builder recordBuilder, all []flow.KernelEvent, occurrences map[flow.KernelEvent]uint64) error {
+	all = slices.DeleteFunc(all, func(e flow.KernelEvent) bool { return o.isLookup(e.Connection) })
+	if o.AwaitNames != nil && slices.ContainsFunc(all, func(e flow.KernelEvent) bool { return e.Direction == flow.Egress }) {
 		o.AwaitNames(ctx)
 	}
-	for events := range slices.Chunk(batch.events, maxFlowsPerQuery) {
+	for events := range slices.Chunk(all, maxFlowsPerQuery) {
 		var clusters []policy.Cluster
 		gateways := map[[2]netip.Addr]egress.EgressGateway{}
 		err := o.WithCompiler(ctx, func(c *compile.Compiler) {
@@ -91,13 +107,13 @@ func (o *Observer) processBacklog(ctx context.Context, b *backlog, builder recor
 			}
 		})
 		if err != nil {
-			return false // the agent is shutting down
+			return err
 		}
 		events, clusters = builder.omitLateCloses(events, clusters)
 		records := make([]flow.Record, len(events))
 		for i, e := range events {
 			records[i] = builder.build(b.verdict, e, clusters[i])
-			records[i].Count = batch.occurrences[batchKey(e)]
+			records[i].Count = occurrences[batchKey(e)]
 			o.setServiceName(&records[i])
 			records[i].Stray = strayOf(e, records[i], clusters[i].Nodes)
 			o.setGateway(builder, &records[i], gateways)
@@ -111,10 +127,7 @@ func (o *Observer) processBacklog(ctx context.Context, b *backlog, builder recor
 		o.notifySinkOfRecords(events, records, clusters)
 		o.store(b, records)
 	}
-	o.notifySinkOfEnds(b.verdict, batch)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return b.finishBatch(batch, o.Node, time.Now())
+	return nil
 }
 
 // store adds records to the ring of b, and counts the flows whose verdict the policies in audit mode would change.

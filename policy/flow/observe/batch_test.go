@@ -177,3 +177,50 @@ func TestRemoteDenialNamesTheServiceOfADelayedConnection(t *testing.T) {
 		}
 	})
 }
+
+// A query holds the Observer's lock while it filters and sorts all records, which takes seconds with the largest
+// flows.memoryMiB.
+func TestChangeDoesNotWaitForAQuery(t *testing.T) {
+	o, _ := newNodeObserver()
+	o.enqueueConntrackEvents(distinctConnections(1), 0)
+	o.processBatch(t.Context(), func() {})
+	drained := false
+	o.readFrom(o.backlogsWith(flow.Allowed), []uint64{0}, func(*flow.Record) bool {
+		o.Drain(t.Context()) // deadlocks if Drain needs the lock
+		drained = true
+		return true
+	})
+	if !drained {
+		t.Error("the query has read no record")
+	}
+}
+
+func TestQueryIncludesDelayedConnectionsWhileTheCompilerIsBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		socket := distinctConnections(1)
+		o, _ := runNodeObserver(t, 3*maxDrainWait, &socket)
+		if readRecordsAsText(t, o, flow.Query{}) == "" {
+			t.Error("got no record, want that of the delayed connection")
+		}
+	})
+}
+
+// A pod with a widened ip_local_port_range sends some of its DNS queries from the ports that `kith why` uses.
+func TestPossibleLookupHoldsUpNeitherAChangeNorOtherDelayedConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		socket := append(distinctConnections(1), newConnection("10.244.1.5:65101", "10.244.2.7:53", time.Now()))
+		o, _ := runNodeObserver(t, 0, &socket)
+		countStored := func() int {
+			return len(o.readFrom(o.backlogsWith(flow.Allowed), []uint64{0}, func(*flow.Record) bool { return true }))
+		}
+		start := time.Now()
+		<-o.Drain(t.Context())
+		if waited, stored := time.Since(start), countStored(); waited != 0 || stored != 1 {
+			t.Errorf("the change waited for %v and followed %d records, want no wait and 1 record", waited, stored)
+		}
+		time.Sleep(2 * batchInterval)
+		if stored := countStored(); stored != 2 {
+			t.Errorf("got %d records in the end, want 2", stored)
+		}
+	})
+}

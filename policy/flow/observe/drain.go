@@ -4,10 +4,16 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // maxDrainWait limits each of the two waits of Drain, so that a burst of connections does not hold up a policy change.
 const maxDrainWait = 100 * time.Millisecond
+
+// storeWaits has two channels that are closed when a batch of delayed events is stored, or earlier at their limits. A
+// change waits for at most maxDrainWait. A query waits for as long as the events may have been delayed.
+type storeWaits struct{ change, query <-chan struct{} }
 
 // HasFollower reports whether anything needs allowed connections as they happen, so that their events must not be
 // delayed.
@@ -16,16 +22,19 @@ func (o *Observer) HasFollower() bool { return o.Sink != nil || o.followers.Load
 // Drain records the connections whose events are being delayed. It must precede each change of the compiler's state,
 // or those connections would get the pods and policies of a later time. If the returned channel is not nil, the records
 // are stored once it is closed, and Options.WithCompiler must keep working until then.
+//
+// Drain must not take o.mu, which a query can hold for seconds.
 func (o *Observer) Drain(ctx context.Context) <-chan struct{} {
-	o.readDelayedEvents(ctx)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.delayedStored
+	o.readDelayedEvents(ctx, maxDrainWait)
+	if stored := o.delayedStored.Load(); stored != nil {
+		return stored.change
+	}
+	return nil
 }
 
-func (o *Observer) readDelayedEvents(ctx context.Context) {
+func (o *Observer) readDelayedEvents(ctx context.Context, maxWait time.Duration) {
 	if o.DrainConnections != nil {
-		ctx, cancel := context.WithTimeout(ctx, maxDrainWait)
+		ctx, cancel := context.WithTimeout(ctx, maxWait)
 		defer cancel()
 		o.DrainConnections(ctx)
 	}
@@ -35,8 +44,10 @@ func (o *Observer) readDelayedEvents(ctx context.Context) {
 // held.
 func (o *Observer) expediteDelayedEvents() {
 	if o.allowed.onStored == nil {
-		stored, cancel := context.WithTimeout(context.Background(), maxDrainWait)
-		o.delayedStored, o.allowed.onStored = stored.Done(), cancel
+		change, releaseChange := context.WithTimeout(context.Background(), maxDrainWait)
+		query, releaseQuery := context.WithTimeout(context.Background(), flow.MaxReadDelay)
+		o.delayedStored.Store(&storeWaits{change: change.Done(), query: query.Done()})
+		o.allowed.onStored = func() { releaseChange(); releaseQuery() }
 	}
 	o.delayedQueued.Notify()
 }
@@ -55,7 +66,8 @@ func (o *Observer) drainInto(ctx context.Context, backlogs []*backlog) {
 	if !slices.Contains(backlogs, o.allowed) {
 		return
 	}
-	if stored := o.Drain(ctx); stored != nil {
-		<-stored
+	o.readDelayedEvents(ctx, flow.MaxReadDelay)
+	if stored := o.delayedStored.Load(); stored != nil {
+		<-stored.query
 	}
 }

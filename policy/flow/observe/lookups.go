@@ -17,17 +17,22 @@ func isDNS(c flow.Connection) bool {
 	return c.Destination.Port() == dnsPort || c.Service.Port() == dnsPort
 }
 
-// awaitSocketNotices takes the pause between two batches early if an event may be another agent's lookup or probe,
-// because a busy agent can read the event before the socket's notice. It returns the events that are not lookups.
-// An allowed probe is recorded like any other connection, so it need not wait.
-func (o *Observer) awaitSocketNotices(verdict flow.Verdict, events []flow.KernelEvent, pause func()) []flow.KernelEvent {
-	needsNotice := func(e flow.KernelEvent) bool {
-		return mayHaveNotice(e) && (verdict == flow.Denied || isDNS(e.Connection))
+// splitAtSocketNotices separates the events that must wait for the pause between two batches. They may be another
+// agent's lookup or probe, and a busy agent can read the event before the socket's notice. An allowed probe is recorded
+// like any other connection, so it need not wait. Denials wait together, because their notices are limited per batch.
+func splitAtSocketNotices(verdict flow.Verdict, events []flow.KernelEvent) (ready, waiting []flow.KernelEvent) {
+	if verdict == flow.Denied && slices.ContainsFunc(events, mayHaveNotice) {
+		return nil, events
 	}
-	if slices.ContainsFunc(events, needsNotice) {
-		pause()
+	ready = events[:0]
+	for _, e := range events {
+		if mayHaveNotice(e) && isDNS(e.Connection) {
+			waiting = append(waiting, e)
+		} else {
+			ready = append(ready, e)
+		}
 	}
-	return slices.DeleteFunc(events, func(e flow.KernelEvent) bool { return o.isLookup(e.Connection) })
+	return ready, waiting
 }
 
 // mayHaveNotice reports whether the event is an inbound connection from a port that agents use for lookups and probes.

@@ -118,6 +118,8 @@ type Observer struct {
 	followers          atomic.Int32 // readers that follow allowed connections
 	recordsAdded       task.Signal  // signaled when records are added
 
+	delayedStored atomic.Pointer[storeWaits] // of the newest delayed events; nil before the first
+
 	mu                  sync.Mutex
 	denied, allowed     *backlog
 	remoteDenied        *backlog   // denials that other nodes reported; nil if Options.Memory is too small to store them
@@ -133,8 +135,7 @@ type Observer struct {
 	nodeIPs             []netip.Addr   // this node's IPs
 	countByAuditVerdict map[flow.Verdict]uint64
 	samplingGaps        uint64
-	startedAt           time.Time       // when recording started
-	delayedStored       <-chan struct{} // closed when the newest delayed events are stored, or after maxDrainWait
+	startedAt           time.Time // when recording started
 
 	builder        recordBuilder // used only by processDenials
 	allowedBuilder recordBuilder // used only by processAllowed

@@ -114,7 +114,7 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) (more bool) {
 	o.pendingNotices = nil
 	o.mu.Unlock()
 	if len(notices) > 0 {
-		o.readDelayedEvents(ctx) // the conntrack event of a denied connection has its Service
+		o.readDelayedEvents(ctx, maxDrainWait) // the conntrack event of a denied connection has its Service
 		clusters := make([]policy.Cluster, len(notices))
 		err := o.WithCompiler(ctx, func(c *compile.Compiler) {
 			for i, n := range notices {
