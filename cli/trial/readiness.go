@@ -78,6 +78,7 @@ type readinessWatch struct {
 	timeout  time.Duration        // of each watch
 	before   map[string]readiness // by name
 	version  string               // of before
+	listTime time.Duration        // how long it took to read before
 }
 
 // newReadinessWatches lists the resources, which are Nodes or pods, and returns a watch that starts from each list.
@@ -110,7 +111,9 @@ func (a anyList[L]) List(ctx context.Context, o metav1.ListOptions) (paging.List
 
 func (w *readinessWatch) readBefore(ctx context.Context) (err error) {
 	w.before = map[string]readiness{}
+	start := time.Now()
 	w.version, err = w.list(ctx, func(r readiness) { w.before[r.name] = r })
+	w.listTime = time.Since(start)
 	return err
 }
 
@@ -187,12 +190,16 @@ func (w *readinessWatch) checkChanges(ctx context.Context, version string, repor
 	return version, watchPeriod <= elapsed && elapsed < w.timeout
 }
 
-// currentRegressions lists all objects, and returns the problems that the lists show.
-func currentRegressions(ctx context.Context, watches []*readinessWatch) []string {
+// lastRegressions lists all objects, and returns the problems that the lists show. Each list starts in time to end at
+// confirmBy, because in a large cluster it can take longer than the policies have left after that.
+func lastRegressions(ctx context.Context, watches []*readinessWatch, confirmBy time.Time) []string {
 	problems := make([][]string, len(watches))
 	var group sync.WaitGroup
 	for i, w := range watches {
-		group.Go(func() { w.checkAll(ctx, func(text string) { problems[i] = append(problems[i], text) }) })
+		group.Go(func() {
+			task.Sleep(ctx, time.Until(confirmBy)-w.listTime)
+			w.checkAll(ctx, func(text string) { problems[i] = append(problems[i], text) })
+		})
 	}
 	group.Wait()
 	return slices.Concat(problems...)

@@ -89,6 +89,7 @@ type failingPod struct {
 	failsAt   time.Time
 	fault     string
 	fullLists int
+	listTime  time.Duration
 }
 
 func (f *failingPod) current() *corev1.Pod {
@@ -107,6 +108,7 @@ func (f *failingPod) List(_ context.Context, o metav1.ListOptions) (paging.List,
 	}
 	if o.Limit > 1 {
 		f.fullLists++
+		time.Sleep(f.listTime)
 	}
 	return &corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: pod.ResourceVersion}, Items: []corev1.Pod{*pod}}, nil
 }
@@ -168,8 +170,28 @@ func TestUnreadyPodIsReportedWhateverHappensToTheWatch(t *testing.T) {
 			if lists := pods.fullLists - 1; lists > tt.maxLists {
 				t.Errorf("fault %q: got %d lists after the first, want at most %d", tt.fault, lists, tt.maxLists)
 			}
-			if got := currentRegressions(t.Context(), []*readinessWatch{w}); !slices.Equal(got, []string{tt.want}) {
+			if got := lastRegressions(t.Context(), []*readinessWatch{w}, time.Now()); !slices.Equal(got, []string{tt.want}) {
 				t.Errorf("fault %q: got %q from the last check, want %q", tt.fault, got, tt.want)
+			}
+		})
+	}
+}
+
+func TestLastListEndsAtTheDeadlineForConfirming(t *testing.T) {
+	for _, listTime := range []time.Duration{0, 40 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			confirmBy := time.Now().Add(4 * time.Minute)
+			pods := &failingPod{failsAt: confirmBy.Add(-listTime), listTime: listTime}
+			w := &readinessWatch{resource: cluster.Pods, client: pods}
+			if err := w.readBefore(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			got := lastRegressions(t.Context(), []*readinessWatch{w}, confirmBy)
+			if want := []string{"pod shop/web is no longer ready"}; !slices.Equal(got, want) {
+				t.Errorf("list of %s: got %q, want %q", listTime, got, want)
+			}
+			if late := time.Since(confirmBy); late != 0 {
+				t.Errorf("list of %s: got the result %s after the deadline, want 0s", listTime, late)
 			}
 		})
 	}

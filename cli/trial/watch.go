@@ -79,14 +79,13 @@ func (t *trial) newMissedProblemCheck(ctx context.Context, plan trialPlan) func(
 			return []string{"applying the policies left too little time to observe them: increase --confirm"}
 		}
 	}
-	lagging := make(chan []string, 1)
+	lagging, regressions := make(chan []string, 1), make(chan []string, 1)
 	go func() { lagging <- t.awaitDelivery(ctx, time.Until(plan.deliverBy)) }()
+	go func() { regressions <- lastRegressions(ctx, t.readinessWatches, plan.confirmBy) }()
 	return func() []string {
 		if nodes := <-lagging; len(nodes) > 0 {
 			return []string{"these nodes did not report the policies in time, so their effect there is unknown: " + strings.Join(nodes, ", ")}
 		}
-		regressions := make(chan []string, 1)
-		go func() { regressions <- currentRegressions(ctx, t.readinessWatches) }()
 		agents, err := t.Agents(ctx)
 		if err != nil {
 			return []string{fmt.Sprintf("cannot observe denied flows: %v", err)}
