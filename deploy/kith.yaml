@@ -4664,7 +4664,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # NET_ADMIN: nftables, WireGuard, addresses and routes. SYS_ADMIN: entering a pod's network namespace.
+              # NET_ADMIN: nftables, WireGuard, addresses and routes. SYS_ADMIN: entering a pod's network namespace, and writing to sysfs.
               # NET_RAW: delivering delayed DNS responses. DAC_OVERRIDE: writing to a CNI directory that root does not own.
               # NET_BROADCAST: netlink notifications from the pods' network namespaces.
               add: [DAC_OVERRIDE, NET_ADMIN, NET_BROADCAST, NET_RAW, SYS_ADMIN]

@@ -17,7 +17,9 @@ type storeWaits struct{ change, query <-chan struct{} }
 
 // HasFollower reports whether anything needs allowed connections as they happen, so that their events must not be
 // delayed.
-func (o *Observer) HasFollower() bool { return o.Sink != nil || o.followers.Load() > 0 }
+func (o *Observer) HasFollower() bool {
+	return o.Sink != nil || o.followers.Load() > 0 || o.localPods.needsExactTimes.Load()
+}
 
 // Drain records the connections whose events are being delayed. It must precede each change of the compiler's state,
 // or those connections would get the pods and policies of a later time. If the returned channel is not nil, the records

@@ -3,6 +3,7 @@ package observe
 import (
 	"maps"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -41,6 +42,8 @@ type localPods struct {
 	listedAt   time.Time
 	allowances map[netip.AddrPort]*probeAllowance
 	denials    map[string]flow.DenialCount // for each namespace in byIP
+	// needsExactTimes is true while any allowance needs them. It may be read without Observer.mu.
+	needsExactTimes atomic.Bool
 }
 
 // probeAllowance tracks how many connections to one port still count as probes.
@@ -48,16 +51,18 @@ type probeAllowance struct {
 	limiter   *rate.Limiter
 	lastProbe time.Time
 	redirects int // since lastProbe
+	// needsExactTimes is set once the port has had more connections than its probes explain. The time of a delayed
+	// event cannot tell a redirect from another client.
+	needsExactTimes bool
 }
 
 func (a *probeAllowance) take(e flow.ConntrackEvent) bool {
-	window := redirectWindow
-	if e.Delayed {
-		window += flow.MaxReadDelay
-	}
-	if e.At.Sub(a.lastProbe) < window && a.redirects < maxRedirects {
+	if !e.Delayed && e.At.Sub(a.lastProbe) < redirectWindow && a.redirects < maxRedirects {
 		a.redirects++
 		return true
+	}
+	if e.Delayed && a.limiter.TokensAt(e.At) < probeBurst/2 {
+		a.needsExactTimes = true
 	}
 	isProbe := a.limiter.AllowN(e.At, 1)
 	if isProbe {
@@ -81,6 +86,11 @@ func (l *localPods) refresh(now time.Time) {
 	}
 	l.byIP, l.listedAt = l.list(), now
 	maps.DeleteFunc(l.allowances, func(port netip.AddrPort, _ *probeAllowance) bool { return !l.byIP[port.Addr()].Ready })
+	needsExactTimes := false
+	for _, a := range l.allowances {
+		needsExactTimes = needsExactTimes || a.needsExactTimes
+	}
+	l.needsExactTimes.Store(needsExactTimes)
 	denials := map[string]flow.DenialCount{}
 	for _, p := range l.byIP {
 		denials[p.Namespace] = l.denials[p.Namespace]
@@ -113,7 +123,12 @@ func (l *localPods) countAsProbe(e flow.ConntrackEvent) bool {
 		perSecond := max(probeFactor*pod.ProbeRates[e.Destination.Port()], minProbeRate)
 		l.allowances[e.Destination] = &probeAllowance{limiter: rate.NewLimiter(rate.Limit(perSecond), probeBurst)}
 	}
-	return l.allowances[e.Destination].take(e)
+	allowance := l.allowances[e.Destination]
+	isProbe := allowance.take(e)
+	if allowance.needsExactTimes {
+		l.needsExactTimes.Store(true)
+	}
+	return isProbe
 }
 
 // mayBeProbedBy reports whether a connection from the pod's node may be the kubelet's. The kubelet uses no Service.

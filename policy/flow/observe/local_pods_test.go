@@ -69,15 +69,18 @@ func TestRedirectsOfAProbeAreNotAClient(t *testing.T) {
 
 // A probe after an idle period is read at once, and its redirect only with the next delayed read.
 func TestDelayedRedirectOfAProbeIsNotAClient(t *testing.T) {
-	o, sink := newNodeObserver()
+	o, _ := newNodeObserver()
+	o.Sink = nil
 	for i := range 100 {
 		probe := newConnection("172.18.0.2:40000", "10.244.2.7:8080", time.Now().Add(time.Duration(i)*10*time.Second))
 		redirect := probe
-		redirect.At, redirect.Delayed = probe.At.Add(flow.MaxReadDelay), true
+		if !o.HasFollower() {
+			redirect.At, redirect.Delayed = probe.At.Add(flow.MaxReadDelay), true
+		}
 		o.enqueueConntrackEvents([]flow.ConntrackEvent{probe, redirect}, 0)
 	}
-	if o.processBatch(t.Context(), func() {}); len(sink.observed) > 0 {
-		t.Errorf("got %d records, want none", len(sink.observed))
+	if got := len(o.allowed.pending); got > 0 {
+		t.Errorf("got %d records, want none", got)
 	}
 }
 
@@ -106,6 +109,39 @@ func TestClientInStepWithTheProbesIsRecorded(t *testing.T) {
 	}
 	if o.processBatch(t.Context(), func() {}); len(sink.observed) == 0 {
 		t.Error("the client was taken for the kubelet")
+	}
+}
+
+func TestDelayedEventsHideNoClientAndRecordNoRedirect(t *testing.T) {
+	const period = 10 * time.Second
+	for name, c := range map[string]struct {
+		afterProbe                 []time.Duration
+		wantRecorded, wantFollower bool
+	}{
+		"only probes":      {},
+		"two redirects":    {afterProbe: []time.Duration{time.Millisecond, 2 * time.Millisecond}, wantFollower: true},
+		"a client in step": {afterProbe: []time.Duration{500 * time.Millisecond}, wantRecorded: true, wantFollower: true},
+	} {
+		o, _ := newNodeObserver()
+		o.Sink = nil
+		start := time.Now()
+		for i := range 20 {
+			isDelayed := !o.HasFollower()
+			for _, offset := range append([]time.Duration{0}, c.afterProbe...) {
+				if isDelayed {
+					offset = flow.MaxReadDelay
+				}
+				e := newConnection("172.18.0.2:40000", "10.244.2.7:8080", start.Add(time.Duration(i)*period+offset))
+				e.Delayed = isDelayed
+				o.enqueueConntrackEvents([]flow.ConntrackEvent{e}, 0)
+			}
+		}
+		if got := len(o.allowed.pending) > 0; got != c.wantRecorded {
+			t.Errorf("%s: got a record %v, want %v", name, got, c.wantRecorded)
+		}
+		if got := o.HasFollower(); got != c.wantFollower {
+			t.Errorf("%s: got undelayed reads %v, want %v", name, got, c.wantFollower)
+		}
 	}
 }
 
