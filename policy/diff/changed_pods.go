@@ -61,7 +61,7 @@ func (p changedPod) filter() podFilter {
 func (p changedPod) differsAsPeerOf(q policy.Policy) bool {
 	before, after := p.versions[0], p.versions[1]
 	selectsOneVersion := func(peer policy.Peer) bool {
-		inOtherNamespace := peer.OwnNamespace && q.Tier == policy.NetworkPolicy && q.Namespace != after.Namespace
+		inOtherNamespace := peer.OwnNamespace && !mayApplyIn(q, after.Namespace)
 		if peer.Pods == nil || inOtherNamespace {
 			return false
 		}
@@ -76,12 +76,41 @@ func (p changedPod) differsAsPeerOf(q policy.Policy) bool {
 	return q.Egress != nil && slices.ContainsFunc(*q.Egress, func(r policy.Rule) bool { return slices.ContainsFunc(r.Ports, isRenumbered) })
 }
 
-// withPoliciesFor returns the clusters without the NetworkPolicies of other namespaces than the given ones.
-func withPoliciesFor(clusters [numVersions]policy.Cluster, namespaces map[string]bool) [numVersions]policy.Cluster {
+// indexByPeer returns a function that finds a superset of the policies for which a pod's differsAsPeerOf is true.
+func indexByPeer(policies []policy.Policy) func(changedPod) []policy.Policy {
+	x := labelindex.Selectors{}
+	for i, q := range policies {
+		for _, rule := range q.AllRules() {
+			if slices.ContainsFunc(rule.Ports, func(port policy.Port) bool { return port.Name != "" }) {
+				x.Add(i, "", labels.Everything())
+			}
+			for _, peer := range rule.Peers {
+				if peer.Pods != nil && !peer.Pods.Empty() {
+					x.Add(i, "", peer.Pods)
+				}
+			}
+		}
+	}
+	return func(p changedPod) (candidates []policy.Policy) {
+		var indexes []int
+		for _, pod := range p.versions {
+			if pod != nil {
+				indexes = append(indexes, x.Candidates("", pod.Labels)...)
+			}
+		}
+		for _, i := range slices.Compact(sortInPlace(indexes)) {
+			candidates = append(candidates, policies[i])
+		}
+		return candidates
+	}
+}
+
+// withPolicies returns the clusters with only the policies that keep accepts.
+func withPolicies(clusters [numVersions]policy.Cluster, keep func(q policy.Policy, version int) bool) [numVersions]policy.Cluster {
 	for v, c := range clusters {
 		clusters[v].Policies = nil
 		for _, q := range c.Policies {
-			if q.Tier != policy.NetworkPolicy || namespaces[q.Namespace] {
+			if keep(q, v) {
 				clusters[v].Policies = append(clusters[v].Policies, q)
 			}
 		}
@@ -89,17 +118,9 @@ func withPoliciesFor(clusters [numVersions]policy.Cluster, namespaces map[string
 	return clusters
 }
 
-// withPoliciesIn returns the clusters without the policies that have no subject in a region.
-func (s *connectionSpace) withPoliciesIn(clusters [numVersions]policy.Cluster, subjects region) [numVersions]policy.Cluster {
-	for v, c := range clusters {
-		clusters[v].Policies = nil
-		for _, q := range c.Policies {
-			if s.and(s.subjectRegion(q, v), subjects) != emptyRegion {
-				clusters[v].Policies = append(clusters[v].Policies, q)
-			}
-		}
-	}
-	return clusters
+// mayApplyIn reports whether q is not a NetworkPolicy of another namespace.
+func mayApplyIn(q policy.Policy, namespace string) bool {
+	return q.Tier != policy.NetworkPolicy || q.Namespace == namespace
 }
 
 // linesAsPeer compares the decisions in scope that all pods that could exist make about p. It covers only the
@@ -117,10 +138,12 @@ func (s *connectionSpace) linesAsPeer(clusters [numVersions]policy.Cluster, cand
 	if subjects == emptyRegion {
 		return nil
 	}
-	if clusterWide := namespaces[""]; !clusterWide {
-		clusters = withPoliciesFor(clusters, namespaces)
-	}
-	return s.compareWithFixedPeer(s.withPoliciesIn(clusters, subjects), p, s.and(subjects, scope))
+	clusterWide := namespaces[""]
+	clusters = withPolicies(clusters, func(q policy.Policy, v int) bool {
+		mayOverlap := clusterWide || q.Tier != policy.NetworkPolicy || namespaces[q.Namespace]
+		return mayOverlap && s.and(s.subjectRegion(q, v), subjects) != emptyRegion
+	})
+	return s.compareWithFixedPeer(clusters, p, s.and(subjects, scope))
 }
 
 // compareWithFixedPeer returns the changes among the connections in scope whose peer is p.
@@ -162,14 +185,16 @@ func (s *connectionSpace) linesAsNewPeer(after policy.Cluster, candidates []poli
 func (s *connectionSpace) linesAsSubject(clusters [numVersions]policy.Cluster, p changedPod, scope region) (lines []SelectorLine) {
 	defer func() { s.fixed = nil }()
 	pod := p.versions[1]
-	clusters = withPoliciesFor(clusters, map[string]bool{pod.Namespace: true})
 	s.fixed = &fixedEndpoint{p, varSubjectLabels}
 	asSubject := s.and(s.whereValueIn(varSubjectNamespace, pod.Namespace), s.where(varPeerType, span{0, peerSamePod}))
 	compare := s.compareDecisions
 	if p.versions[0] == nil {
 		compare = s.newWorkloadLines
 	}
-	for _, l := range compare(s.withPoliciesIn(clusters, fullRegion), s.and(scope, asSubject)) {
+	clusters = withPolicies(clusters, func(q policy.Policy, v int) bool {
+		return mayApplyIn(q, pod.Namespace) && s.subjectRegion(q, v) != emptyRegion
+	})
+	for _, l := range compare(clusters, s.and(scope, asSubject)) {
 		l.Subject, l.subjectFilter = p.workload, p.filter()
 		lines = append(lines, l)
 	}

@@ -32,8 +32,11 @@ func singleValueSpan(value uint32) span { return span{value, value + 1} }
 // spanSet is a sorted list of spans that neither overlap nor touch.
 type spanSet []span
 
-func newSpanSet(spans []span) (out spanSet) {
-	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b span) int { return cmp.Compare(a.first, b.first) }) {
+// newSpanSet returns the union of spans, which it overwrites.
+func newSpanSet(spans []span) spanSet {
+	slices.SortFunc(spans, func(a, b span) int { return cmp.Compare(a.first, b.first) })
+	out := spans[:0]
+	for _, s := range spans {
 		if n := len(out) - 1; n >= 0 && s.first <= out[n].end {
 			out[n].end = max(out[n].end, s.end)
 		} else {
@@ -111,8 +114,8 @@ func (d *decisionDiagram) overStepLimit() bool { return d.steps > d.stepLimit }
 
 // where returns the region in which variable v has a value in one of spans.
 func (d *decisionDiagram) where(v diagramVar, spans ...span) region {
-	var edges []diagramEdge
-	for _, s := range newSpanSet(spans) {
+	edges := make([]diagramEdge, 0, 8)
+	for _, s := range newSpanSet(append(make([]span, 0, 8), spans...)) {
 		edges = appendEdge(appendEdge(edges, s.first, emptyRegion), s.end, fullRegion)
 	}
 	return d.intern(v, appendEdge(edges, endOfValues, emptyRegion))

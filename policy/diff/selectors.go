@@ -12,10 +12,10 @@ import (
 func (d *differ) diffSelectors(peerTypes span) (lines []SelectorLine, complete bool) {
 	clusters := [numVersions]policy.Cluster{d.snapshots[0].cluster, d.snapshots[1].cluster}
 	pods := d.changedPods()
-	policies := [numVersions][]policy.Policy{clusters[0].Policies, clusters[1].Policies}
-	var withoutPods []policy.Policy
+	var before, after, withoutPods func(changedPod) []policy.Policy
 	if len(pods) > 0 {
-		withoutPods = policiesWithoutPods(clusters[1])
+		before, after = indexByPeer(clusters[0].Policies), indexByPeer(clusters[1].Policies)
+		withoutPods = indexByPeer(policiesWithoutPods(clusters[1]))
 	}
 	return withConnectionSpace(clusters, func(s *connectionSpace) (lines []SelectorLine) {
 		scope := s.and(s.allConnections(), s.where(varPeerType, peerTypes))
@@ -25,9 +25,9 @@ func (d *differ) diffSelectors(peerTypes span) (lines []SelectorLine, complete b
 				break
 			}
 			if p.versions[0] == nil {
-				lines = append(lines, s.linesAsNewPeer(clusters[1], withoutPods, p, scope)...)
+				lines = append(lines, s.linesAsNewPeer(clusters[1], withoutPods(p), p, scope)...)
 			} else {
-				lines = append(lines, s.linesAsPeer(clusters, policies, p, scope)...)
+				lines = append(lines, s.linesAsPeer(clusters, [numVersions][]policy.Policy{before(p), after(p)}, p, scope)...)
 			}
 			lines = append(lines, s.linesAsSubject(clusters, p, scope)...)
 		}

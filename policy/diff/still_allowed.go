@@ -39,7 +39,7 @@ func (s *connectionSpace) stillAllowed(clusters [numVersions]policy.Cluster, l S
 	s.fixed = l.regions.fixed
 	defer func() { s.fixed = nil }()
 	if namespace := l.subjectFilter.namespace; namespace != "" {
-		clusters = withPoliciesFor(clusters, map[string]bool{namespace: true})
+		clusters = withPolicies(clusters, func(q policy.Policy, _ int) bool { return mayApplyIn(q, namespace) })
 	}
 	scope := s.and(l.regions.subjects, s.where(varPeerType, span{0, peerSamePod}))
 	if peer := s.fixedPod(varPeerLabels, 1); peer != nil {
