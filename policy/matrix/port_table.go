@@ -53,7 +53,9 @@ func (t *PortTable) PairVerdicts(from, to *Endpoint, allowed, denied *big.Int) {
 			t.evaluateCells(from, to, allowed, denied)
 			return
 		}
-		both.And(t.allowedIn(policy.Egress, src, dst), t.allowedIn(policy.Ingress, src, dst))
+		if both.Set(t.allowedIn(policy.Ingress, src, dst)); both.Sign() != 0 {
+			both.And(&both, t.allowedIn(policy.Egress, src, dst))
+		}
 		allowed.And(allowed, &both)
 		denied.AndNot(denied, &both)
 	}
