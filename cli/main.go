@@ -10,6 +10,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -48,7 +50,20 @@ func Main(build Build) {
 	klog.SetSlogLogger(slog.New(slog.DiscardHandler))
 	c := console{name: programName(os.Args[0]), build: build, out: output.Sanitize(os.Stdout), err: output.Sanitize(os.Stderr), in: os.Stdin}
 	rest.SetDefaultWarningHandler(apiendpoints.WarningFilter{Next: rest.NewWarningWriter(c.err, rest.WarningWriterOptions{Deduplicate: true})})
-	os.Exit(c.run(ctx, os.Args[1:]))
+	ballast := heapBallast(os.Args[1:])
+	code := c.run(ctx, os.Args[1:])
+	runtime.KeepAlive(ballast)
+	os.Exit(code)
+}
+
+// heapBallast returns unused memory for the policy commands, whose YAML parsing produces much garbage. Go collects
+// whenever the heap has doubled, so the ballast makes collections rare while the heap is small. Its pages are never
+// touched, and it raises the peak memory by about its size in garbage.
+func heapBallast(args []string) []byte {
+	if !slices.Contains(args, "policy") {
+		return nil
+	}
+	return make([]byte, 64<<20)
 }
 
 // programName returns the name by which the user invokes this program. kubectl runs kubectl-kith as `kubectl kith`.
