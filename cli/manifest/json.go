@@ -9,10 +9,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// parseJSON parses JSON into a YAML node tree, and returns nil if text is not valid JSON. It is needed because a YAML
+// ParseJSON parses JSON into a YAML node tree, and returns nil if text is not valid JSON. It is needed because a YAML
 // parser rejects some JSON that the API server can emit: keys longer than 1,024 characters (YAML 1.2, section 7.4.2),
 // and strings with a raw DEL character (section 5.1).
-func parseJSON(text []byte) *yaml.Node {
+func ParseJSON(text []byte) *yaml.Node {
 	if !json.Valid(text) { // json.Valid also limits the nesting depth, which bounds the recursion below
 		return nil
 	}

@@ -17,7 +17,7 @@ func TestJSONIsReadLikeYAML(t *testing.T) {
 	if err := yaml.Unmarshal([]byte(jsonWithAllTypes), &want); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want.Content[0], parseJSON([]byte(jsonWithAllTypes)), cmpopts.IgnoreFields(yaml.Node{}, "Column")); diff != "" {
+	if diff := cmp.Diff(want.Content[0], ParseJSON([]byte(jsonWithAllTypes)), cmpopts.IgnoreFields(yaml.Node{}, "Column")); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -38,7 +38,7 @@ func FuzzParseJSON(f *testing.F) {
 	f.Add([]byte(jsonWithAllTypes))
 	f.Add([]byte(`{"a": [}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if node := parseJSON(text); (node != nil) != json.Valid(text) {
+		if node := ParseJSON(text); (node != nil) != json.Valid(text) {
 			t.Errorf("%q is read as %v", text, node)
 		}
 	})

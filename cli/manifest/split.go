@@ -71,7 +71,7 @@ func (c chunk) parse() parsedChunk {
 			return p
 		}
 		if err != nil {
-			if node := parseJSON(c.text); node != nil {
+			if node := ParseJSON(c.text); node != nil {
 				return parsedChunk{chunk: c, documents: []*yaml.Node{node}}
 			}
 			p.err = err

@@ -19,6 +19,7 @@ import (
 	"github.com/kithnet/kith/cli/internal/cluster"
 	"github.com/kithnet/kith/cli/internal/kinds"
 	"github.com/kithnet/kith/cli/internal/output"
+	"github.com/kithnet/kith/cli/manifest"
 	"github.com/kithnet/kith/internal/reservedkeys"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/suggest"
@@ -121,11 +122,7 @@ func (r *Renderer) commentedYAML(o any, p suggest.Policy) (*yaml.Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write policy: %w", err)
 	}
-	var document yaml.Node
-	if err := yaml.Unmarshal(text, &document); err != nil { // JSON is a subset of YAML
-		return nil, fmt.Errorf("write policy: %w", err)
-	}
-	root := document.Content[0]
+	root := manifest.ParseJSON(text)
 	r.normalizeStyle(root)
 	root.HeadComment = p.Description
 	for _, direction := range []policy.Direction{policy.Ingress, policy.Egress} {
