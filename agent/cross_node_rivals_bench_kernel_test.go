@@ -56,13 +56,28 @@ func BenchmarkCrossNodeRivals(b *testing.B) {
 		baseline.compare(b, size+"/kith", s.loadKith)
 	}
 	smallest := scenarios[0]
+	baseline.compare(b, "only-routing-rules", smallest.loadKithAndRun("delete table inet kith"))
+	baseline.compare(b, "only-empty-chains", smallest.loadKithAndRun("flush table inet kith"))
 	baseline.workloads = []workload{connections(connectionRate)}
-	baseline.compare(b, "record=denied", func(l crossNodeLab) {
-		l.recording.flows.Record = config.RecordDenied
-		smallest.loadKith(l)
-	})
+	baseline.compare(b, "record=denied", smallest.loadKithRecordingDenials)
 	newBaseline(0, []workload{connections(10)}).compare(b, "rate=10", smallest.loadKith)
 	newBaseline(0, []workload{distinctFlows()}).compare(b, "distinct", smallest.withDistinctPortsAllowed().loadKith)
+}
+
+func (s rivalScenario) loadKithRecordingDenials(l crossNodeLab) {
+	l.recording.flows.Record = config.RecordDenied
+	s.loadKith(l)
+}
+
+// loadKithAndRun removes a part of Kith with an nft command, to show what the rest costs.
+func (s rivalScenario) loadKithAndRun(command string) func(crossNodeLab) {
+	return func(l crossNodeLab) {
+		s.loadKithRecordingDenials(l)
+		for _, n := range l.nodes {
+			n.table.Close() // only the owner's socket may change the table
+			l.runOn(n, command, "nft", "-f", "-")
+		}
+	}
 }
 
 // withDistinctPortsAllowed returns s with one more policy, which allows the ports of distinctFlows between all pods.
