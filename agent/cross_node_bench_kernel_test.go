@@ -81,7 +81,6 @@ func newCrossNodeLab(b *testing.B, family int) crossNodeLab {
 	for _, n := range l.nodes {
 		l.runOn(n, "", "nft", "-f", fmt.Sprintf("testdata/kube-proxy%d.nft", []int{4, 6}[family]))
 	}
-	l.setGROTimeout(0)        // the baseline and the rivals have the kernel's default
 	l.measure(workloads()[0]) // completes the handshake and neighbor discovery
 	return l
 }
@@ -234,7 +233,7 @@ func (l crossNodeLab) isolatedPods() crossNodeObjects {
 // enforce runs an enforcer on each node until it has isolated the pods and resumed the fast path. It then starts
 // the node's flow recorder.
 func (l crossNodeLab) enforce(objects crossNodeObjects, adjust func(*tunnelNode, *compile.Network)) {
-	l.setGROTimeout(wireguard.GROTimeout)
+	l.setGROTimeout(wireguard.GROTimeout) // as on a physical machine; the baseline and the rivals have none
 	for _, n := range l.nodes {
 		network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
 		network.Ports = compile.Ports{Gossip: 7950, WireGuard: 51820, Probe: 7951, Announce: 7952}

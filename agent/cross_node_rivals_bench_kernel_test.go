@@ -56,6 +56,10 @@ func BenchmarkCrossNodeRivals(b *testing.B) {
 		baseline.compare(b, size+"/kith", s.loadKith)
 	}
 	smallest := scenarios[0]
+	baseline.compare(b, "no-gro-timeout", func(l crossNodeLab) {
+		smallest.loadKith(l)
+		l.setGROTimeout(0)
+	})
 	baseline.compare(b, "only-routing-rules", smallest.loadKithAndRun("delete table inet kith"))
 	baseline.compare(b, "only-empty-chains", smallest.loadKithAndRun("flush table inet kith"))
 	baseline.workloads = []workload{connections(connectionRate)}

@@ -88,7 +88,8 @@ func newMeshComponent(env *environment, procSys string) (*meshComponent, error) 
 	if err != nil {
 		return nil, err
 	}
-	if mc.device, err = wireguard.Open(wireguard.Options{Names: compile.Devices, Keys: mc.keys, Mode: mode, ProcSys: procSys}); err != nil {
+	options := wireguard.Options{Names: compile.Devices, Keys: mc.keys, Mode: mode, ProcSys: procSys, GROTimeout: wireguard.GROTimeoutForThisMachine()}
+	if mc.device, err = wireguard.Open(options); err != nil {
 		return nil, err
 	}
 	mc.probeKernel()

@@ -150,9 +150,9 @@ func (l *lane) applyLinkStep(link netlink.Link, step overlay.Step) error {
 
 // setUp gives a device its settings, and sets it up.
 func (l *lane) setUp(link netlink.Link) error {
-	if l.mode == Kernel {
+	if l.mode == Kernel && l.groTimeout > 0 {
 		// The timeout only saves CPU time, so a node that forbids writes to sysfs runs without it.
-		_ = SetGROTimeout(l.name, GROTimeout)
+		_ = SetGROTimeout(l.name, l.groTimeout)
 	}
 	return errors.Join(l.sysctls.applyDeviceSettings(l.name), l.rtnetlink.LinkSetGroup(link, overlay.LaneGroup), l.rtnetlink.LinkSetUp(link))
 }

@@ -91,6 +91,8 @@ type Options struct {
 	Keys    *Keyring
 	Mode    Mode
 	ProcSys string
+	// GROTimeout, unless it is zero, is set on each kernel WireGuard device.
+	GROTimeout time.Duration
 }
 
 // Device manages both WireGuard devices (lanes) in the network namespace in which it was opened.
@@ -105,12 +107,13 @@ type Device struct {
 
 // sharedState holds the netlink clients and settings that both WireGuard devices use.
 type sharedState struct {
-	keys      *Keyring
-	mode      Mode
-	sysctls   sysctls
-	rtnetlink *netlink.Handle
-	wgClient  *wgctrl.Client
-	timeout   time.Duration
+	keys       *Keyring
+	mode       Mode
+	sysctls    sysctls
+	rtnetlink  *netlink.Handle
+	wgClient   *wgctrl.Client
+	timeout    time.Duration
+	groTimeout time.Duration
 }
 
 // lane is one of the two WireGuard devices.
@@ -132,7 +135,7 @@ func Open(o Options) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{sharedState: sharedState{keys: o.Keys, mode: mode, sysctls: sysctls(cmp.Or(o.ProcSys, "/proc/sys")), timeout: callTimeout}}
+	d := &Device{sharedState: sharedState{keys: o.Keys, mode: mode, sysctls: sysctls(cmp.Or(o.ProcSys, "/proc/sys")), timeout: callTimeout, groTimeout: o.GROTimeout}}
 	for i, name := range o.Names {
 		d.lanes[i] = &lane{sharedState: &d.sharedState, name: name, configuredEndpoints: make(map[claim.Key]netip.AddrPort)}
 	}

@@ -3,7 +3,9 @@ package wireguard
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,6 +17,22 @@ import (
 // each packet. Every segment is then forwarded, filtered and acknowledged on its own. GRO never holds a segment with PSH
 // or without data, and Linux sets PSH at the end of every write and of every burst.
 const GROTimeout = 50 * time.Microsecond
+
+// GROTimeoutForThisMachine returns GROTimeout on a physical x86 machine, and otherwise zero.
+//
+// The kernel restarts a timer for each segment that it holds. In a virtual machine that takes exits to the hypervisor,
+// which can cost more than merging saves (BenchmarkGROTimer). Other architectures do not show whether they are virtual.
+func GROTimeoutForThisMachine() time.Duration {
+	if cpuinfo, err := os.ReadFile("/proc/cpuinfo"); err == nil && isPhysicalX86(string(cpuinfo)) {
+		return GROTimeout
+	}
+	return 0
+}
+
+func isPhysicalX86(cpuinfo string) bool {
+	words := strings.Fields(cpuinfo)
+	return slices.Contains(words, "tsc") && !slices.Contains(words, "hypervisor")
+}
 
 // SetGROTimeout sets gro_flush_timeout of a device in the calling thread's network namespace.
 //

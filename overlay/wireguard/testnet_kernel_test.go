@@ -329,7 +329,7 @@ func (n *testNode) openDevice() {
 	tb := n.network.tb
 	n.do(func() {
 		var err error
-		n.dev, err = wireguard.Open(wireguard.Options{Names: n.devices, Keys: n.keys, Mode: n.network.mode})
+		n.dev, err = wireguard.Open(wireguard.Options{Names: n.devices, Keys: n.keys, Mode: n.network.mode, GROTimeout: wireguard.GROTimeout})
 		if err != nil {
 			tb.Errorf("open device: %v", err)
 		}
