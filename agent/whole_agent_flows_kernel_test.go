@@ -101,6 +101,7 @@ func (l *runtimeLab) startAgentProcess() (pid int) {
 	program := filepath.Join(l.TempDir(), "kith-agent")
 	l.runProgram("", "go", "build", "-o", program, "github.com/kithnet/kith/cmd/kith-agent")
 	cmd := exec.CommandContext(l.Context(), program, "-config", l.agent.ConfigFile)
+	cmd.Env = append(os.Environ(), "GOGC=", "GOMEMLIMIT=") // the test runners tune both, and the DaemonSet sets neither
 	cmd.Stderr = l.Output()
 	mustDo(l, "start the agent", cmd.Start())
 	l.Cleanup(func() { _ = cmd.Wait() }) // the end of the test kills it
