@@ -39,7 +39,7 @@ func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Chec
 		},
 	}
 	// Whether a DNS answer had expired depends on the exact time of a connection.
-	connections := &capture.ConnectionReader{MayDelay: func() bool { return !pc.flowObserver.HasFollower() && !pc.fqdnTracker.HasClients() }}
+	connections := &capture.ConnectionReader{MayDelay: func() bool { return !pc.flowObserver.NeedsPromptEvents() && !pc.fqdnTracker.HasClients() }}
 	if pc.cfg.Flows.Record == config.RecordAll {
 		o.WatchConnections, o.DrainConnections = connections.Watch, connections.Drain
 		o.DumpConntrack, o.AwaitEnforcing = capture.DumpConntrack, pc.awaitEnforcing

@@ -151,11 +151,11 @@ func TestOnlyAFollowerOfAllowedConnectionsPreventsDelays(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			go func() { _ = c.follow(ctx, o) }()
 			synctest.Wait()
-			if got, drained := o.HasFollower(), len(socket) == 0; got != c.want || drained != c.want {
+			if got, drained := o.NeedsPromptEvents(), len(socket) == 0; got != c.want || drained != c.want {
 				t.Errorf("%s: counts as a follower: %t, and drains: %t, want %t", name, got, drained, c.want)
 			}
 			stop()
-			if synctest.Wait(); o.HasFollower() {
+			if synctest.Wait(); o.NeedsPromptEvents() {
 				t.Errorf("%s: still counts after it has stopped", name)
 			}
 		})

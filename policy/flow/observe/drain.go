@@ -15,9 +15,9 @@ const maxDrainWait = 100 * time.Millisecond
 // change waits for at most maxDrainWait. A query waits for as long as the events may have been delayed.
 type storeWaits struct{ change, query <-chan struct{} }
 
-// HasFollower reports whether anything needs allowed connections as they happen, so that their events must not be
-// delayed.
-func (o *Observer) HasFollower() bool {
+// NeedsPromptEvents reports whether the events of allowed connections must not be delayed: something follows their
+// records, or only exact times can tell a client on the node from the kubelet.
+func (o *Observer) NeedsPromptEvents() bool {
 	return o.Sink != nil || o.followers.Load() > 0 || o.localPods.needsExactTimes.Load()
 }
 

@@ -74,7 +74,7 @@ func TestDelayedRedirectOfAProbeIsNotAClient(t *testing.T) {
 	for i := range 100 {
 		probe := newConnection("172.18.0.2:40000", "10.244.2.7:8080", time.Now().Add(time.Duration(i)*10*time.Second))
 		redirect := probe
-		if !o.HasFollower() {
+		if !o.NeedsPromptEvents() {
 			redirect.At, redirect.Delayed = probe.At.Add(flow.MaxReadDelay), true
 		}
 		o.enqueueConntrackEvents([]flow.ConntrackEvent{probe, redirect}, 0)
@@ -126,7 +126,7 @@ func TestDelayedEventsHideNoClientAndRecordNoRedirect(t *testing.T) {
 		o.Sink = nil
 		start := time.Now()
 		for i := range 20 {
-			isDelayed := !o.HasFollower()
+			isDelayed := !o.NeedsPromptEvents()
 			for _, offset := range append([]time.Duration{0}, c.afterProbe...) {
 				if isDelayed {
 					offset = flow.MaxReadDelay
@@ -139,7 +139,7 @@ func TestDelayedEventsHideNoClientAndRecordNoRedirect(t *testing.T) {
 		if got := len(o.allowed.pending) > 0; got != c.wantRecorded {
 			t.Errorf("%s: got a record %v, want %v", name, got, c.wantRecorded)
 		}
-		if got := o.HasFollower(); got != c.wantFollower {
+		if got := o.NeedsPromptEvents(); got != c.wantFollower {
 			t.Errorf("%s: got undelayed reads %v, want %v", name, got, c.wantFollower)
 		}
 	}
