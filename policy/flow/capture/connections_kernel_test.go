@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -182,7 +183,7 @@ func TestDelayedReadLosesNothingOfTheLargestUnsampledBurst(t *testing.T) {
 		}
 	})
 	close(resume)
-	if r.Drain(ctx); delayed.Load() != maxEventsPerRead {
+	if r.Drain(ctx, time.Hour); delayed.Load() != maxEventsPerRead {
 		t.Errorf("got %d delayed events when Drain returned, want %d", delayed.Load(), maxEventsPerRead)
 	}
 	kithtest.Eventually(t, "every event is received", func() bool { return events.Load() == 2*maxBurst || gaps.Load() > 0 })

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -81,4 +82,28 @@ func TestReadsAreDelayedOnlyAtALowRateAndWithALargeBuffer(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The handler of a read blocks for as long as a query of flows holds the recorder's lock, and a pod's start takes several
+// changes in sequence.
+func TestWaitsForABlockedHandlerDoNotAddUp(t *testing.T) {
+	w, _ := newPairedWaiter(t)
+	synctest.Test(t, func(t *testing.T) {
+		const maxWait = 100 * time.Millisecond
+		r := &ConnectionReader{MayDelay: func() bool { return true }}
+		for read := range 2 {
+			r.delay(w, time.Second)
+			start := time.Now()
+			for range 10 {
+				r.Drain(t.Context(), maxWait)
+			}
+			if waited := time.Since(start); waited != maxWait {
+				t.Errorf("read %d: ten calls waited for %v, want %v", read, waited, maxWait)
+			}
+			if r.Drain(t.Context(), 5*maxWait); time.Since(start) != 5*maxWait {
+				t.Errorf("read %d: a call with a longer limit returned after %v, want %v", read, time.Since(start), 5*maxWait)
+			}
+			r.endDelay()
+		}
+	})
 }

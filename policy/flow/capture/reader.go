@@ -23,9 +23,10 @@ type ConnectionReader struct {
 	// result has changed to false, Drain ends the current delay.
 	MayDelay func() bool
 
-	mu      sync.Mutex
-	delayed *socketWaiter // nil unless a read is being delayed
-	handled chan struct{} // closed when the events of the delayed read have been handled
+	mu        sync.Mutex
+	delayed   *socketWaiter // nil unless a read is being delayed
+	handled   chan struct{} // closed when the events of the delayed read have been handled
+	drainedAt time.Time     // time of the first Drain of the delayed read, or zero
 }
 
 // Watch calls handle with batches of events, until ctx is canceled or reading fails. handle must not retain the slice.
@@ -64,13 +65,20 @@ func (r *ConnectionReader) Watch(ctx context.Context, handle func(all []flow.Con
 
 // Drain ends the delay of a read, and returns when that read's events have been handled or ctx is done. It returns at
 // once if no read is being delayed. Events beyond maxEventsPerRead follow at the pace of undelayed reads.
-func (r *ConnectionReader) Drain(ctx context.Context) {
+//
+// maxWait counts from the first Drain of a read, so that the waits for a blocked handler do not add up.
+func (r *ConnectionReader) Drain(ctx context.Context, maxWait time.Duration) {
 	r.mu.Lock()
-	handled, isDelayed := r.handled, r.delayed != nil && r.delayed.setTimer(0) == nil
+	if r.drainedAt.IsZero() {
+		r.drainedAt = time.Now()
+	}
+	handled, deadline := r.handled, r.drainedAt.Add(maxWait)
+	isDelayed := r.delayed != nil && r.delayed.setTimer(0) == nil
 	r.mu.Unlock()
 	if isDelayed {
 		select {
 		case <-handled:
+		case <-time.After(time.Until(deadline)):
 		case <-ctx.Done():
 		}
 	}
@@ -83,7 +91,7 @@ func (r *ConnectionReader) delay(w *socketWaiter, d time.Duration) bool {
 	if r.MayDelay == nil || !r.MayDelay() || w.setTimer(d) != nil {
 		return false
 	}
-	r.delayed, r.handled = w, make(chan struct{})
+	r.delayed, r.handled, r.drainedAt = w, make(chan struct{}), time.Time{}
 	return true
 }
 

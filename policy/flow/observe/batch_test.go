@@ -27,7 +27,7 @@ func runNodeObserver(t *testing.T, queryTime time.Duration, socket *[]flow.Connt
 			return ctx.Err()
 		}
 	}
-	o.DrainConnections = func(context.Context) {
+	o.DrainConnections = func(context.Context, time.Duration) {
 		for i := range *socket {
 			(*socket)[i].At, (*socket)[i].Delayed = time.Now(), true
 		}

@@ -36,9 +36,7 @@ func (o *Observer) Drain(ctx context.Context) <-chan struct{} {
 
 func (o *Observer) readDelayedEvents(ctx context.Context, maxWait time.Duration) {
 	if o.DrainConnections != nil {
-		ctx, cancel := context.WithTimeout(ctx, maxWait)
-		defer cancel()
-		o.DrainConnections(ctx)
+		o.DrainConnections(ctx, maxWait)
 	}
 }
 

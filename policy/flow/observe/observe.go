@@ -75,8 +75,9 @@ type Options struct {
 	// WatchConnections calls handle with conntrack events and the number of gaps in the event stream. If
 	// WatchConnections is nil, allowed traffic is not recorded.
 	WatchConnections func(ctx context.Context, handle func(all []flow.ConntrackEvent, missed uint64)) error
-	// DrainConnections must be set if WatchConnections delays events. It returns once they were passed to handle.
-	DrainConnections func(context.Context)
+	// DrainConnections must be set if WatchConnections delays events. It returns once they were passed to handle, and
+	// at the latest maxWait after its first call for the same events.
+	DrainConnections func(ctx context.Context, maxWait time.Duration)
 	// DumpConntrack, if set, calls handle for each conntrack entry. The connections that are open once AwaitEnforcing
 	// returns are then recorded too. AwaitEnforcing blocks until the compiler knows all pods and policies.
 	DumpConntrack  func(handle func(flow.ConntrackEntry)) error
