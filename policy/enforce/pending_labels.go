@@ -11,7 +11,9 @@ import (
 
 // restrictAfter is how long a label change may wait before the node revokes what the newest labels deny. A shorter wait
 // is common, and is not worth two changes of the ruleset.
-const restrictAfter = 5 * time.Second
+//
+// The manual promises five seconds. Options.BeforeChange can take 0.2 seconds before the wait, and again after it.
+const restrictAfter = 4500 * time.Millisecond
 
 // restriction decides whether the compiler gets the labels of deferred changes as pending labels. It starts once any
 // change has waited for restrictAfter, and lasts until no relabeled object waits. It covers all changes on the node,
