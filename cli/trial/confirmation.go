@@ -113,6 +113,13 @@ func (c confirmation) wait(ctx context.Context) (keep bool, problems int) {
 				return false, problems
 			}
 			missed := c.findMissedProblems()
+			if len(missed) == 0 {
+				select {
+				case text := <-c.problems: // it arrived during that check
+					missed = append(missed, text)
+				default:
+				}
+			}
 			for _, text := range missed {
 				c.report(text)
 			}

@@ -101,14 +101,16 @@ func (f *failingPod) current() *corev1.Pod {
 	return pod
 }
 
-func (f *failingPod) List(_ context.Context, o metav1.ListOptions) (paging.List, error) {
+func (f *failingPod) List(ctx context.Context, o metav1.ListOptions) (paging.List, error) {
 	pod := f.current()
 	if f.fault == "stale cache" && pod.ResourceVersion == "2" {
 		return nil, errors.New("etcd is down")
 	}
 	if o.Limit > 1 {
 		f.fullLists++
-		time.Sleep(f.listTime)
+		if task.Sleep(ctx, f.listTime); ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
 	}
 	return &corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: pod.ResourceVersion}, Items: []corev1.Pod{*pod}}, nil
 }
@@ -170,29 +172,53 @@ func TestUnreadyPodIsReportedWhateverHappensToTheWatch(t *testing.T) {
 			if lists := pods.fullLists - 1; lists > tt.maxLists {
 				t.Errorf("fault %q: got %d lists after the first, want at most %d", tt.fault, lists, tt.maxLists)
 			}
-			if got := lastRegressions(t.Context(), []*readinessWatch{w}, time.Now()); !slices.Equal(got, []string{tt.want}) {
+			if got := lastRegressions(t.Context(), []*readinessWatch{w}, trialPlan{confirmBy: time.Now(), firstExpiry: time.Now().Add(time.Minute)}); !slices.Equal(got, []string{tt.want}) {
 				t.Errorf("fault %q: got %q from the last check, want %q", tt.fault, got, tt.want)
 			}
 		})
 	}
 }
 
-func TestLastListEndsAtTheDeadlineForConfirming(t *testing.T) {
-	for _, listTime := range []time.Duration{0, 40 * time.Second} {
+func TestLastListIsRecentAndLeavesTimeToConfirm(t *testing.T) {
+	const unready, margin = "pod shop/web is no longer ready", 30 * time.Second
+	for _, tt := range []struct {
+		firstList, laterLists, wantDelay time.Duration
+		want                             string
+	}{
+		{0, 0, 0, unready},
+		{40 * time.Second, 40 * time.Second, 0, unready},
+		{40 * time.Second, time.Second, 0, unready},
+		{time.Second, 40 * time.Second, margin / 2, "the API server is not responding: list pods: context deadline exceeded"},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			confirmBy := time.Now().Add(4 * time.Minute)
-			pods := &failingPod{failsAt: confirmBy.Add(-listTime), listTime: listTime}
+			pods := &failingPod{failsAt: confirmBy.Add(-tt.laterLists), listTime: tt.firstList}
 			w := &readinessWatch{resource: cluster.Pods, client: pods}
 			if err := w.readBefore(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			got := lastRegressions(t.Context(), []*readinessWatch{w}, confirmBy)
-			if want := []string{"pod shop/web is no longer ready"}; !slices.Equal(got, want) {
-				t.Errorf("list of %s: got %q, want %q", listTime, got, want)
+			pods.listTime = tt.laterLists
+			got := lastRegressions(t.Context(), []*readinessWatch{w}, trialPlan{confirmBy: confirmBy, firstExpiry: confirmBy.Add(margin)})
+			if !slices.Equal(got, []string{tt.want}) {
+				t.Errorf("lists of %s, then %s: got %q, want %q", tt.firstList, tt.laterLists, got, tt.want)
 			}
-			if late := time.Since(confirmBy); late != 0 {
-				t.Errorf("list of %s: got the result %s after the deadline, want 0s", listTime, late)
+			if delay := time.Since(confirmBy); delay != tt.wantDelay {
+				t.Errorf("lists of %s, then %s: got the result %s after the deadline, want %s", tt.firstList, tt.laterLists, delay, tt.wantDelay)
 			}
 		})
 	}
+}
+
+func TestProblemDuringTheLastCheckPreventsTheConfirmation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		problems := make(chan string, 1)
+		c := confirmation{plan: trialPlan{confirmBy: time.Now()}, problems: problems, keepIfNoProblems: true, report: func(string) {}}
+		c.findMissedProblems = func() []string {
+			problems <- "pod shop/web is no longer ready"
+			return nil
+		}
+		if keep, count := c.wait(t.Context()); keep || count != 1 {
+			t.Errorf("got kept %t with %d problems, want false with 1", keep, count)
+		}
+	})
 }

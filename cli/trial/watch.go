@@ -81,7 +81,7 @@ func (t *trial) newMissedProblemCheck(ctx context.Context, plan trialPlan) func(
 	}
 	lagging, regressions := make(chan []string, 1), make(chan []string, 1)
 	go func() { lagging <- t.awaitDelivery(ctx, time.Until(plan.deliverBy)) }()
-	go func() { regressions <- lastRegressions(ctx, t.readinessWatches, plan.confirmBy) }()
+	go func() { regressions <- lastRegressions(ctx, t.readinessWatches, plan) }()
 	return func() []string {
 		if nodes := <-lagging; len(nodes) > 0 {
 			return []string{"these nodes did not report the policies in time, so their effect there is unknown: " + strings.Join(nodes, ", ")}
