@@ -74,6 +74,7 @@ type connectionSpace struct {
 	// labelKeys numbers the label keys and port names; labelValues numbers the label values
 	labelKeys, labelValues *stringTable
 	networks, domains      []*Endpoint
+	networkSamples         []networkSample // sorted by IP
 	apiServerEndpoints     [numVersions][]netip.AddrPort
 	// declaredLabels holds the namespaces' labels in both versions, indexed by label key and then by namespace name. If
 	// neither version sets a key on a namespace, the analysis assumes that the label may have any value, because the
@@ -86,11 +87,21 @@ type connectionSpace struct {
 	possibleNames, possibleLabels region
 }
 
+// networkSample is the representative IP of one of connectionSpace.networks.
+type networkSample struct {
+	addr  netip.Addr
+	index uint32
+}
+
 func newConnectionSpace(clusters [numVersions]policy.Cluster, options diagramOptions) *connectionSpace {
 	s := &connectionSpace{decisionDiagram: newDiagram(options), labelKeys: newStringTable(identity.NameLabel), labelValues: newStringTable("\x00"), declaredLabels: map[string]map[string][numVersions]labels.Set{}}
 	d := newDiffer(policy.Cluster{Policies: clusters[0].Policies}, policy.Cluster{Policies: clusters[1].Policies})
 	d.collectNetworks()
 	s.networks = slices.Clone(d.endpoints)
+	for i, e := range s.networks {
+		s.networkSamples = append(s.networkSamples, networkSample{e.sampleAddrs[familyIndex(e.prefix.Addr())].Unmap(), uint32(i)})
+	}
+	slices.SortFunc(s.networkSamples, func(a, b networkSample) int { return a.addr.Compare(b.addr) })
 	d.collectDomains()
 	s.domains = d.endpoints[len(s.networks):]
 	for v, c := range clusters {
@@ -206,7 +217,12 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, direction 
 	}
 	var networks, domains []span
 	if addresses := addressesOf(r); addresses != nil {
-		networks = indexSpansOfMatches(s.networks, func(e *Endpoint) bool { return addresses.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())].Unmap()) })
+		for _, ips := range addresses.Ranges() {
+			i, _ := slices.BinarySearchFunc(s.networkSamples, ips.From(), func(n networkSample, a netip.Addr) int { return n.addr.Compare(a) })
+			for ; i < len(s.networkSamples) && ips.Contains(s.networkSamples[i].addr); i++ {
+				networks = append(networks, singleValueSpan(s.networkSamples[i].index))
+			}
+		}
 	}
 	for _, peer := range r.Peers {
 		switch {

@@ -50,9 +50,16 @@ func policiesAllowingClusterIPs(c policy.Cluster, podCIDRs []netip.Prefix) (pods
 	if len(ranges) == 0 {
 		ranges = podCIDRs
 	}
+	var podIPs []netip.Addr
+	for _, p := range c.Pods {
+		for _, a := range p.Addresses {
+			podIPs = append(podIPs, a.Unmap())
+		}
+	}
+	slices.SortFunc(podIPs, netip.Addr.Compare)
 	for _, p := range c.Policies {
 		blocks := allowedIngressBlocks(p)
-		if slices.ContainsFunc(blocks, func(b policy.IPBlock) bool { return blockContainsPods(c, b, ranges) }) {
+		if slices.ContainsFunc(blocks, func(b policy.IPBlock) bool { return blockContainsPods(b, podIPs, ranges) }) {
 			pods = append(pods, p.Key().String())
 		}
 		if slices.ContainsFunc(blocks, func(b policy.IPBlock) bool { return blockContainsNodes(c, b) }) {
@@ -78,12 +85,18 @@ func allowedIngressBlocks(p policy.Policy) []policy.IPBlock {
 	return blocks
 }
 
-// blockContainsPods reports whether b contains the IP of a known pod, or could contain the IP of a future pod. The
+// blockContainsPods reports whether b contains one of the sorted podIPs, or could contain the IP of a future pod. The
 // latter is assumed if b overlaps one of the pod CIDRs in ranges, and none of b's exceptions overlaps that CIDR.
-func blockContainsPods(c policy.Cluster, b policy.IPBlock, ranges []netip.Prefix) bool {
+func blockContainsPods(b policy.IPBlock, podIPs []netip.Addr, ranges []netip.Prefix) bool {
+	i, _ := slices.BinarySearchFunc(podIPs, b.CIDR.Masked().Addr(), netip.Addr.Compare)
+	for ; i < len(podIPs) && b.CIDR.Contains(podIPs[i]); i++ {
+		if b.Contains(podIPs[i]) {
+			return true
+		}
+	}
 	return slices.ContainsFunc(ranges, func(cidr netip.Prefix) bool {
 		return b.CIDR.Overlaps(cidr) && !slices.ContainsFunc(b.Except, cidr.Overlaps)
-	}) || slices.ContainsFunc(c.Pods, func(p identity.Pod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
+	})
 }
 
 // blockContainsNodes reports whether an Accept rule with ipBlock b would allow traffic that a node itself sends to pods

@@ -179,6 +179,9 @@ func (l *linter) namespacesOf(scope policy.Policy) []string {
 	if scope.Namespaces == nil {
 		return nil
 	}
+	if scope.Namespaces.Empty() {
+		return slices.Clone(l.namespaceNames)
+	}
 	candidates := l.namespaceNames
 	if name, ok := scope.Namespaces.RequiresExactMatch(identity.NameLabel); ok {
 		candidates = []string{name}
