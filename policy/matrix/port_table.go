@@ -95,6 +95,10 @@ func (t *PortTable) allowedIn(d policy.Direction, src, dst *addrInfo) *big.Int {
 	if known := t.byDecisions[string(key)]; known != nil {
 		return known
 	}
+	if d == policy.Egress { // the server's policies do not matter, and may have a rule for each of many clients
+		server := *dst
+		server.policyIndexes, dst = nil, &server
+	}
 	allowed := new(big.Int)
 	f := policy.Flow{Source: src.addr, Destination: dst.addr}
 	c := t.matrix.minimalCluster(src, dst, f)
