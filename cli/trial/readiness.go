@@ -192,7 +192,7 @@ func (w *readinessWatch) checkChanges(ctx context.Context, version string, repor
 
 // lastRegressions lists all objects, and returns the problems that the lists show. Each list starts in time to end at
 // confirmBy, because in a large cluster it can take longer than the policies have left after that. A list that ends
-// early is repeated. One that uses up half of the time for confirming is a problem.
+// early is repeated if another one fits. One that uses up half of the time for confirming is a problem.
 func lastRegressions(ctx context.Context, watches []*readinessWatch, plan trialPlan) []string {
 	ctx, cancel := context.WithDeadline(ctx, plan.confirmBy.Add(plan.firstExpiry.Sub(plan.confirmBy)/2))
 	defer cancel()
@@ -204,7 +204,7 @@ func lastRegressions(ctx context.Context, watches []*readinessWatch, plan trialP
 				task.Sleep(ctx, time.Until(plan.confirmBy)-listTime)
 				start := time.Now()
 				w.checkAll(ctx, func(text string) { problems[i] = append(problems[i], text) })
-				if listTime = time.Since(start); time.Until(plan.confirmBy) < watchPeriod {
+				if listTime = time.Since(start); time.Until(plan.confirmBy) < max(listTime, watchPeriod) {
 					return
 				}
 			}

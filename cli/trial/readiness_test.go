@@ -209,6 +209,31 @@ func TestLastListIsRecentAndLeavesTimeToConfirm(t *testing.T) {
 	}
 }
 
+func TestFasterLastListDoesNotFailOrDelayAQuietTrial(t *testing.T) {
+	for _, tt := range []struct{ firstList, laterLists, margin time.Duration }{
+		{40 * time.Second, 30 * time.Second, 30 * time.Second},
+		{12 * time.Second, 9 * time.Second, 12 * time.Second},
+		{12 * time.Second, 8 * time.Second, 12 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			confirmBy := time.Now().Add(4 * tt.margin)
+			pods := &failingPod{failsAt: confirmBy.Add(time.Hour), listTime: tt.firstList}
+			w := &readinessWatch{resource: cluster.Pods, client: pods}
+			if err := w.readBefore(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			pods.listTime = tt.laterLists
+			got := lastRegressions(t.Context(), []*readinessWatch{w}, trialPlan{confirmBy: confirmBy, firstExpiry: confirmBy.Add(tt.margin)})
+			if len(got) > 0 {
+				t.Errorf("lists of %s, then %s: got %q, want no problem", tt.firstList, tt.laterLists, got)
+			}
+			if delay := time.Since(confirmBy); delay > 0 {
+				t.Errorf("lists of %s, then %s: got the result %s after the deadline, want no delay", tt.firstList, tt.laterLists, delay)
+			}
+		})
+	}
+}
+
 func TestProblemDuringTheLastCheckPreventsTheConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		problems := make(chan string, 1)
