@@ -152,7 +152,7 @@ func TestAgentsOmitOnlyRecordsThatAreNotSelected(t *testing.T) {
 		}
 		sent := slices.DeleteFunc(slices.Clone(all), func(r flow.Record) bool { return !matches(&r) })
 		got, gotGaps := f.selectRecords(sent)
-		want, wantGaps := f.selectRecords(all)
+		want, wantGaps := f.selectRecords(slices.Clone(all))
 		if len(sent) != wantSent || len(got) != len(want) || len(gotGaps) != len(wantGaps) {
 			t.Errorf("%q: got %d sent, %d selected and %d gaps, want %d, %d and %d", namespaces, len(sent), len(got), len(gotGaps), wantSent, len(want), len(wantGaps))
 		}
