@@ -98,7 +98,8 @@ func hostStages() []stage {
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
 		}},
 		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true},
+			// Package cli takes three minutes alone, and beside a cluster it can exceed go test's default of ten.
+			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true, flags: []string{"-timeout=30m"}},
 			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
 			{module: "e2e", packages: all, flags: uncached},
 		}},
