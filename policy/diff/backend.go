@@ -85,8 +85,7 @@ func (b Backend) hasPort(p policy.Port) bool {
 
 // linesToBackend compares the connections to one port of p from pods that are not in the input.
 func (s *connectionSpace) linesToBackend(clusters [numVersions]policy.Cluster, p changedPod, port policy.Port) []SelectorLine {
-	limits := portBoundaries(port.Protocol, port.First, port.Last)
-	scope := s.and(s.allConnections(), s.where(varPortNumber, span{limits[0], limits[1]}))
+	scope := s.and(s.allConnections(), s.where(varPortNumber, portSpan(port.Protocol, port.First, port.Last)))
 	only := func(d policy.Direction, lines []SelectorLine) []SelectorLine {
 		return slices.DeleteFunc(lines, func(l SelectorLine) bool { return l.Direction != d })
 	}

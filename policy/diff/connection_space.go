@@ -291,8 +291,7 @@ func (s *connectionSpace) portRegions(r policy.Rule, d policy.Direction) []regio
 		if p.Name != "" {
 			p.First, p.Last = 0, 65535
 		}
-		limits := portBoundaries(p.Protocol, p.First, p.Last)
-		byName[p.Name] = append(byName[p.Name], span{limits[0], limits[1]})
+		byName[p.Name] = append(byName[p.Name], portSpan(p.Protocol, p.First, p.Last))
 	}
 	var out []region
 	for _, name := range slices.Sorted(maps.Keys(byName)) {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"sort"
 )
 
 // region is a set of connections. It is an index into decisionDiagram.nodes, the nodes of a reduced, ordered decision
@@ -29,12 +30,16 @@ const endOfValues = math.MaxUint32
 // singleValueSpan returns the span that contains only value.
 func singleValueSpan(value uint32) span { return span{value, value + 1} }
 
+func (s span) compare(t span) int {
+	return cmp.Or(cmp.Compare(s.first, t.first), cmp.Compare(s.end, t.end))
+}
+
 // spanSet is a sorted list of spans that neither overlap nor touch.
 type spanSet []span
 
 // newSpanSet returns the union of spans, which it overwrites.
 func newSpanSet(spans []span) spanSet {
-	slices.SortFunc(spans, func(a, b span) int { return cmp.Compare(a.first, b.first) })
+	slices.SortFunc(spans, span.compare)
 	out := spans[:0]
 	for _, s := range spans {
 		if n := len(out) - 1; n >= 0 && s.first <= out[n].end {
@@ -47,7 +52,19 @@ func newSpanSet(spans []span) spanSet {
 }
 
 func (ss spanSet) contains(value uint32) bool {
-	return slices.ContainsFunc(ss, func(s span) bool { return s.first <= value && value < s.end })
+	i := sort.Search(len(ss), func(i int) bool { return value < ss[i].end })
+	return i < len(ss) && ss[i].first <= value
+}
+
+func (ss spanSet) complement() (out spanSet) {
+	next := uint32(0)
+	for _, s := range append(slices.Clip(ss), span{first: endOfValues}) {
+		if next < s.first {
+			out = append(out, span{next, s.first})
+		}
+		next = s.end
+	}
+	return out
 }
 
 // diagramEdge leads from a node to a child region. The edge covers the variable's values from the previous edge's end

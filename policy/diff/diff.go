@@ -51,6 +51,7 @@ type Endpoint struct {
 	prefix       netip.Prefix
 	subnets      []*Endpoint // the Network endpoints whose CIDRs lie directly within prefix
 	supernet     *Endpoint   // the narrowest other Network endpoint whose CIDR contains prefix
+	networkIndex int         // position among the Network endpoints
 	unreferenced bool        // no policy mentions this CIDR
 	isNewPod     bool        // the pod exists only after the change, so classIDs[0] is a placeholder
 	isBackend    bool        // the endpoint is the destination in CompareBackends, and may be another pod in each version
@@ -74,13 +75,11 @@ const (
 	SamePod                           // the pod connects to itself through a Service
 )
 
-// Line is one entry of the diff: a verdict change. It applies to every pair of a pod in Subjects and a peer in Peers,
+// Line is one entry of the diff: a verdict change. It applies to every pair of a pod in subjects and a peer in peers,
 // provided that the two share an IP family and their relative location equals PeerRelation.
 type Line struct {
-	// Direction is the direction whose decision changes. Subjects are the pods whose policies make that decision.
+	// Direction is the direction whose decision changes.
 	Direction       policy.Direction
-	Subjects        []Group
-	Peers           []Group // the peers; empty if PeerRelation is SamePod
 	PeerRelation    PeerRelation
 	Family          string // "IPv4" or "IPv6" if the change differs between IP families, otherwise empty
 	Ports           []PortRange
@@ -89,11 +88,9 @@ type Line struct {
 	// StillAllowed is as in a SelectorLine. It is set if this line replaces the SelectorLine of a first policy.
 	StillAllowed []SelectorLine
 
-	subjectGroupIDs, peerGroupIDs []int32 // sorted endpointGroup indexes of Subjects and Peers
+	subjects groupList // the pods whose policies make the decision for Direction
+	peers    groupList // empty if PeerRelation is SamePod
 }
-
-// Group is a set of endpoints that no policy distinguishes.
-type Group []*Endpoint
 
 // DecisionChange is a change in the decision for one direction, with the cause before and after.
 type DecisionChange struct {
@@ -143,18 +140,6 @@ func Compare(before, after policy.Cluster, g Grouping) Result {
 	return r
 }
 
-// addSelectors adds the lines that r.Lines does not already show.
-func (r *Result) addSelectors(lines []SelectorLine) {
-	for _, s := range lines {
-		switch i := slices.IndexFunc(r.Lines, s.duplicates); {
-		case i < 0:
-			r.Selectors = append(r.Selectors, s)
-		case s.isolates():
-			r.Lines[i].StillAllowed = append(r.Lines[i].StillAllowed, s.StillAllowed...)
-		}
-	}
-}
-
 // CompareExternal returns, by selector, all changes for connections between pods and hosts outside the cluster.
 // complete is false if the selectors are too complex.
 func CompareExternal(before, after policy.Cluster) (lines []SelectorLine, complete bool) {
@@ -171,7 +156,7 @@ func CompareExternal(before, after policy.Cluster) (lines []SelectorLine, comple
 }
 
 func newDiffer(before, after policy.Cluster) *differ {
-	d := &differ{profileTable: newProfileTable(), changesByProfiles: map[[4]int32][]*verdictChange{}, changeByCauses: map[[4]int32]*verdictChange{}, uniqueChanges: map[string]*verdictChange{}, peerGroupsByLine: map[lineKey][]int32{}}
+	d := &differ{profileTable: newProfileTable(), changesByProfiles: map[[4]int32][]*verdictChange{}, changeByCauses: map[[4]int32]*verdictChange{}, uniqueChanges: map[string]*verdictChange{}}
 	for v, c := range [numVersions]policy.Cluster{before, after} {
 		d.snapshots[v] = newSnapshot(c, d.profileTable)
 	}
@@ -190,12 +175,7 @@ func (d *differ) collectOtherEndpoints() {
 
 func (d *differ) run(g Grouping) Result {
 	d.collectOtherEndpoints()
-	for _, a := range d.endpointGroups {
-		for _, b := range d.endpointGroups {
-			d.diffGroups(a, b)
-		}
-		d.diffHairpin(a)
-	}
+	d.diffAllGroups()
 	keys := slices.Compact(sortInPlace(slices.Concat(d.snapshots[0].refs.labelKeys, d.snapshots[1].refs.labelKeys)))
 	return Result{Lines: d.buildLines(g), RemovedEndpoints: sortInPlace(d.removedNames), AddedEndpoints: sortInPlace(d.addedNames), Endpoints: d.endpoints, labelKeys: keys, grouping: g}
 }
@@ -217,7 +197,7 @@ type differ struct {
 	// cache of changeForCauses results, keyed by the ingress and egress cause IDs before and after
 	changeByCauses           map[[4]int32]*verdictChange
 	uniqueChanges            map[string]*verdictChange
-	peerGroupsByLine         map[lineKey][]int32
+	changes                  []*verdictChange // the values of uniqueChanges
 	removedNames, addedNames []string
 }
 

@@ -227,16 +227,16 @@ func checkRandomChange(t *testing.T, seed uint64) (flowsChecked, changes int) {
 // pairs iterates over the source and destination pairs that the line covers.
 func (l Line) pairs() iter.Seq2[*Endpoint, *Endpoint] {
 	return func(yield func(*Endpoint, *Endpoint) bool) {
-		for _, subjects := range l.Subjects {
-			for _, subject := range subjects {
+		for _, id := range l.subjects.ids {
+			for _, subject := range l.subjects.all[id].members {
 				if l.PeerRelation == SamePod {
 					if !yield(subject, subject) {
 						return
 					}
 					continue
 				}
-				for _, others := range l.Peers {
-					for _, other := range others {
+				for _, id := range l.peers.ids {
+					for _, other := range l.peers.all[id].members {
 						if subject == other || !l.matchesRelation(subject, other) {
 							continue
 						}

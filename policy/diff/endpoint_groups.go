@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
@@ -13,14 +12,19 @@ import (
 
 // endpointGroup is a set of endpoints that no policy of either version distinguishes.
 type endpointGroup struct {
-	id       int32
-	members  Group
-	classIDs [numVersions][2]int32
+	id      int32
+	members []*Endpoint
+	// endpointType and isNewPod are those of every member.
+	endpointType EndpointType
+	isNewPod     bool
+	classIDs     [numVersions][2]int32
 	// nodeIDs records which nodes the members are on. For each IP family, it is a set of pairs: the node index before
 	// the change and the node index after it.
 	nodeIDs [2]map[[numVersions]int32]bool
 	// isUnchanged holds the result of differ.isUnchanged for each direction.
 	isUnchanged [2]bool
+	// peersByLine holds the sorted IDs of the peer groups in each line that has this group as a subject.
+	peersByLine map[lineKey]*[]int32
 }
 
 func (d *differ) groupEndpoints() {
@@ -35,7 +39,10 @@ func (d *differ) groupEndpoints() {
 		key := fmt.Sprint(e.Type, e.isNewPod, e.isBackend, e.classIDs, nodeUnknown)
 		k := known[key]
 		if k == nil {
-			k = &endpointGroup{id: int32(len(d.endpointGroups)), classIDs: e.classIDs, nodeIDs: [2]map[[numVersions]int32]bool{{}, {}}}
+			k = &endpointGroup{
+				id: int32(len(d.endpointGroups)), endpointType: e.Type, isNewPod: e.isNewPod, classIDs: e.classIDs,
+				nodeIDs: [2]map[[numVersions]int32]bool{{}, {}}, peersByLine: map[lineKey]*[]int32{},
+			}
 			k.isUnchanged = [2]bool{d.isUnchanged(e, policy.Ingress), d.isUnchanged(e, policy.Egress)}
 			known[key] = k
 			d.endpointGroups = append(d.endpointGroups, k)
@@ -70,10 +77,8 @@ func (d *differ) isUnchanged(e *Endpoint, direction policy.Direction) bool {
 	return reflect.DeepEqual(inputs[0], inputs[1])
 }
 
-func (g *endpointGroup) endpointType() EndpointType { return g.members[0].Type }
-
 func (g *endpointGroup) isLinkLocal() bool {
-	return g.endpointType() == Network && linkLocalFlag(g.members[0].prefix.Addr()) == 1
+	return g.endpointType == Network && linkLocalFlag(g.members[0].prefix.Addr()) == 1
 }
 
 // hasFamily reports whether the group has IPs of family f in both versions.
@@ -81,22 +86,39 @@ func (g *endpointGroup) hasFamily(f int) bool {
 	return g.classIDs[0][f] != noIndex && g.classIDs[1][f] != noIndex
 }
 
-// diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. Traffic
-// within a group is evaluated even if the group has only one pod, so that all pods that the policies treat alike can
-// share one output line.
+// diffAllGroups records the verdict changes of all traffic from and to pods. The groups of pods come first in
+// d.endpointGroups. A pod is the outer loop in both directions, so that its profile rows stay in the processor's cache.
+func (d *differ) diffAllGroups() {
+	pods := slices.DeleteFunc(slices.Clone(d.endpointGroups), func(g *endpointGroup) bool { return g.endpointType != Pod })
+	for _, client := range pods {
+		for _, server := range d.endpointGroups {
+			d.diffGroups(client, server)
+		}
+		d.diffHairpin(client)
+	}
+	for _, server := range pods {
+		for _, client := range d.endpointGroups[len(pods):] {
+			d.diffGroups(client, server)
+		}
+	}
+}
+
+// diffGroups records the verdict changes for traffic from group a to group b, of which at least one has pods. A domain
+// name is never a source. Traffic within a group is evaluated even if the group has only one pod, so that all pods
+// that the policies treat alike can share one output line.
 func (d *differ) diffGroups(a, b *endpointGroup) {
 	if a.isUnchanged[policy.Egress] && b.isUnchanged[policy.Ingress] {
 		return
 	}
-	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
+	if a.endpointType == Domain {
 		return
 	}
-	if b.members[0].isNewPod && a.isLinkLocal() {
+	if b.isNewPod && a.isLinkLocal() {
 		// link-local IPs count as the pod's own node; skip them, or the diff would list that traffic for every new
 		// workload
 		return
 	}
-	if a.endpointType() != Node && b.endpointType() != Node {
+	if a.endpointType != Node && b.endpointType != Node {
 		d.recordChanges(a, b, Unrelated, [2][]*verdictChange{d.changesInFamily(a, b, 0, Unrelated), d.changesInFamily(a, b, 1, Unrelated)})
 		return
 	}
@@ -116,7 +138,7 @@ func (d *differ) diffGroups(a, b *endpointGroup) {
 // IP family f. One of the two groups contains pods, and the other contains node IPs.
 func possibleRelations(a, b *endpointGroup, f int) []PeerRelation {
 	pods, nodes := a, b
-	if a.endpointType() == Node {
+	if a.endpointType == Node {
 		pods, nodes = b, a
 	}
 	var found [SamePod]bool
@@ -155,9 +177,9 @@ func (d *differ) changesInFamily(a, b *endpointGroup, f int, relation PeerRelati
 		from, to := a.classIDs[v][f], b.classIDs[v][f]
 		profile := func(k *endpointGroup, direction policy.Direction, subject, other int32) int32 {
 			switch {
-			case k.endpointType() != Pod:
+			case k.endpointType != Pod:
 				return allowAllProfile
-			case v == 0 && (a.members[0].isNewPod || b.members[0].isNewPod):
+			case v == 0 && (a.isNewPod || b.isNewPod):
 				return absentProfile
 			}
 			return sn.profileID(subject, other, direction, k.nodeRelation(v, f, relation))
@@ -179,7 +201,7 @@ func (g *endpointGroup) nodeRelation(v, f int, relation PeerRelation) nodeRelati
 
 // diffHairpin records the verdict changes for pods of group k that connect to themselves through a Service.
 func (d *differ) diffHairpin(k *endpointGroup) {
-	if k.endpointType() != Pod || k.members[0].isNewPod || k.isUnchanged == [2]bool{true, true} {
+	if k.endpointType != Pod || k.isNewPod || k.isUnchanged == [2]bool{true, true} {
 		return
 	}
 	var found [2][]*verdictChange
@@ -212,100 +234,4 @@ func (sn *snapshot) hairpinProfile(l *addrClass, d policy.Direction) int32 {
 		}
 		return v.Ingress
 	})
-}
-
-// lineKey identifies an output line by everything except its peers.
-type lineKey struct {
-	change         *verdictChange
-	subjectGroupID int32
-	relation       PeerRelation
-	family         int // IP family index, or noIndex for both families
-}
-
-// recordChanges stores the verdict changes for traffic from group a to group b. found is indexed by IP family. If both
-// families have the same changes, they are stored once, without a family.
-func (d *differ) recordChanges(a, b *endpointGroup, relation PeerRelation, found [2][]*verdictChange) {
-	add := func(all []*verdictChange, family int) {
-		for _, i := range all {
-			subject, other := b, a
-			if i.direction == policy.Egress {
-				subject, other = a, b
-			}
-			key := lineKey{i, subject.id, relation, family}
-			d.peerGroupsByLine[key] = append(d.peerGroupsByLine[key], other.id)
-		}
-	}
-	both := a.hasFamily(0) && b.hasFamily(0) && a.hasFamily(1) && b.hasFamily(1)
-	if !both || slices.Equal(found[0], found[1]) {
-		add(found[0], noIndex)
-		if !both {
-			add(found[1], noIndex)
-		}
-		return
-	}
-	add(found[0], 0)
-	add(found[1], 1)
-}
-
-// buildLines returns the sorted entries of the diff. Groups of pods whose verdicts change in the same way, for traffic
-// with the same peers, are merged into one Line.
-func (d *differ) buildLines(g Grouping) []Line {
-	type mergeKey struct {
-		change   *verdictChange
-		relation PeerRelation
-		family   int
-		names    [2]isolationNames // by direction
-		peerKey  string
-	}
-	subjects, peers := map[mergeKey][]int32{}, map[string][]int32{}
-	for key, all := range d.peerGroupsByLine {
-		s := mergeKey{change: key.change, relation: key.relation, family: key.family}
-		s.names[policy.Ingress] = d.namesFor(key.change, policy.Ingress, key.subjectGroupID)
-		for clients, others := range d.splitPeers(key, all, g) {
-			if key.relation == SamePod {
-				others = nil
-			}
-			s.names[policy.Egress], s.peerKey = clients, encodeIDs(others)
-			subjects[s], peers[s.peerKey] = append(subjects[s], key.subjectGroupID), others
-		}
-	}
-	out := make([]Line, 0, len(subjects))
-	for s, groupIDs := range subjects {
-		slices.Sort(groupIDs)
-		others := peers[s.peerKey]
-		if len(groupIDs) == 1 && slices.Equal(groupIDs, others) && len(d.endpointGroups[groupIDs[0]].members) == 1 {
-			continue // the group's only pod cannot be its own peer
-		}
-		l := Line{
-			subjectGroupIDs: groupIDs, peerGroupIDs: others, Peers: d.groupsByID(others),
-			Direction: s.change.direction, Subjects: d.groupsByID(groupIDs), PeerRelation: s.relation, Family: familyName(s.family),
-			Ports: s.change.ports, Allowed: s.change.allowed, DecisionChanges: withNames(s.change.decisionChanges, s.names),
-		}
-		out = append(out, l)
-	}
-	slices.SortFunc(out, Line.compare)
-	return out
-}
-
-func familyName(f int) string {
-	if f == noIndex {
-		return ""
-	}
-	return [2]string{"IPv4", "IPv6"}[f]
-}
-
-func encodeIDs(all []int32) string {
-	var b strings.Builder
-	for _, id := range all {
-		b.Write([]byte{byte(id >> 24), byte(id >> 16), byte(id >> 8), byte(id)})
-	}
-	return b.String()
-}
-
-func (d *differ) groupsByID(groupIDs []int32) []Group {
-	out := make([]Group, len(groupIDs))
-	for i, id := range groupIDs {
-		out[i] = d.endpointGroups[id].members
-	}
-	return out
 }

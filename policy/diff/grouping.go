@@ -42,13 +42,14 @@ func (d *differ) namesFor(c *verdictChange, direction policy.Direction, groupID 
 }
 
 // splitPeers divides the peers of a line by the policies that isolate its clients.
-func (d *differ) splitPeers(key lineKey, peers []int32, g Grouping) map[isolationNames][]int32 {
-	if key.change.direction == policy.Egress {
-		return map[isolationNames][]int32{d.namesFor(key.change, policy.Egress, key.subjectGroupID): peers}
+func (d *differ) splitPeers(change *verdictChange, subjectID int32, peers []int32, g Grouping) map[isolationNames][]int32 {
+	// If only the subject's own decision changes, the peers' policies are not part of the cause.
+	if len(change.decisionChanges) == 1 {
+		return map[isolationNames][]int32{d.namesFor(change, policy.Egress, subjectID): peers}
 	}
 	parts := map[isolationNames][]int32{}
 	for _, id := range peers {
-		names := d.namesFor(key.change, policy.Egress, id)
+		names := d.namesFor(change, policy.Egress, id)
 		parts[names] = append(parts[names], id)
 		if g == ByServer && len(parts) > maxNamedClients {
 			return map[isolationNames][]int32{{unnamedPolicies, unnamedPolicies}: peers}

@@ -11,14 +11,30 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
+// groupList is a set of endpoint groups.
+type groupList struct {
+	ids []int32 // sorted indexes into all
+	all []*endpointGroup
+}
+
+func (l groupList) contains(e *Endpoint) bool {
+	_, found := slices.BinarySearch(l.ids, e.groupID)
+	return found
+}
+
+func (l groupList) containsFunc(matches func(*Endpoint) bool) bool {
+	return slices.ContainsFunc(l.ids, func(id int32) bool { return slices.ContainsFunc(l.all[id].members, matches) })
+}
+
+func (l groupList) firstName() string {
+	if len(l.ids) == 0 {
+		return ""
+	}
+	return l.all[l.ids[0]].members[0].Name
+}
+
 // compare orders lines by subject, direction, new verdict (denied first) and peer.
 func (l Line) compare(m Line) int {
-	first := func(all []Group) string {
-		if len(all) == 0 {
-			return ""
-		}
-		return all[0][0].Name
-	}
 	verdict := func(l Line) int {
 		if l.Allowed {
 			return 1
@@ -26,16 +42,18 @@ func (l Line) compare(m Line) int {
 		return 0
 	}
 	order := cmp.Or(
-		strings.Compare(first(l.Subjects), first(m.Subjects)), cmp.Compare(l.Direction, m.Direction), cmp.Compare(verdict(l), verdict(m)),
-		strings.Compare(first(l.Peers), first(m.Peers)), cmp.Compare(l.PeerRelation, m.PeerRelation), strings.Compare(l.Family, m.Family),
+		strings.Compare(l.subjects.firstName(), m.subjects.firstName()), cmp.Compare(l.Direction, m.Direction), cmp.Compare(verdict(l), verdict(m)),
+		strings.Compare(l.peers.firstName(), m.peers.firstName()), cmp.Compare(l.PeerRelation, m.PeerRelation), strings.Compare(l.Family, m.Family),
 	)
 	if order != 0 {
 		return order
 	}
-	return cmp.Or(strings.Compare(fmt.Sprint(l.Ports, l.DecisionChanges), fmt.Sprint(m.Ports, m.DecisionChanges)), cmp.Compare(len(l.Subjects), len(m.Subjects)))
+	return cmp.Or(strings.Compare(fmt.Sprint(l.Ports, l.DecisionChanges), fmt.Sprint(m.Ports, m.DecisionChanges)), cmp.Compare(len(l.subjects.ids), len(m.subjects.ids)))
 }
 
-func (l Line) hasOneSubject() bool { return len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 }
+func (l Line) hasOneSubject() bool {
+	return len(l.subjects.ids) == 1 && len(l.subjects.all[l.subjects.ids[0]].members) == 1
+}
 
 // hasPort reports whether the line covers the given protocol and port.
 func (l Line) hasPort(p identity.Protocol, port uint16) bool {
@@ -62,14 +80,13 @@ func (l Line) covers(f Flow) bool {
 	if l.Direction == policy.Egress {
 		subject, other = f.From, f.To
 	}
-	if _, ok := slices.BinarySearch(l.subjectGroupIDs, subject.groupID); !ok || l.Family != "" && l.Family != f.Family || !l.hasPort(f.Protocol, f.Port) {
+	if !l.subjects.contains(subject) || l.Family != "" && l.Family != f.Family || !l.hasPort(f.Protocol, f.Port) {
 		return false
 	}
 	if subject == other || l.PeerRelation == SamePod {
 		return subject == other && l.PeerRelation == SamePod
 	}
-	_, ok := slices.BinarySearch(l.peerGroupIDs, other.groupID)
-	return ok && l.matchesRelation(subject, other)
+	return l.peers.contains(other) && l.matchesRelation(subject, other)
 }
 
 // externalEndpoint returns the narrowest external CIDR endpoint that contains a, or nil. For an IP of the API server,

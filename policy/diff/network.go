@@ -51,7 +51,8 @@ func (d *differ) collectNetworks() {
 	slices.SortFunc(all, func(a, b *Endpoint) int { return a.prefix.Compare(b.prefix) })
 	taken := d.collectClusterAddrs()
 	var enclosing []*Endpoint // stack of enclosing CIDRs, widest first
-	for _, e := range all {
+	for i, e := range all {
+		e.networkIndex = i
 		for len(enclosing) > 0 && !enclosing[len(enclosing)-1].prefix.Contains(e.prefix.Addr()) {
 			enclosing = enclosing[:len(enclosing)-1]
 		}
@@ -161,24 +162,28 @@ func (c clusterAddrs) findExternalAddr(e *Endpoint) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// ipBlocks summarizes the CIDR endpoints among endpoints as a short list of CIDRs with exceptions.
-func ipBlocks(endpoints []*Endpoint) []policy.IPBlock {
-	included := map[*Endpoint]bool{}
-	for _, e := range endpoints {
-		included[e] = e.Type == Network
+// ipBlocks summarizes Network endpoints as a short, sorted list of CIDRs with exceptions.
+func ipBlocks(networks []*Endpoint) []policy.IPBlock {
+	size := 0
+	for _, e := range networks {
+		size = max(size, e.networkIndex+1)
+	}
+	included := make([]bool, size)
+	for _, e := range networks {
+		included[e.networkIndex] = true
 	}
 	// A CIDR that no policy mentions, or that lies entirely within the cluster, never becomes an exception: it counts
 	// as included whenever the enclosing CIDR is included.
 	var in func(e *Endpoint) bool
 	in = func(e *Endpoint) bool {
-		if !included[e] && e.supernet != nil && (e.unreferenced || !e.sampleAddrs[familyIndex(e.prefix.Addr())].IsValid()) {
-			return in(e.supernet)
+		if e.networkIndex < size && included[e.networkIndex] {
+			return true
 		}
-		return included[e]
+		return e.supernet != nil && (e.unreferenced || !e.sampleAddrs[familyIndex(e.prefix.Addr())].IsValid()) && in(e.supernet)
 	}
 	var out []policy.IPBlock
-	for _, e := range endpoints {
-		if e.Type != Network || e.supernet != nil && in(e.supernet) {
+	for _, e := range networks {
+		if e.supernet != nil && in(e.supernet) {
 			continue
 		}
 		b := policy.IPBlock{CIDR: e.prefix}
@@ -195,5 +200,6 @@ func ipBlocks(endpoints []*Endpoint) []policy.IPBlock {
 		except(e)
 		out = append(out, b)
 	}
+	slices.SortFunc(out, func(a, b policy.IPBlock) int { return a.CIDR.Compare(b.CIDR) })
 	return out
 }

@@ -32,9 +32,9 @@ func protocolAt(position uint32) identity.Protocol {
 	return [numProtocolSlots]identity.Protocol{identity.TCP, identity.UDP, identity.SCTP, 1}[position>>16]
 }
 
-// portBoundaries returns the positions on the port axis where a port range starts and ends (exclusive).
-func portBoundaries(p identity.Protocol, first, last uint16) []uint32 {
-	return []uint32{protocolSlot(p)<<16 | uint32(first), protocolSlot(p)<<16 + uint32(last) + 1}
+// portSpan returns the positions of a port range on the port axis.
+func portSpan(p identity.Protocol, first, last uint16) span {
+	return span{protocolSlot(p)<<16 | uint32(first), protocolSlot(p)<<16 + uint32(last) + 1}
 }
 
 // Cause is the reason why a flow is allowed or denied in one direction.
@@ -265,35 +265,27 @@ func (sn *snapshot) evaluatePair(q pairQuery) int32 {
 }
 
 // buildProfile builds the port profile for the policies in s and returns its ID. It calls decide once for each interval
-// between the port boundaries that the policies mention, because the decision is constant within an interval.
+// between the boundaries of the rules' port ranges, and once for all ports outside those ranges.
 func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
-	starts := s.portBoundaries
-	if len(s.namedPorts) > 0 && destination != nil {
-		starts = slices.Clone(starts)
+	ranges := slices.Clone(s.numberedPorts)
+	if destination != nil {
 		for _, p := range s.namedPorts {
 			for _, n := range identity.PortNumbers(destination.Ports, p.Protocol, p.Name) {
-				starts = append(starts, portBoundaries(p.Protocol, n, n)...)
+				ranges = append(ranges, portSpan(p.Protocol, n, n))
 			}
 		}
-		slices.Sort(starts)
-		starts = slices.Compact(starts)
 	}
-	unusedProtocolCause := int32(noIndex) // cached cause for protocols that no rule mentions
+	starts := []uint32{0}
+	for _, r := range ranges {
+		starts = append(starts, r.first, r.end)
+	}
+	const withoutPorts = (numProtocolSlots - 1) << 16 // no port range matches this position
+	mentioned, otherCause := newSpanSet(ranges), sn.internDecisionCause(decide(protocolAt(withoutPorts), 0))
 	var segments []portSegment
-	for _, from := range starts {
-		if from > (numProtocolSlots-1)<<16 {
-			break
-		}
-		cause, protocolUsed := unusedProtocolCause, s.protocolUsed[from>>16]
-		if protocolUsed || unusedProtocolCause == noIndex {
-			position := from
-			if !protocolUsed {
-				position = (numProtocolSlots - 1) << 16
-			}
-			cause = sn.internDecisionCause(decide(protocolAt(position), uint16(position)))
-		}
-		if !protocolUsed {
-			unusedProtocolCause = cause
+	for _, from := range slices.Compact(sortInPlace(starts)) {
+		cause := otherCause
+		if mentioned.contains(from) {
+			cause = sn.internDecisionCause(decide(protocolAt(from), uint16(from)))
 		}
 		if len(segments) == 0 || segments[len(segments)-1].causeID != cause {
 			segments = append(segments, portSegment{from, cause})

@@ -41,48 +41,6 @@ type podFilter struct {
 	isOneWorkload bool // the filter describes a workload of the input instead of a selector
 }
 
-// isRepresentedBy reports whether a line about e makes a line about f redundant. No pod represents a whole namespace,
-// because the namespace may have other workloads than those in the input.
-func (f podFilter) isRepresentedBy(e *Endpoint) bool {
-	if len(f.labels) == 0 && !f.isOneWorkload {
-		return false
-	}
-	for key, value := range f.labels {
-		if has, ok := e.Labels[key]; !ok || has != value {
-			return false
-		}
-	}
-	return e.Type == Pod && strings.HasPrefix(e.Name, f.namespace+"/")
-}
-
-// duplicates reports whether the change s is already shown by l, a diff line about existing pods.
-func (s SelectorLine) duplicates(l Line) bool {
-	if s.allNamespaces {
-		return false
-	}
-	same := func(a, b Cause) bool {
-		return a == b || b.IsolatedBy != "" && slices.Contains(strings.Split(a.IsolatedBy, ", "), b.IsolatedBy)
-	}
-	has := func(groups []Group, matches func(*Endpoint) bool) bool {
-		return slices.ContainsFunc(groups, func(g Group) bool { return slices.ContainsFunc(g, matches) })
-	}
-	if t := l.DecisionChanges[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subjectFilter.isRepresentedBy) {
-		return false
-	}
-	if !s.byPortName && !slices.Equal(l.Ports, s.Ports) {
-		return false
-	}
-	if s.onlyAPIServer {
-		return has(l.Peers, (*Endpoint).isAPIServer)
-	}
-	if s.externalPeers == nil {
-		return has(l.Peers, s.peerFilter.isRepresentedBy)
-	}
-	return !slices.ContainsFunc(s.externalPeers, func(x *Endpoint) bool {
-		return !x.unreferenced && !has(l.Peers, func(e *Endpoint) bool { return e.Name == x.Name })
-	})
-}
-
 // regionDescriber describes a region (a set of connections) as human-readable selectors, based on the values that each
 // variable takes in the region.
 type regionDescriber struct {
@@ -188,9 +146,10 @@ func (d *regionDescriber) addPeers(l *SelectorLine) {
 		l.externalPeers = endpointsInSpans(d.networks, d.includeVar(varPeerNetwork))
 		hasWholeFamily := slices.ContainsFunc(l.externalPeers, func(e *Endpoint) bool { return e.prefix.Bits() == 0 })
 		l.allNamespaces = hasWholeFamily && types.contains(peerOtherPod)
-		l.Peers = formatCIDRs(l.externalPeers)
 		if len(l.externalPeers) == len(d.networks) {
-			l.Peers, l.externalPeers = []string{"anywhere"}, l.externalPeers[:1]
+			l.Peers, l.externalPeers = []string{"anywhere"}, d.networks[:1]
+		} else {
+			l.Peers = formatCIDRs(l.externalPeers)
 		}
 		if !types.contains(peerOtherPod) {
 			l.Peers[len(l.Peers)-1] += exceptPods
@@ -257,11 +216,13 @@ func (d *regionDescriber) formatRequirements(variables []diagramVar) (out []stri
 	for _, v := range variables {
 		key, all := d.labelKeys.texts[v-v.group()], d.includeVar(v)
 		negated := all.contains(endOfValues - 1)
+		values := all
+		if negated {
+			values = all.complement()
+		}
 		var listed []string
-		for i, text := range d.labelValues.texts {
-			if i != labelUnset && all.contains(uint32(i)) != negated {
-				listed = append(listed, text)
-			}
+		for _, s := range values {
+			listed = append(listed, d.labelValues.texts[max(s.first, labelUnset+1):s.end]...)
 		}
 		slices.Sort(listed)
 		one, several := "=", " in ("

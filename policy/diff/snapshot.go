@@ -209,13 +209,11 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, class *addrClass) (bits uint8) {
 
 // policySet holds the policies that apply to a pod in one direction.
 type policySet struct {
-	policies []policy.Policy // copies of the policies, with the rules of the opposite direction removed
-	peerIDs  []int32
-	// encoded protocol and port positions (see numProtocolSlots) at which the decision may change
-	portBoundaries []uint32
-	namedPorts     []policy.Port
-	protocolUsed   [numProtocolSlots]bool
-	isolatedBy     string
+	policies      []policy.Policy // copies of the policies, with the rules of the opposite direction removed
+	peerIDs       []int32
+	numberedPorts []span // the rules' port ranges, as positions on the port axis (see numProtocolSlots)
+	namedPorts    []policy.Port
+	isolatedBy    string
 	// comparesNamespaces means that the decisions also depend on whether the peer is in the subject's namespace.
 	comparesNamespaces bool
 }
@@ -240,7 +238,7 @@ func (sn *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
 }
 
 func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *policySet {
-	s := &policySet{portBoundaries: []uint32{0, 1 << 16, 2 << 16, 3 << 16}}
+	s := &policySet{}
 	var isolating []string
 	for _, i := range policyIndexes {
 		q := sn.cluster.Policies[i]
@@ -262,8 +260,8 @@ func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *polic
 	}
 	slices.Sort(s.peerIDs)
 	s.peerIDs = slices.Compact(s.peerIDs)
-	slices.Sort(s.portBoundaries)
-	s.portBoundaries = slices.Compact(s.portBoundaries)
+	slices.SortFunc(s.numberedPorts, span.compare)
+	s.numberedPorts = slices.Compact(s.numberedPorts)
 	slices.Sort(isolating)
 	s.isolatedBy = strings.Join(isolating, ", ")
 	return s
@@ -271,11 +269,10 @@ func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *polic
 
 func (s *policySet) addPorts(ports []policy.Port) {
 	for _, p := range ports {
-		s.protocolUsed[protocolSlot(p.Protocol)] = true
 		if p.Name != "" {
 			s.namedPorts = append(s.namedPorts, p)
 			continue
 		}
-		s.portBoundaries = append(s.portBoundaries, portBoundaries(p.Protocol, p.First, p.Last)...)
+		s.numberedPorts = append(s.numberedPorts, portSpan(p.Protocol, p.First, p.Last))
 	}
 }

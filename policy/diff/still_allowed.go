@@ -23,11 +23,16 @@ func (t DecisionChange) isolates() bool {
 func (s *connectionSpace) addStillAllowed(clusters [numVersions]policy.Cluster, lines []SelectorLine) {
 	defer func(steps int) { s.steps = steps }(s.steps)
 	s.stepLimit = s.steps + maxSteps/2
+	byNamespace := map[string][numVersions]policy.Cluster{"": clusters}
 	for i, l := range lines {
 		if l.New.Allowed || !l.Partial && !l.isolates() {
 			continue
 		}
-		found := s.stillAllowed(clusters, l)
+		namespace := l.subjectFilter.namespace
+		if _, known := byNamespace[namespace]; !known {
+			byNamespace[namespace] = withPolicies(clusters, func(q policy.Policy, _ int) bool { return mayApplyIn(q, namespace) })
+		}
+		found := s.stillAllowed(byNamespace[namespace], l)
 		if s.overStepLimit() {
 			return
 		}
@@ -38,9 +43,6 @@ func (s *connectionSpace) addStillAllowed(clusters [numVersions]policy.Cluster, 
 func (s *connectionSpace) stillAllowed(clusters [numVersions]policy.Cluster, l SelectorLine) (out []SelectorLine) {
 	s.fixed = l.regions.fixed
 	defer func() { s.fixed = nil }()
-	if namespace := l.subjectFilter.namespace; namespace != "" {
-		clusters = withPolicies(clusters, func(q policy.Policy, _ int) bool { return mayApplyIn(q, namespace) })
-	}
 	scope := s.and(l.regions.subjects, s.where(varPeerType, span{0, peerSamePod}))
 	if peer := s.fixedPod(varPeerLabels, 1); peer != nil {
 		scope = s.and(scope, s.wherePeerIs(peer))

@@ -15,8 +15,9 @@ import (
 // NameIndex abbreviates lists of endpoints for display. If a list contains all pods of a workload or namespace, the
 // pods are replaced by the name of the workload or namespace.
 type NameIndex struct {
-	workloads       []workload // sorted by namespace and name
-	countsByGroup   map[int32][]workloadCount
+	workloads       []workload        // sorted by namespace and name
+	countsByGroup   [][]workloadCount // by group ID
+	namesByGroup    map[int32][]string
 	addrCountByNode map[string]int // number of IPs of each node
 	totalNodeAddrs  int            // total number of node IPs
 	apiServerAddrs  [2]int         // number of IPs of the API server by family, including those of nodes
@@ -35,7 +36,8 @@ type workloadCount struct{ workload, pods int }
 
 // NameIndex returns an index for abbreviating the endpoints of r.
 func (r Result) NameIndex() NameIndex {
-	n := NameIndex{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}, grouping: r.grouping}
+	n := NameIndex{namesByGroup: map[int32][]string{}, addrCountByNode: map[string]int{}, grouping: r.grouping}
+	n.countsByGroup = make([][]workloadCount, len(r.Endpoints)+1) // the backend of CompareBackends has another group
 	known := map[string]*workload{}
 	for _, e := range r.Endpoints {
 		if e.isAPIServer() {
@@ -87,7 +89,7 @@ func workloadBaseName(workload string) string {
 
 // Abbreviate returns the abbreviated names of a line's subjects and peers.
 func (n NameIndex) Abbreviate(l Line) (subjects, others []string) {
-	subjects, others = n.groupNames(l.Subjects), n.groupNames(l.Peers)
+	subjects, others = n.groupNames(l.subjects), n.groupNames(l.peers)
 	if l.hasOneSubject() && len(others) > 1 {
 		// The subject is a single pod, so remove it from the peer list: it has no other replica to connect to.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == subjects[0] })
@@ -95,45 +97,47 @@ func (n NameIndex) Abbreviate(l Line) (subjects, others []string) {
 	return subjects, others
 }
 
-func (n NameIndex) groupNames(groups []Group) []string {
-	var out, domains []string
-	var networks, apiServerAddrs []*Endpoint
-	chosen := podSelection{groupIDs: map[int32]bool{}, countByWorkload: make([]int, len(n.workloads))}
-	nodes := map[string]int{}
-	addresses := 0
-	for _, g := range groups {
-		switch g[0].Type {
+// groupNames is listGroups with a cache for single groups, which most lines have at one end.
+func (n NameIndex) groupNames(groups groupList) []string {
+	if len(groups.ids) != 1 {
+		return n.listGroups(groups)
+	}
+	id := groups.ids[0]
+	if n.namesByGroup[id] == nil {
+		n.namesByGroup[id] = n.listGroups(groups)
+	}
+	return slices.Clone(n.namesByGroup[id])
+}
+
+func (n NameIndex) listGroups(groups groupList) []string {
+	var domains []string
+	var nodes, networks, apiServerAddrs []*Endpoint
+	chosen := podSelection{groups: groups}
+	for _, id := range groups.ids {
+		switch g := groups.all[id]; g.endpointType {
 		case Pod:
-			if g[0].isBackend {
-				return []string{workloadOf(g[0])}
+			if g.members[0].isBackend {
+				return []string{workloadOf(g.members[0])}
 			}
-			chosen.groupIDs[g[0].groupID] = true
-			for _, s := range n.countsByGroup[g[0].groupID] {
+			if chosen.countByWorkload == nil {
+				chosen.countByWorkload = make([]int, len(n.workloads))
+			}
+			for _, s := range n.countsByGroup[id] {
 				chosen.countByWorkload[s.workload] += s.pods
 			}
 		case Node:
-			for _, e := range g {
-				nodes[e.Name]++
-				addresses++
-			}
+			nodes = append(nodes, g.members...)
 		case Network:
-			networks = append(networks, g...)
+			networks = append(networks, g.members...)
 		case APIServer:
-			apiServerAddrs = append(apiServerAddrs, g...)
+			apiServerAddrs = append(apiServerAddrs, g.members...)
 		case Domain:
-			for _, e := range g {
+			for _, e := range g.members {
 				domains = append(domains, e.Name)
 			}
 		}
 	}
-	if addresses > 0 && addresses == n.totalNodeAddrs && len(nodes) > 1 {
-		out = append(out, "all nodes")
-	} else {
-		out = append(out, n.nodeNames(nodes, groups)...)
-	}
-	out = slices.Concat(out, n.apiServerNames(apiServerAddrs), n.podNames(chosen), domains)
-	slices.SortFunc(networks, func(a, b *Endpoint) int { return a.prefix.Addr().Compare(b.prefix.Addr()) })
-	return append(out, formatCIDRs(networks)...)
+	return slices.Concat(n.nodeNames(nodes), n.apiServerNames(apiServerAddrs), n.podNames(chosen), domains, formatCIDRs(networks))
 }
 
 // apiServerNames returns the name of the API server. It adds each IP if endpoints has only some of its family.
@@ -163,43 +167,50 @@ func formatCIDRs(networks []*Endpoint) (out []string) {
 	return out
 }
 
-// nodeNames returns the names of the nodes in groups. It adds the IP if only some of a node's IPs are included.
-func (n NameIndex) nodeNames(nodes map[string]int, groups []Group) []string {
-	var out []string
-	for _, g := range groups {
-		for _, e := range g {
-			if e.Type == Node && nodes[e.Name] < n.addrCountByNode[e.Name] {
-				out = append(out, fmt.Sprintf("node %s (%s)", e.Name, e.Address))
-			} else if e.Type == Node {
-				out = append(out, "node "+e.Name)
-			}
+// nodeNames returns the names of the nodes with the given IPs. It adds the IP if only some of a node's IPs are included.
+func (n NameIndex) nodeNames(addrs []*Endpoint) (out []string) {
+	countByNode := map[string]int{}
+	for _, e := range addrs {
+		countByNode[e.Name]++
+	}
+	if len(addrs) == n.totalNodeAddrs && len(countByNode) > 1 {
+		return []string{"all nodes"}
+	}
+	for _, e := range addrs {
+		if countByNode[e.Name] < n.addrCountByNode[e.Name] {
+			out = append(out, fmt.Sprintf("node %s (%s)", e.Name, e.Address))
+		} else {
+			out = append(out, "node "+e.Name)
 		}
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+	return slices.Compact(sortInPlace(out))
 }
 
 // podSelection is a subset of the pods, specified as a set of endpoint groups.
 type podSelection struct {
-	groupIDs        map[int32]bool
-	inverted        bool  // select the pods that are not in groupIDs
-	countByWorkload []int // number of selected pods per workload
+	groups          groupList
+	inverted        bool  // select the pods that are not in groups
+	countByWorkload []int // number of selected pods per workload; nil if groups has no pods
 }
 
 // podNames returns the names of the selected pods, or "all pods" with exceptions if that is shorter.
 func (n NameIndex) podNames(s podSelection) []string {
-	if len(s.groupIDs) == 0 {
+	if s.countByWorkload == nil {
 		return nil
 	}
-	rest := podSelection{groupIDs: s.groupIDs, inverted: true, countByWorkload: make([]int, len(s.countByWorkload))}
+	in := n.listPods(s)
+	if len(in) == 1 {
+		return in
+	}
+	rest := podSelection{groups: s.groups, inverted: true, countByWorkload: make([]int, len(s.countByWorkload))}
 	for i, w := range n.workloads {
 		rest.countByWorkload[i] = len(w.pods) - s.countByWorkload[i]
 	}
-	in, out := n.listPods(s), n.listPods(rest)
+	out := n.listPods(rest)
 	switch {
-	case len(out) == 0 && len(in) > 1:
+	case len(out) == 0:
 		return []string{"all pods"}
-	case len(out) > 0 && len(out)+1 < len(in):
+	case len(out)+1 < len(in):
 		return []string{"all pods (but not " + strings.Join(out, ", ") + ")"}
 	case n.grouping == ByServer:
 		return withNamespaceExceptions(in, out)
@@ -249,7 +260,7 @@ func (n NameIndex) listPods(s podSelection) []string {
 				out = append(out, w.name)
 			default:
 				for _, e := range w.pods {
-					if s.groupIDs[e.groupID] != s.inverted {
+					if s.groups.contains(e) != s.inverted {
 						out = append(out, e.Name)
 					}
 				}

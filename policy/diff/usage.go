@@ -27,7 +27,7 @@ func (r Result) LineUsage(flows []*RecordedFlow) []Usage {
 	out := make([]Usage, len(r.Lines))
 	bySubject := map[int32][]int{}
 	for i, l := range r.Lines {
-		for _, s := range l.subjectGroupIDs {
+		for _, s := range l.subjects.ids {
 			bySubject[s] = append(bySubject[s], i)
 		}
 	}

@@ -16,6 +16,7 @@ type verdictChange struct {
 	ports           []PortRange
 	allowed         bool
 	key             string
+	id              int32 // index into differ.changes
 }
 
 // PortRange is an inclusive port range of one protocol. Protocol 0 represents all protocols without ports.
@@ -63,7 +64,8 @@ func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
 	for i, found := range order {
 		key := fmt.Sprint(found.key, found.ports)
 		if d.uniqueChanges[key] == nil {
-			found.key = key
+			found.key, found.id = key, int32(len(d.changes))
+			d.changes = append(d.changes, found)
 			d.uniqueChanges[key] = found
 		}
 		order[i] = d.uniqueChanges[key]
