@@ -127,3 +127,28 @@ func clustersWithCIDRList(n int) (before, after policy.Cluster) {
 	after.Policies = before.Policies[:1]
 	return before, after
 }
+
+func TestSharedPoliciesDoNotMultiplyAllocations(t *testing.T) {
+	allocated := func(shared int) uint64 {
+		var after policy.Cluster
+		after.Namespaces = []identity.Namespace{{Name: "a"}}
+		for i := range 200 {
+			l := labels.Set{"app": fmt.Sprint("w", i)}
+			after.Pods = append(after.Pods, identity.Pod{Namespace: "a", Name: fmt.Sprint("w", i), Labels: l, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 0, byte(i + 2)})}})
+			after.Policies = append(after.Policies, policy.Policy{Namespace: "a", Name: fmt.Sprint("w", i), Subject: labels.SelectorFromSet(l), Ingress: &policy.Rules{}, Egress: &policy.Rules{}})
+		}
+		for i := range shared {
+			after.Policies = append(after.Policies, policy.Policy{Namespace: "a", Name: fmt.Sprint("shared", i), Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}})
+		}
+		before := after
+		before.Policies = nil
+		var start, end runtime.MemStats
+		runtime.ReadMemStats(&start)
+		Compare(before, after, ByCause)
+		runtime.ReadMemStats(&end)
+		return (end.TotalAlloc - start.TotalAlloc) >> 20
+	}
+	if one, many := allocated(1), allocated(30); many > 2*one {
+		t.Errorf("30 shared policies allocate %d MB, want at most twice the %d MB of one", many, one)
+	}
+}

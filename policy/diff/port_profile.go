@@ -268,11 +268,13 @@ func (sn *snapshot) evaluatePair(q pairQuery) int32 {
 // between the boundaries of the rules' port ranges, and once for all ports outside those ranges.
 func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
 	ranges := slices.Clone(s.numberedPorts)
-	if destination != nil {
-		for _, p := range s.namedPorts {
-			for _, n := range identity.PortNumbers(destination.Ports, p.Protocol, p.Name) {
-				ranges = append(ranges, portSpan(p.Protocol, n, n))
-			}
+	for _, p := range s.namedPorts {
+		if destination == nil { // it may be an unknown pod, on which a Deny rule's named port matches any port
+			ranges = append(ranges, portSpan(p.Protocol, 0, 65535))
+			continue
+		}
+		for _, n := range identity.PortNumbers(destination.Ports, p.Protocol, p.Name) {
+			ranges = append(ranges, portSpan(p.Protocol, n, n))
 		}
 	}
 	starts := []uint32{0}

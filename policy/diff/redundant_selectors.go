@@ -7,18 +7,9 @@ import (
 
 // addSelectors adds the lines that r.Lines does not already show.
 func (r *Result) addSelectors(lines []SelectorLine) {
-	byChange := map[DecisionChange][]int{} // indexes into r.Lines
-	for i, l := range r.Lines {
-		t := l.DecisionChanges[0]
-		for _, before := range t.Old.perPolicy() {
-			for _, after := range t.New.perPolicy() {
-				key := DecisionChange{t.Direction, before, after}
-				byChange[key] = append(byChange[key], i)
-			}
-		}
-	}
+	byChange := r.linesWithCausesOf(lines)
 	for _, s := range lines {
-		candidates := byChange[DecisionChange{s.Direction, s.Old.perPolicy()[0], s.New.perPolicy()[0]}]
+		candidates := byChange[s.perPolicy()[0]]
 		switch i := slices.IndexFunc(candidates, func(i int) bool { return s.duplicates(r.Lines[i]) }); {
 		case i < 0:
 			r.Selectors = append(r.Selectors, s)
@@ -29,13 +20,39 @@ func (r *Result) addSelectors(lines []SelectorLine) {
 	}
 }
 
-// perPolicy splits c into one cause for each isolating policy, because the cause of a SelectorLine names only one.
-func (c Cause) perPolicy() (out []Cause) {
-	if c.IsolatedBy == "" {
-		return []Cause{c}
+// linesWithCausesOf returns the indexes of the r.Lines that have a selector line's causes, by its perPolicy result.
+func (r *Result) linesWithCausesOf(selectors []SelectorLine) map[DecisionChange][]int {
+	isWanted := map[DecisionChange]bool{}
+	for _, s := range selectors {
+		isWanted[s.perPolicy()[0]] = true
 	}
-	for name := range strings.SplitSeq(c.IsolatedBy, ", ") {
-		out = append(out, Cause{IsolatedBy: name})
+	indexes, wantedParts := map[DecisionChange][]int{}, map[DecisionChange][]DecisionChange{}
+	for i, l := range r.Lines {
+		t := l.DecisionChanges[0]
+		parts, known := wantedParts[t]
+		if !known {
+			parts = slices.DeleteFunc(t.perPolicy(), func(part DecisionChange) bool { return !isWanted[part] })
+			wantedParts[t] = parts
+		}
+		for _, part := range parts {
+			indexes[part] = append(indexes[part], i)
+		}
+	}
+	return indexes
+}
+
+// perPolicy splits t into one change for each isolating policy, because a SelectorLine names only one of them.
+func (t DecisionChange) perPolicy() (out []DecisionChange) {
+	denial := &t.New
+	if t.New.Allowed {
+		denial = &t.Old
+	}
+	if denial.IsolatedBy == "" {
+		return []DecisionChange{t}
+	}
+	for name := range strings.SplitSeq(denial.IsolatedBy, ", ") {
+		*denial = Cause{IsolatedBy: name}
+		out = append(out, t)
 	}
 	return out
 }

@@ -128,7 +128,7 @@ func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 
 // nodeClass returns the class index of IP a of node n. Rules treat verified IPs, IPs listed only in the Node's status,
 // and mesh IPs differently, so roleFlags encodes the kind: 1 for verified, 2 for status-only, plus 4 if the node has a
-// mesh IP of the same family.
+// mesh IP of the same family. A status-only IP in the node's pod CIDRs counts as an unknown pod's, which adds 8.
 func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 	class := &addrClass{endpointType: Node, node: n, address: a}
 	switch {
@@ -136,6 +136,9 @@ func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 		class.roleFlags = 1
 	case slices.Contains(n.UnverifiedIPs, a):
 		class.roleFlags = 2
+		if slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
+			class.roleFlags |= 8
+		}
 	}
 	if slices.ContainsFunc(n.MeshIPs, func(m netip.Addr) bool { return m.Is4() == a.Is4() }) {
 		class.roleFlags |= 4
