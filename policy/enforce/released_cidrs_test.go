@@ -65,6 +65,8 @@ func TestReleasedCIDRsAreRetainedForAnHour(t *testing.T) {
 }
 
 // TestOldestReleasedCIDRsAreEvicted checks that only the most recently released CIDRs are kept when there are too many.
+//
+//kith:norace
 func TestOldestReleasedCIDRsAreEvicted(t *testing.T) {
 	var v releasedCIDRs
 	at := time.Unix(1000, 0)

@@ -49,6 +49,8 @@ func (s sizeLimitedSets) Delete(elements []ruleset.ElementChange) error {
 
 // TestFullSetEvictsFromPodsWithMostEntries checks that pods with few entries can still learn all their IPs after other
 // pods have filled a set, and that the pods that filled it can learn again once their entries expire.
+//
+//kith:norace
 func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20

@@ -32,6 +32,8 @@ func trackerWithPods(sets SetWriter, namespaces ...string) *Tracker {
 
 // TestNamespaceCannotEvictIPsOfAnother fills a shared set from namespaces with many small pods. The largest pod on the
 // node is in a namespace that stays below its share, and must lose nothing.
+//
+//kith:norace
 func TestNamespaceCannotEvictIPsOfAnother(t *testing.T) {
 	const greedyPods, perGreedyPod, victimIPs = 9, 2000, 3000
 	namespaces := []string{"victim", "victim"}

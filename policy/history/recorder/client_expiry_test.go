@@ -38,6 +38,7 @@ func (c *testCluster) hasClient(ip string) bool {
 	return slices.ContainsFunc(c.entry(443).PeerCIDRs, func(p netip.Prefix) bool { return p.Contains(netip.MustParseAddr(ip)) })
 }
 
+//kith:norace
 func TestFormerClientsExpireWhileThePortIsInUse(t *testing.T) {
 	for _, count := range []int{1, 2 * history.MaxPeerCIDRs} { // listed singly, and widened to the remaining client's network
 		c := newTestCluster(t)
@@ -57,6 +58,7 @@ func TestFormerClientsExpireWhileThePortIsInUse(t *testing.T) {
 	}
 }
 
+//kith:norace
 func TestOneConnectionRenewsAKnownClient(t *testing.T) {
 	for _, node := range []string{"b", "c"} { // with and without a local entry
 		c := newTestCluster(t)

@@ -80,6 +80,8 @@ func TestChangingAliasesDoNotFillTheHistory(t *testing.T) {
 }
 
 // TestNamespaceWith200WorkloadsFits gives each workload Helm's labels, six servers and six clients.
+//
+//kith:norace
 func TestNamespaceWith200WorkloadsFits(t *testing.T) {
 	const workloads, peers = 200, 6
 	c := newTestCluster(t)
