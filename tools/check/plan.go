@@ -23,9 +23,10 @@ var (
 // tests, which mostly wait, are at the end. Short stages are in the middle, so that both workers finish together.
 const quickPlan = "unit:quick lint:quick kernel:quick smoke"
 
-// extendedPlan lists the stages of make test-extended, which CI runs after make test.
-const extendedPlan = `compat unit:extended mesh-simulation chart manual ui guest kernel:extended
-	kind runtime installer sites upgrade node faults netpol features cluster`
+// extendedPlan lists the stages of make test-extended, which CI runs after make test. The stages that mostly compute
+// are in the middle, so that they start after kernel:extended has ended.
+const extendedPlan = `kernel:extended compat mesh-simulation chart manual kind runtime installer sites upgrade node
+	guest unit:extended ui faults netpol features cluster`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
@@ -46,10 +47,11 @@ type stage struct {
 	run         func(context.Context, runner) error
 	tests       []goTest
 	// prepare installs what the tests need, and returns variables for them. It is optional.
-	prepare func(context.Context, runner) (env []string, err error)
-	env     []string // the variables that the options set
-	alone   bool
-	needs   debianProgram // a program that the harness's packages lack, if any
+	prepare     func(context.Context, runner) (env []string, err error)
+	env         []string // the variables that the options set
+	alone       bool
+	mostlyWaits bool          // the stage uses little processor time, so it runs beside two others
+	needs       debianProgram // a program that the harness's packages lack, if any
 }
 
 func (s stage) subject() string {
@@ -98,7 +100,7 @@ func hostStages() []stage {
 			{packages: []string{"./internal/repocheck"}, flags: uncached},
 		}},
 		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
-			// Package cli takes three minutes alone, and beside a cluster it can exceed go test's default of ten.
+			// Package cli takes minutes alone, and beside a cluster it can exceed go test's default of ten.
 			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true, flags: []string{"-timeout=30m"}},
 			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
 			{module: "e2e", packages: all, flags: uncached},
@@ -116,7 +118,7 @@ func hostStages() []stage {
 		{name: "kernel:quick", description: "a selection of tests of nftables, wireguard-go and pod interfaces in network namespaces",
 			prepare: prepareKernelTests, tests: []goTest{quickKernelTests}},
 		{name: "kernel:extended", description: "the other tests of nftables, wireguard-go and pod interfaces in network namespaces",
-			prepare: prepareKernelTestsWithOldNft, tests: []goTest{otherKernelTests}},
+			mostlyWaits: true, prepare: prepareKernelTestsWithOldNft, tests: []goTest{otherKernelTests}},
 		{name: "fuzz", description: "every fuzz target, for 65 minutes in total", run: runFuzzing},
 		{name: "mutants", description: "the tests catch each known fault when it is injected", run: runMutationTests},
 		{name: "macos", description: "make build for macOS", run: buildForMacOS},

@@ -11,7 +11,8 @@ import (
 // runPlan runs the stages, and returns their results in the same order.
 //
 // Two workers share the list: one takes stages from its start, and the other from its end, until they meet. Neither is
-// idle while a stage waits, however fast the machine and its caches are. The stages that must run alone follow.
+// idle while a stage waits, however fast the machine and its caches are. A third worker takes the stages that mostly
+// wait for timers. The stages that must run alone follow.
 func (r runner) runPlan(ctx context.Context, plan []stage) []stageResult {
 	results := make([]stageResult, len(plan))
 	taken := make([]atomic.Bool, len(plan))
@@ -21,17 +22,19 @@ func (r runner) runPlan(ctx context.Context, plan []stage) []stageResult {
 		locks[s.subject()] = &sync.Mutex{}
 	}
 	var workers sync.WaitGroup
-	for _, order := range []iter.Seq2[int, stage]{slices.All(plan), slices.Backward(plan)} {
-		workers.Go(func() {
-			for i, s := range order {
-				if !s.alone && !taken[i].Swap(true) {
-					locks[s.subject()].Lock()
-					results[i] = r.runOrResume(ctx, s)
-					locks[s.subject()].Unlock()
-				}
+	work := func(order iter.Seq2[int, stage], takes func(stage) bool) {
+		for i, s := range order {
+			if !s.alone && takes(s) && !taken[i].Swap(true) {
+				locks[s.subject()].Lock()
+				results[i] = r.runOrResume(ctx, s)
+				locks[s.subject()].Unlock()
 			}
-		})
+		}
 	}
+	isBusy := func(s stage) bool { return !s.mostlyWaits }
+	workers.Go(func() { work(slices.All(plan), isBusy) })
+	workers.Go(func() { work(slices.Backward(plan), isBusy) })
+	workers.Go(func() { work(slices.All(plan), func(s stage) bool { return s.mostlyWaits }) })
 	workers.Wait()
 	for i, s := range plan {
 		if s.alone {

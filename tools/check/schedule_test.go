@@ -15,13 +15,13 @@ import (
 
 func TestWorkersShareStagesOfUnequalLength(t *testing.T) {
 	stageTaking := func(name string, minutes time.Duration) stage {
-		return stage{name: name, alone: name == "alone", run: func(context.Context, runner) error {
+		return stage{name: name, alone: name == "alone", mostlyWaits: name == "waits", run: func(context.Context, runner) error {
 			time.Sleep(minutes * time.Minute)
 			return nil
 		}}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		plan, start := []stage{stageTaking("a", 9), stageTaking("alone", 1), stageTaking("b", 3), stageTaking("c", 3), stageTaking("d", 3)}, time.Now()
+		plan, start := []stage{stageTaking("waits", 8), stageTaking("a", 9), stageTaking("alone", 1), stageTaking("b", 3), stageTaking("c", 3), stageTaking("d", 3)}, time.Now()
 		for i, result := range (runner{root: t.TempDir(), out: io.Discard}).runPlan(t.Context(), plan) {
 			if result.name != plan[i].name || result.err != nil {
 				t.Errorf("got %+v, want a pass of %s", result, plan[i].name)
