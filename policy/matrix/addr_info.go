@@ -18,6 +18,7 @@ type addrInfo struct {
 	namespaceLabels labels.Labels // of the pod
 	pod             *identity.Pod // nil if the IP is not a pod's
 	isNodeAddr      bool          // the IP belongs to a node
+	isInBlock       bool          // the IP is a pod's, and an ipBlock of some policy contains it
 	classID         int
 	nodeIndex       int   // index of the node whose pod CIDRs contain the IP, or -1
 	policyIndexes   []int // indexes of the policies that select the pod
@@ -64,7 +65,8 @@ func (m *Matrix) lookupAddr(a netip.Addr) *addrInfo {
 	key := id.Key()
 	s.namespaceLabels = ns.LabelSet()
 	s.pod, s.policyIndexes = p, m.selectingPolicies(id)
-	s.classID = m.internClass("pod " + string(key[:]) + m.blockMembershipKey(a))
+	blocks := m.blockMembershipKey(a)
+	s.classID, s.isInBlock = m.internClass("pod "+string(key[:])+blocks), blocks != ""
 	return s
 }
 

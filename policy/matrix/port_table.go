@@ -19,6 +19,7 @@ type PortTable struct {
 	matrix      *Matrix
 	ports       []Port
 	all         *big.Int
+	peerFilter  *peerFilter
 	byRange     map[policy.Port]*big.Int
 	byDecisions map[string]*big.Int // the ports that one direction allows, by the result of appendDecisionKey
 }
@@ -26,6 +27,7 @@ type PortTable struct {
 // PortTable returns a PortTable for the given ports.
 func (m *Matrix) PortTable(ports []Port) *PortTable {
 	t := &PortTable{matrix: m, ports: ports, all: new(big.Int), byRange: map[policy.Port]*big.Int{}, byDecisions: map[string]*big.Int{}}
+	t.peerFilter = newPeerFilter(m.cluster.Policies)
 	for i := range ports {
 		t.all.SetBit(t.all, i, 1)
 	}
@@ -131,7 +133,8 @@ func (t *PortTable) appendDecisionKey(key []byte, d policy.Direction, src, dst *
 	key = binary.AppendUvarint(append(key, byte(d)), uint64(subject.classID))
 	for _, i := range subject.policyIndexes {
 		p := &t.matrix.cluster.Policies[i]
-		if p.RulesFor(d) == nil {
+		if p.RulesFor(d) == nil || !t.peerFilter.mayMatch(i, peer) {
+			key = append(key, '/')
 			continue
 		}
 		for _, rule := range *p.RulesFor(d) {
