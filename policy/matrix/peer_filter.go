@@ -17,6 +17,9 @@ type peerFilter struct {
 	candidatesByPod map[*identity.Pod][]int // results of byPeerLabel
 }
 
+// maxCandidates bounds the memory for a pod. A pod with that many candidates passes the filter for every policy.
+const maxCandidates = 64
+
 func newPeerFilter(policies []policy.Policy) *peerFilter {
 	f := &peerFilter{
 		byPeerLabel: labelindex.Selectors{}, candidatesByPod: map[*identity.Pod][]int{},
@@ -32,6 +35,8 @@ func newPeerFilter(policies []policy.Policy) *peerFilter {
 				case peer.Pods == nil:
 				case peer.Pods.Empty():
 					f.ignoresLabels[i] = true
+				case peer.OwnNamespace:
+					f.byPeerLabel.Add(i, p.Namespace, peer.Pods)
 				default:
 					f.byPeerLabel.Add(i, "", peer.Pods)
 				}
@@ -49,8 +54,9 @@ func (f *peerFilter) mayMatch(i int, peer *addrInfo) bool {
 	candidates, known := f.candidatesByPod[peer.pod]
 	if !known {
 		candidates = f.byPeerLabel.Candidates(peer.pod.Namespace, peer.pod.Labels)
+		candidates = slices.Clone(candidates[:min(len(candidates), maxCandidates)])
 		f.candidatesByPod[peer.pod] = candidates
 	}
 	_, found := slices.BinarySearch(candidates, i)
-	return found
+	return found || len(candidates) == maxCandidates
 }

@@ -134,15 +134,13 @@ func (t *PortTable) appendDecisionKey(key []byte, d policy.Direction, src, dst *
 	for _, i := range subject.policyIndexes {
 		p := &t.matrix.cluster.Policies[i]
 		if p.RulesFor(d) == nil || !t.peerFilter.mayMatch(i, peer) {
-			key = append(key, '/')
 			continue
 		}
-		for _, rule := range *p.RulesFor(d) {
+		for n, rule := range *p.RulesFor(d) {
 			if !rule.AllPeers && !slices.ContainsFunc(rule.Peers, func(q policy.Peer) bool { return peer.matchesPeer(q, subject.pod.Namespace) }) {
-				key = append(key, '-')
 				continue
 			}
-			key = append(key, '+')
+			key = binary.AppendUvarint(binary.AppendUvarint(append(key, '+'), uint64(i)), uint64(n))
 			for _, port := range rule.Ports {
 				if port.Name == "" {
 					continue
