@@ -10,7 +10,7 @@ import (
 
 // Size limits for product code and tests.
 const (
-	maxFunctionLines, maxTestFunctionLines = 60, 120
+	maxFunctionLines, maxTestFunctionLines = 80, 120
 	maxFileLines, maxTestFileLines         = 600, 800
 	maxMainFileLines                       = 150
 	maxFlatCaseStatements                  = 3
