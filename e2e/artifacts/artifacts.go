@@ -5,7 +5,7 @@
 // e2e/upstream pins the dependencies of Kubernetes, etcd and CoreDNS, so that Kith's own dependencies do not change
 // them. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
 // demo and the smoke test, DemoSet prefers upstream's release binaries (see package released) and distributions'
-// packages. No image registry or container engine is needed.
+// packages. CI takes only Kubernetes from those sources. No image registry or container engine is needed.
 //
 // Package cluster runs the artifacts.
 package artifacts
@@ -40,6 +40,8 @@ type Builder struct {
 	released *released.Source
 	// paths of programs from distributions' packages, by name; nil except in DemoSet
 	packaged map[string]string
+	// source of upstream's Kubernetes; nil unless the environment asks for a packaged Kubernetes
+	kubernetesRelease *released.Source
 }
 
 // New returns a Builder for the checkout that contains the working directory. The cache is $KITH_CACHE, or
@@ -60,7 +62,15 @@ func New(progress io.Writer) (*Builder, error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return nil, fmt.Errorf("cache directory: %w", err)
 	}
-	return &Builder{Cache: cache, Module: filepath.Join(root, "e2e"), Progress: progress, start: time.Now()}, nil
+	b := &Builder{Cache: cache, Module: filepath.Join(root, "e2e"), Progress: progress, start: time.Now()}
+	switch choice := os.Getenv(kubernetesEnv); choice {
+	case "":
+	case "packaged":
+		b.kubernetesRelease = b.newReleaseSource()
+	default:
+		return nil, fmt.Errorf("%s=%s: want packaged, or no value", kubernetesEnv, choice)
+	}
+	return b, nil
 }
 
 // RepoRoot returns the root of the checkout that contains the working directory.

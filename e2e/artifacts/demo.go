@@ -9,10 +9,9 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/e2e/debian"
-	"github.com/kithnet/kith/e2e/released"
 )
 
-// downloadsEnv is the environment variable that, when set to "off", keeps DemoSet from downloading upstream's release
+// downloadsEnv is the environment variable that, when set to "off", keeps a Builder from downloading upstream's release
 // binaries. It then uses only package managers: apt, go and micromamba.
 const downloadsEnv = "KITH_DOWNLOADS"
 
@@ -49,11 +48,7 @@ func (b *Builder) fetchDemoPrograms(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
-	var files []released.File
-	if os.Getenv(downloadsEnv) != "off" {
-		files = upstreamReleases()
-	}
-	b.released = released.New(filepath.Join(b.Cache, "released"), files, b.Logf)
+	b.released = b.newReleaseSource()
 	b.usePackages(ctx, b.packageSources(ctx))
 	if b.findProgram(ctx, "kubelet") == "" && b.findBuilt("kubernetes-servers") == "" {
 		// make test shows the lines with this marker, and writes the others only to its log.
@@ -75,7 +70,7 @@ type packageSource struct {
 func (b *Builder) packageSources(ctx context.Context) []packageSource {
 	return []packageSource{
 		{"conda-forge", append(kubernetesServers(), "kubectl", "coredns"), func() (string, error) {
-			return b.installConda(ctx, "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "coredns=1.8.4")
+			return b.installCondaKubernetes(ctx)
 		}},
 		// Debian 12's etcd and kubectl are too old for Kubernetes. These builds from Debian 13 also run on Debian 12.
 		{"Debian 13", []string{"containerd", "containerd-shim-runc-v2", "ctr", "etcd", "kubectl"}, func() (string, error) {

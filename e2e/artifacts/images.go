@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"slices"
 
 	"github.com/kithnet/kith/e2e/image"
 )
@@ -58,7 +59,7 @@ func (b *Builder) corednsImage(ctx context.Context) (image.Image, error) {
 
 func (b *Builder) etcdImage(ctx context.Context) (image.Image, error) {
 	etcd, err := b.programLocked(ctx, "etcd")
-	return image.Image{Names: []string{"registry.k8s.io/etcd:" + etcdVersion[1:] + "-0"}, Files: []image.File{
+	return image.Image{Names: []string{"registry.k8s.io/etcd:" + EtcdImageTag}, Files: []image.File{
 		{Path: "/usr/local/bin/etcd", Source: etcd}, {Path: "/var/lib/etcd", Dir: true}}}, err
 }
 
@@ -79,24 +80,40 @@ func (b *Builder) tcpEndImage(ctx context.Context) (image.Image, error) {
 		Files: []image.File{{Path: "/tcpend", Source: program}}}, err
 }
 
+// kubernetesImage describes one image for the four commands that kubeadm runs in containers.
 func (b *Builder) kubernetesImage(ctx context.Context) (image.Image, error) {
-	binary, err := b.programLocked(ctx, "kubernetes")
+	kubeadm, err := b.programLocked(ctx, "kubeadm")
 	if err != nil {
 		return image.Image{}, err
 	}
-	files, err := b.userlandFiles(ctx, "nft", "conntrack")
+	version, err := KubeadmVersion(ctx, kubeadm)
+	if err != nil {
+		return image.Image{}, err
+	}
+	userland, err := b.userlandFiles(ctx, "nft", "conntrack")
 	if err != nil {
 		return image.Image{}, err
 	}
 	iptables, err := iptablesFiles(ctx)
-	files = append(files, iptables...)
-	files = append(files, image.File{Path: "/usr/local/bin/kubernetes", Source: binary}, image.File{Path: "/run", Dir: true})
-	var names []string
-	for _, c := range kubernetesCommands()[:4] {
-		files = append(files, image.File{Path: "/usr/local/bin/" + c, Link: "kubernetes"})
-		names = append(names, "registry.k8s.io/"+c+":"+KubernetesVersion)
+	if err != nil {
+		return image.Image{}, err
 	}
-	return image.Image{Names: names, Files: files}, err
+	img := image.Image{Files: slices.Concat(userland, iptables, []image.File{{Path: "/run", Dir: true}})}
+	firstCommand := map[string]string{} // by source, so that the image has a multi-call binary once
+	for _, command := range []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy"} {
+		source, err := b.programLocked(ctx, command)
+		if err != nil {
+			return image.Image{}, err
+		}
+		file := image.File{Path: "/usr/local/bin/" + command, Link: firstCommand[source]}
+		if file.Link == "" {
+			file.Source = source
+			firstCommand[source] = command
+		}
+		img.Files = append(img.Files, file)
+		img.Names = append(img.Names, "registry.k8s.io/"+command+":"+version)
+	}
+	return img, nil
 }
 
 func (b *Builder) netpolImage(ctx context.Context) (image.Image, error) {

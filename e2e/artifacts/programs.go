@@ -104,6 +104,11 @@ func (b *Builder) Program(ctx context.Context, name string) (string, error) {
 }
 
 func (b *Builder) programLocked(ctx context.Context, name string) (string, error) {
+	if b.kubernetesRelease != nil && slices.Contains(kubernetesCommands(), name) {
+		if path, err := b.findPackagedKubernetes(ctx, name); path != "" || err != nil {
+			return path, err
+		}
+	}
 	if path := b.findProgram(ctx, name); path != "" {
 		return path, nil
 	}

@@ -45,7 +45,7 @@ func (p Purpose) contents() (bin, cni, images []string) {
 	bin = append([]string{"node", "runc-clamp", "runc", "containerd", "containerd-shim-runc-v2", "ctr", "etcd", "kubectl"}, kubernetesServers()...)
 	images = []string{"pause", "coredns", "busybox"}
 	if p == Tests {
-		bin = append(bin, "kubernetes", "kubeadm")
+		bin = append(bin, "kubeadm")
 		cni = []string{"loopback", "ptp", "host-local", "portmap", "bandwidth"}
 		images = append(images, "agnhost")
 	}

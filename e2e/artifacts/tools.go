@@ -32,7 +32,7 @@ func (b *Builder) Tool(ctx context.Context, name string) (string, error) {
 var errNoMicromamba = errors.New("micromamba is not in the PATH")
 
 // CondaProgram returns the path of a program from a conda-forge package, such as "etcd=3.4.16". It installs the package
-// into the cache once, which needs micromamba. The stages that CI runs must therefore not call it.
+// into the cache once, which needs micromamba. The stages that CI runs must therefore not depend on it.
 func (b *Builder) CondaProgram(ctx context.Context, spec, program string) (string, error) {
 	bin, err := b.installConda(ctx, spec)
 	if err != nil {

@@ -29,6 +29,12 @@ const (
 // condaKubernetesVersions returns the older Kubernetes releases, which come from conda-forge.
 func condaKubernetesVersions() []string { return []string{"v1.30.3", "v1.32.3", "v1.34.3"} }
 
+// Tags that kubeadm must be told, because each Kubernetes release has other defaults.
+const (
+	EtcdImageTag    = etcdVersion + "-0"
+	CoreDNSImageTag = corednsVersion
+)
+
 // Names of the images in the cluster.
 const (
 	PauseImage       = "registry.k8s.io/pause:" + pauseVersion

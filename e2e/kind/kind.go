@@ -34,6 +34,9 @@ import (
 // runDir holds the files that exist only while clusters are running.
 const runDir = "/run/kith-kind"
 
+// TestClusterName is the name of the cluster that this package's tests start.
+const TestClusterName = "kith-e2e"
+
 // Cluster is a running kind cluster.
 type Cluster struct {
 	Name string
@@ -67,7 +70,7 @@ func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cl
 	}
 	c := &Cluster{Name: name, engine: engine, kindPath: program, kubectlPath: set.Bin("kubectl"), kubeconfig: kubeconfigPath(name)}
 	b.Logf("creating kind cluster %s", name)
-	if err := c.create(ctx, configFile, image); err != nil {
+	if err := c.create(ctx, configFile, image, preloadedImagesPatch); err != nil {
 		return nil, fmt.Errorf("kind cluster %s: %w", name, err)
 	}
 	if err := c.startOutside(ctx, b); err != nil {
@@ -76,12 +79,20 @@ func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cl
 	return c, nil
 }
 
-func (c *Cluster) create(ctx context.Context, configFile, image string) error {
+// preloadedImagesPatch makes any release of kubeadm use the etcd and the CoreDNS that the node image of Up contains.
+const preloadedImagesPatch = `kind: ClusterConfiguration
+etcd: {local: {imageTag: ` + artifacts.EtcdImageTag + `}}
+dns: {imageTag: ` + artifacts.CoreDNSImageTag + `}
+`
+
+func (c *Cluster) create(ctx context.Context, configFile, image string, kubeadmPatches ...string) error {
 	file, err := os.ReadFile(configFile)
 	if err != nil {
 		return err
 	}
-	config, err := applyOverrides(file, c.engine.overrides(ctx, c.Name))
+	overrides := c.engine.overrides(ctx, c.Name)
+	overrides.patches = append(overrides.patches, kubeadmPatches...)
+	config, err := applyOverrides(file, overrides)
 	if err != nil {
 		return fmt.Errorf("%s: %w", configFile, err)
 	}

@@ -21,7 +21,7 @@ import (
 
 // nodeLayoutVersion is part of the image's tag. Change it when nodeImage produces a different image from the same
 // artifacts and files.
-const nodeLayoutVersion = "4"
+const nodeLayoutVersion = "5"
 
 const imageName = "kith/node"
 
@@ -40,7 +40,11 @@ func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d d
 	if err != nil {
 		return "", fmt.Errorf("node image: %w", err)
 	}
-	files, err := nodeFiles()
+	version, err := artifacts.KubeadmVersion(ctx, set.Bin("kubeadm"))
+	if err != nil {
+		return "", fmt.Errorf("node image: %w", err)
+	}
+	files, err := nodeFiles(version)
 	if err != nil {
 		return "", fmt.Errorf("node image: %w", err)
 	}
@@ -95,9 +99,9 @@ func nodeArchives(ctx context.Context, b *artifacts.Builder, set artifacts.Set) 
 }
 
 // nodeFiles returns the contents of nodeFileTemplates by path in the image, with the placeholders filled in.
-func nodeFiles() (map[string]string, error) {
+func nodeFiles(kubernetesVersion string) (map[string]string, error) {
 	placeholders := strings.NewReplacer(
-		"{{KubernetesVersion}}", artifacts.KubernetesVersion,
+		"{{KubernetesVersion}}", kubernetesVersion,
 		"{{PauseImage}}", artifacts.PauseImage,
 		"{{KubeletSysctls}}", strings.Join(node.KubeletSysctls(), " "),
 	)
@@ -140,7 +144,9 @@ func buildNodeTree(ctx context.Context, n nodeTree) error {
 
 func (n nodeTree) installPrograms(context.Context) error {
 	destinations := map[string]string{
-		n.set.Bin("kubernetes"):              "usr/bin/kubernetes",
+		n.set.Bin("kubelet"):                 "usr/bin/kubelet",
+		n.set.Bin("kubeadm"):                 "usr/bin/kubeadm",
+		n.set.Bin("kubectl"):                 "usr/bin/kubectl",
 		n.set.Bin("containerd"):              "usr/local/bin/containerd",
 		n.set.Bin("containerd-shim-runc-v2"): "usr/local/bin/containerd-shim-runc-v2",
 		n.set.Bin("ctr"):                     "usr/local/bin/ctr",
@@ -152,11 +158,6 @@ func (n nodeTree) installPrograms(context.Context) error {
 	}
 	for from, to := range destinations {
 		if err := os.Link(from, filepath.Join(n.dir, to)); err != nil {
-			return err
-		}
-	}
-	for _, command := range []string{"kubelet", "kubeadm", "kubectl"} {
-		if err := os.Symlink("kubernetes", filepath.Join(n.dir, "usr/bin", command)); err != nil {
 			return err
 		}
 	}
