@@ -157,28 +157,6 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 	return c, nil
 }
 
-// removeAbandoned removes a cluster of the same name that a killed test left behind. It fails if that cluster is still
-// in use.
-func (c *Cluster) removeAbandoned() error {
-	if _, err := os.Stat(c.dir); errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	old, err := Open(filepath.Dir(c.dir), c.Name, c.progress)
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		// No state file means that nothing is running: Down was interrupted while it was deleting files.
-		return os.RemoveAll(c.dir)
-	case err != nil:
-		return fmt.Errorf("%s was left behind: %w", c.dir, err)
-	case old.Owner == Process{}:
-		return fmt.Errorf("cluster %s is up: take it down first (make cluster-down NAME=%s)", c.Name, c.Name)
-	case old.Owner.alive():
-		return fmt.Errorf("cluster %s is up: process %d uses it", c.Name, old.Owner.PID)
-	}
-	c.logProgress("taking down cluster %s, which process %d left behind", c.Name, old.Owner.PID)
-	return old.Down()
-}
-
 func (s Spec) validate() error {
 	if !regexp.MustCompile(`^[a-z][a-z0-9]{0,7}$`).MatchString(s.Name) {
 		return fmt.Errorf("cluster name %q: want a letter and up to seven letters or digits", s.Name)

@@ -16,16 +16,12 @@ import (
 // the process exits. dir is the parent of all cluster directories. The empty lock file stays there, because a waiting
 // process may have opened it.
 func LockName(ctx context.Context, dir, name string, progress io.Writer) (*os.File, error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
-	file, err := os.OpenFile(filepath.Join(dir, name+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	file, err := openNameLock(dir, name)
 	if err != nil {
 		return nil, err
 	}
 	// Poll, because a context cannot interrupt a blocking flock.
-	tryLock := func() error { return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
-	if err = tryLock(); errors.Is(err, unix.EWOULDBLOCK) {
+	if err = tryLock(file); errors.Is(err, unix.EWOULDBLOCK) {
 		fmt.Fprintf(progress, "NOTICE: waiting for another process to finish with cluster %s\n", name)
 	}
 	for errors.Is(err, unix.EWOULDBLOCK) {
@@ -33,7 +29,7 @@ func LockName(ctx context.Context, dir, name string, progress io.Writer) (*os.Fi
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-time.After(time.Second):
-			err = tryLock()
+			err = tryLock(file)
 		}
 	}
 	if err != nil {
@@ -41,6 +37,32 @@ func LockName(ctx context.Context, dir, name string, progress io.Writer) (*os.Fi
 	}
 	return file, nil
 }
+
+// IfNameIsFree calls run while it holds a cluster's name. It does nothing if another caller holds the name.
+func IfNameIsFree(dir, name string, run func() error) error {
+	file, err := openNameLock(dir, name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	err = tryLock(file)
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("lock the name of cluster %s: %w", name, err)
+	}
+	return run()
+}
+
+func openNameLock(dir, name string) (*os.File, error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	return os.OpenFile(filepath.Join(dir, name+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
+}
+
+func tryLock(file *os.File) error { return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
 
 // claimName waits for the cluster's name, and creates the cluster's directory and state file. Down releases the name.
 func (c *Cluster) claimName(ctx context.Context) (err error) {

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	clusterName = "kith-e2e"
+	clusterName = kind.TestClusterName
 	podSubnet   = "192.168.0.0/16"
 	// podMTU is the nodes' MTU of 65535, less WireGuard's overhead over IPv4.
 	podMTU = 65535 - 60

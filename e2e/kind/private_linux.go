@@ -23,6 +23,18 @@ func startPrivateEngine(ctx context.Context, b *artifacts.Builder, set artifacts
 	return d.engine(), image, err
 }
 
+// DownTestCluster deletes the tests' cluster from the private engine. It does nothing if that engine is not running.
+func DownTestCluster(ctx context.Context, b *artifacts.Builder) error {
+	if _, running := runningDaemon(); !running {
+		return nil
+	}
+	program, err := b.Program(ctx, "kind")
+	if err != nil {
+		return err
+	}
+	return deletePrivateCluster(ctx, b, program, TestClusterName)
+}
+
 // deletePrivateCluster deletes a cluster that Up created, and stops the engine after its last cluster.
 func deletePrivateCluster(ctx context.Context, b *artifacts.Builder, program, name string) error {
 	unlock, err := lockRunDir()

@@ -13,6 +13,9 @@ func startPrivateEngine(context.Context, *artifacts.Builder, artifacts.Set) (doc
 	return dockerEngine{}, "", errors.ErrUnsupported
 }
 
+// DownTestCluster does nothing, because only Linux has the private engine.
+func DownTestCluster(context.Context, *artifacts.Builder) error { return nil }
+
 func deletePrivateCluster(context.Context, *artifacts.Builder, string, string) error {
 	return errors.ErrUnsupported
 }
