@@ -45,7 +45,9 @@ RESTORE_OWNER := $(if $(IS_ROOT),trap 'chown -Rhf --reference=. build bin' EXIT;
 
 # Without root, the stages that need a cluster are left out. Stages that the user names may need none.
 MACHINE_IF_NEEDED := $(if $(IS_ROOT),$(if $(STAGES),,check-machine))
-CHECK := $(RESTORE_OWNER) go -C tools run ./check -tests '$(TESTS)'
+# $(call CHECK,ARGUMENTS) runs tools/check. A signal to make reaches it, and make waits until it has taken its clusters
+# down. For that, the shell must not be blocked by a foreground command, and go run would not pass the signal on.
+CHECK = $(RESTORE_OWNER) trap 'kill $$!; wait; exit 130' INT TERM HUP; go -C tools tool check -tests '$(TESTS)' $(1) & wait $$!
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
 .PHONY: help check-machine demo precheck test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves manual pictures cluster-programs cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
@@ -60,22 +62,22 @@ demo: check-machine ## Start a three-node cluster and demonstrate policies (KEEP
 	@$(RESTORE_OWNER) echo "Compiling the demo"; GOGC=400 go -C e2e run ./cmd/demo
 
 precheck: go ## Run the cheap checks that CI starts with: linters, generated files, and whether the mutants apply
-	@$(CHECK) -precheck
+	@$(call CHECK,-precheck)
 
 test: go $(MACHINE_IF_NEEDED) ## Run the quick tests, or some stages (STAGES="lint unit" TESTS=TestName)
-	@$(CHECK) $(STAGES)
+	@$(call CHECK,$(STAGES))
 
 test-extended: go $(MACHINE_IF_NEEDED) ## Run the stages that CI runs after make test
-	@$(CHECK) -extended $(STAGES)
+	@$(call CHECK,-extended $(STAGES))
 
 test-full: go $(MACHINE_IF_NEEDED) ## Run every stage at full length, except those that have passed on this commit
-	@$(CHECK) -full $(STAGES)
+	@$(call CHECK,-full $(STAGES))
 
 stages: go ## List the stages of make test-full, or STAGES, with the commit and duration of their last pass
-	@go -C tools run ./check -full -list $(STAGES)
+	@go -C tools tool check -full -list $(STAGES)
 
-lint: go ## Run vet, govulncheck and the checks of make precheck
-	@$(CHECK) lint vuln
+lint: go ## Run govulncheck and the checks of make precheck
+	@$(call CHECK,lint vuln)
 
 bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
@@ -104,7 +106,7 @@ curves: go root ## Measure scaling with policies, pods and nodes, and update doc
 	@go -C tools run ./curves
 
 manual: go ## Build the manual as a searchable site, into build/site
-	@$(CHECK) manual
+	@$(call CHECK,manual)
 
 cluster-programs: go root ## Compile the pinned programs of test clusters and Kubernetes' test suites into the cache
 	@$(LAB) artifacts

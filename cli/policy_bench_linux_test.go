@@ -136,8 +136,6 @@ func (c *commandCost) add(b *testing.B, dir string, command benchCommand) {
 
 // TestSuggestAndConvertAllocateInProportionToTheInput counts bytes, because a scan of all policies or pods for each
 // workload copies what it compares.
-//
-//kith:norace
 func TestSuggestAndConvertAllocateInProportionToTheInput(t *testing.T) {
 	const growth, maxGrowth = 8, 10
 	shape := repositoryShape{name: "one-namespace", perNamespace: 1000}

@@ -28,7 +28,6 @@ func writeDatabasePolicy(t *testing.T, ports string) string {
 
 const onlyDatabasePort = "* * * allow\n* shop/db * deny\nshop/db shop/db * allow\nshop/web shop/db 5432 allow\n"
 
-//kith:norace
 func TestExpectationWildcardCoversAllPorts(t *testing.T) {
 	for _, tt := range []struct {
 		ports, lines, flags string
@@ -52,7 +51,6 @@ func TestExpectationWildcardCoversAllPorts(t *testing.T) {
 	}
 }
 
-//kith:norace
 func TestExpectationEvaluatesEndsThatAreNotPods(t *testing.T) {
 	for _, tt := range []struct {
 		lines, flags string

@@ -314,7 +314,6 @@ func TestHistoryOfNewerFormatIsNotMistakenForNone(t *testing.T) {
 	checkOutput(t, "flows top -n shop --kubeconfig "+kubeconfig, exitUsage, "written by a newer version", "!flows.history")
 }
 
-//kith:norace
 func TestHistoryOf200WorkloadsGivesPoliciesThatPassDryRun(t *testing.T) {
 	const workloads, peers = 200, 6
 	h := shopHistory()

@@ -262,7 +262,6 @@ func lintCasesThatResembleMistakes() []lintCase {
 	}
 }
 
-//kith:norace
 func TestLintReportsEachMistakeOnceAndItsEditsFixIt(t *testing.T) {
 	cases := slices.Concat(lintCases(), lintCasesWithMissingPods(), lintCasesThatResembleMistakes(), lintCasesWithAddOns(), lintCasesWithOpenTraffic(),
 		lintCasesWithCorrectIdioms(), lintCasesThatTemptAWideFix())

@@ -196,7 +196,6 @@ func (s placedService) check(t *testing.T, p placement, policies string) (failur
 	return failures
 }
 
-//kith:norace
 func TestSuggestedPoliciesHoldUnderOtherPlacements(t *testing.T) {
 	decided := map[string]int{}
 	for seed := range testscale.Seeds(t, 40) {

@@ -22,7 +22,6 @@ func floorWithOperator() string {
 		baselinePolicy("isolate-namespaces"+marked, 1000, "{action: Accept, from: [{namespaces: {matchLabels: {kith.network/peer: same-namespace}}}]}, {action: Deny, from: [{namespaces: {}}]}")
 }
 
-//kith:norace
 func TestFloorIsolatesLaterNamespaces(t *testing.T) {
 	const serviceLB = "svccontroller.k3s.cattle.io/svcnamespace=shop,svccontroller.k3s.cattle.io/svcname="
 	later := func(more ...string) []string {
@@ -79,7 +78,6 @@ func TestFloorIsolatesLaterNamespaces(t *testing.T) {
 	}
 }
 
-//kith:norace
 func TestRepairAdmitsOnlyItsClientAndCutsNothing(t *testing.T) {
 	pods := withShop("front/app app=app", "front/neighbor app=neighbor")
 	denied := []string{"front/app>shop/db:5432 denied", "den/thief>shop/db:5432 denied", "front/neighbor>shop/db:5432 denied", "ops/backup>shop/db:8000"}
@@ -125,7 +123,6 @@ func TestRepairAdmitsOnlyItsClientAndCutsNothing(t *testing.T) {
 	}
 }
 
-//kith:norace
 func TestRepairOfPodsOutsideTheNamespacesPolicy(t *testing.T) {
 	const repair = " --denied --from front/app"
 	primary := lintPolicy("primary", "podSelector: {matchLabels: {role: primary}}, policyTypes: [Ingress, Egress]")
@@ -168,7 +165,6 @@ func TestRepairOfPodsOutsideTheNamespacesPolicy(t *testing.T) {
 	}
 }
 
-//kith:norace
 func TestSuggestRespectsTheUsersBaselinePolicies(t *testing.T) {
 	const (
 		marked, repair = "isolate-namespaces, labels: {kith.network/suggested-by: namespace}", byNamespace + " --denied --from front/app"

@@ -107,7 +107,6 @@ func withShop(more ...string) []string {
 
 var onlyWeb = lintPolicy("chart", "podSelector: {matchLabels: {app: db}}, ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]")
 
-//kith:norace
 func TestPoliciesByNamespace(t *testing.T) {
 	shop := withShop()
 	baseline := func(rules string) string {

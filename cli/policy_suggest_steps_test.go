@@ -274,8 +274,6 @@ func (c stepsCluster) loosened(t *testing.T, before policy.Cluster) string {
 
 // TestSuggestedPoliciesSurviveFailoversAfterEachStep takes random clusters through the steps of the guide, or straight
 // to policies by workload.
-//
-//kith:norace
 func TestSuggestedPoliciesSurviveFailoversAfterEachStep(t *testing.T) {
 	for seed := range testscale.Seeds(t, 8) {
 		rng := rand.New(rand.NewPCG(seed, 1))

@@ -13,6 +13,8 @@ import (
 
 // TestAgentMetricsReportHealthyCluster checks that each agent's metrics report that the agent is ready, a handshake
 // with every peer, and the usage of pod IPs and of the conntrack table.
+//
+//kith:ci
 func TestAgentMetricsReportHealthyCluster(t *testing.T) {
 	runInParallel(t, mostlyIdle)
 	for _, n := range sharedCluster.Members {

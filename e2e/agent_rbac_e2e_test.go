@@ -24,6 +24,8 @@ import (
 // TestAgentTokenHasLeastPrivilege checks the limits of an agent's service account token. The token may annotate only
 // the agent's own Node and mark that Node's network as available, and may create no Secret except the gossip key. The
 // package e2e/admission tests further changes to Nodes.
+//
+//kith:ci
 func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -75,6 +77,7 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 	checkStatusPatches(ctx, t, config, other, map[string]string{`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "the Node that it runs on"})
 }
 
+//kith:ci
 func TestPodStartRequestsHaveTheirOwnFlowSchema(t *testing.T) {
 	fixture.Must(t, fixture.CheckFlowSchema(t.Context(), sharedCluster.Kubeconfig()))
 }
@@ -111,6 +114,8 @@ type kubectlAccessCase struct {
 
 // TestOnlyAgentMayWriteItsNodeAnnotations checks that no other writer of Nodes can change Kith's annotations, and that
 // a kubelet cannot choose its pod CIDRs. Other writes by kubelets and administrators must still work.
+//
+//kith:ci
 func TestOnlyAgentMayWriteItsNodeAnnotations(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -162,6 +167,8 @@ func TestOnlyAgentMayWriteItsNodeAnnotations(t *testing.T) {
 
 // TestMirrorPodsAreLimitedToAllowedNamespaces checks that, with mirrorPodNamespaces set, a kubelet can create mirror
 // pods only in those namespaces. Other users are unaffected.
+//
+//kith:ci
 func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -283,6 +290,8 @@ func agentKubeconfig(ctx context.Context, t *testing.T, tokenFlags ...string) st
 
 // TestAgentClearsNotReadyTaintAndCondition checks that the agent removes its not-ready taint and clears
 // NetworkUnavailable whenever they are set again.
+//
+//kith:ci
 func TestAgentClearsNotReadyTaintAndCondition(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

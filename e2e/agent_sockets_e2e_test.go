@@ -29,6 +29,8 @@ import (
 //   - packet sockets bound to pod interfaces, on which the agent answers address resolution for the pods' gateway
 //
 // A packet socket without a protocol can only send, and is ignored.
+//
+//kith:ci
 func TestAgentListensOnlyOnExpectedSockets(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -39,6 +39,8 @@ type podLocation struct {
 // TestAttacksCannotBypassPolicyOrDisruptOthers attacks the test cluster with a kubelet's certificate, a tenant's
 // account, and a pod with NET_RAW. Each attack uses real credentials. No attack may disrupt the cluster, take over
 // another pod's identity, exhaust the agents, or deliver traffic that policy denies.
+//
+//kith:ci
 func TestAttacksCannotBypassPolicyOrDisruptOthers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -23,6 +23,8 @@ import (
 
 // TestSysdumpHasNodeStateButNoSecrets checks that the archive of `kith sysdump` has each node's state and none of the
 // cluster's keys, even if one agent is unresponsive.
+//
+//kith:ci
 func TestSysdumpHasNodeStateButNoSecrets(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -6,6 +6,8 @@ import "testing"
 
 // TestCaptureDetectsCleartextPodTraffic is the positive control for the underlay captures of other tests. The external
 // host is not part of the WireGuard mesh, so its packets to pod IPs cross the underlay unencrypted.
+//
+//kith:ci
 func TestCaptureDetectsCleartextPodTraffic(t *testing.T) {
 	capture, err := sharedCluster.Capture()
 	if err != nil {

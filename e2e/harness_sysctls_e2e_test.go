@@ -12,6 +12,8 @@ import (
 
 // TestHostSysctlsAreUnchanged checks that the nodes' kubelets do not modify the host's sysctls. It also checks that the
 // files are masked by tmpfs mounts, because a host that already has the kubelet's values would show no change.
+//
+//kith:ci
 func TestHostSysctlsAreUnchanged(t *testing.T) {
 	now, err := node.ReadKubeletSysctls()
 	if err != nil {

@@ -85,6 +85,8 @@ const floodRecordCount = 100_000
 // gossip key. The attacker sends gossip with another node's name, claim (signed key advertisement), key and address,
 // with an outdated claim version (epoch), and with a corrupt signature. It also floods the nodes with records, and
 // tries to write another Node object. No node's WireGuard peers may change, and the receivers must count each forgery.
+//
+//kith:ci
 func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

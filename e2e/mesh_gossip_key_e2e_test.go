@@ -14,6 +14,8 @@ import (
 
 // TestGossipKeyRotationLosesNoMember checks that `kith gossip rotate` gives every node a new key, and that no node
 // considers another suspect or dead meanwhile.
+//
+//kith:ci
 func TestGossipKeyRotationLosesNoMember(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
+//kith:ci
 func TestAgentsRestoreDeletedGossipSecret(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

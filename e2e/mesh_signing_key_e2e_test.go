@@ -16,6 +16,8 @@ import (
 // TestNewSigningKeyRequiresAcceptance restarts an agent with a new signing key under the same Node object. The other
 // nodes must keep their peers unchanged, and report the node with the command that accepts its key. The node must take no
 // pods until that command has restored the mesh.
+//
+//kith:ci
 func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -8,6 +8,7 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
+//kith:ci
 func TestBasicPodNetworkingWorks(t *testing.T) {
 	runInParallel(t, cpuBound)
 	basics.Run(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)

@@ -69,6 +69,8 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [
 
 // TestPolicyTiersApplyInPrecedenceOrder applies Admin, NetworkPolicy and Baseline policies in turn, and checks the
 // resulting connectivity. The kubelet's probes must pass throughout.
+//
+//kith:ci
 func TestPolicyTiersApplyInPrecedenceOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -99,7 +99,6 @@ func fullMatrix(t *testing.T, source manifest.Source, text string) map[policy.Fl
 	return verdicts
 }
 
-//kith:norace
 func TestNothingChangesImpliesEqualMatrices(t *testing.T) {
 	dir := t.TempDir()
 	o := DiffOptions{Old: filepath.Join(dir, "old"), New: filepath.Join(dir, "new")}

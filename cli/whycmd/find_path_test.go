@@ -152,8 +152,6 @@ func TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster(t *testing.T) {
 
 // TestUnrelatedPodsAreNotRead checks that unrelated pods, even in the same namespace, do not increase the number of
 // pods that a trace reads.
-//
-//kith:norace
 func TestUnrelatedPodsAreNotRead(t *testing.T) {
 	podsRead := func(unrelated int) map[string]int64 {
 		server, counts := new(objectServer), map[string]int64{}

@@ -91,8 +91,6 @@ func (c repairCase) isDenied(t *testing.T, applied suggestcmd.Repair) bool {
 
 // TestSuggestionForAPrimarySurvivesAFailover repairs the connections to and from a primary, and traces them again with
 // another pod as the primary. A second database of the same kind must stay closed.
-//
-//kith:norace
 func TestSuggestionForAPrimarySurvivesAFailover(t *testing.T) {
 	const (
 		ofSet    = "app: pg, cluster: DB, role: ROLE, instance: POD, statefulset.kubernetes.io/pod-name: POD"

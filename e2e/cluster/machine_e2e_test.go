@@ -57,9 +57,9 @@ func TestMachineCheckNamesTheRemedy(t *testing.T) {
 }
 
 func TestDemoAndTestsStartWithTheMachineCheck(t *testing.T) {
-	for _, target := range []string{"demo", "test"} {
+	for target, program := range map[string]string{"demo": " run ./cmd/demo", "test": " tool check"} {
 		out, err := commandOutput(exec.Command("make", "-n", "-C", "../..", target, "STAGES="))
-		if before, _, _ := strings.Cut(out, " run ./"); err != nil || !strings.Contains(before, "check-machine.sh") {
+		if before, _, found := strings.Cut(out, program); err != nil || !found || !strings.Contains(before, "check-machine.sh") {
 			t.Errorf("make %s: got %v and these commands, want the check first:\n%s", target, err, out)
 		}
 	}

@@ -81,14 +81,43 @@ func stagesOf(plan []stage, f testFile, test string) []stage {
 }
 
 func TestCIRunsEveryPartOfItsStagesOnce(t *testing.T) {
-	ci := strings.Fields(precheckPlan + " " + quickPlan + " " + extendedPlan)
+	ci := strings.Fields(strings.ReplaceAll(precheckPlan+" "+quickPlan+" "+extendedPlan, ":packaged", ""))
 	var subjects []string
 	for _, s := range mustSelect(t, strings.Join(ci, " ")) {
 		subjects = append(subjects, s.subject())
 	}
 	want := stageNames(mustSelect(t, strings.Join(subjects, " ")))
+	want = slices.DeleteFunc(want, func(name string) bool { return name == "cluster:other" })
 	if slices.Sort(ci); !slices.Equal(ci, slices.Sorted(slices.Values(want))) {
 		t.Errorf("CI runs %q, want %q", ci, want)
+	}
+}
+
+func TestCICompilesNoKubernetes(t *testing.T) {
+	for _, s := range mustSelect(t, extendedPlan) {
+		startsKubernetes := s.isE2E() && s.subject() != "guest"
+		if startsKubernetes && !slices.Contains(s.env, stageOptions()["packaged"]) {
+			t.Errorf("got the stage %s in CI, want %[1]s:packaged", s.name)
+		}
+	}
+}
+
+func TestMakeTestRunsNoTestTwice(t *testing.T) {
+	plan := mustSelect(t, quickPlan)
+	for _, f := range mustFindTestFiles(t, os.DirFS("../..")) {
+		for _, test := range f.tests {
+			runs := 0
+			for _, s := range plan {
+				for _, g := range s.tests {
+					if g.runs(f, test) {
+						runs++
+					}
+				}
+			}
+			if runs > 1 {
+				t.Errorf("%s: got %d runs of %s, want one", f.name, runs, test)
+			}
+		}
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path"
 	"regexp"
 	"slices"
@@ -18,6 +17,8 @@ type goTest struct {
 	tag    string // build tag, if any
 	// packages lists directories relative to the module. An entry that ends in /... includes its subdirectories.
 	packages []string
+	// exceptPackage optionally names one directory to leave out.
+	exceptPackage string
 	// onlyFiles and exceptFiles are optional patterns for the base names of test files.
 	onlyFiles, exceptFiles string
 	// onlyDirective and exceptDirective optionally select tests by a comment above them, such as //kith:quick.
@@ -26,17 +27,21 @@ type goTest struct {
 	onlyNames, exceptNames *regexp.Regexp
 	// onlyTests lists the tests that the user has asked for, if any.
 	onlyTests []string
-	// race runs only the packages that import context or sync, with the race detector. The detector would needlessly
-	// slow down the other packages' property tests.
+	// race runs only the packages with concurrency, with the race detector.
 	race  bool
 	flags []string
 }
 
 // compiles reports whether go test compiles f into one of g's test binaries.
 func (g goTest) compiles(f testFile) bool {
-	return f.module == g.module && (f.tag == "" || f.tag == g.tag) && slices.ContainsFunc(g.packages, func(pattern string) bool {
+	hasTag := f.tag == "" || f.tag == g.tag
+	if f.module != g.module || !hasTag || f.pkg == g.exceptPackage {
+		return false
+	}
+	return slices.ContainsFunc(g.packages, func(pattern string) bool {
 		dir, recursive := strings.CutSuffix(pattern, "/...")
-		return f.pkg == dir || recursive && strings.HasPrefix(f.pkg, dir+"/")
+		isBelow := recursive && strings.HasPrefix(f.pkg, dir+"/")
+		return f.pkg == dir || isBelow
 	})
 }
 
@@ -103,33 +108,8 @@ func (r runner) runGoTest(ctx context.Context, g goTest) error {
 	if len(packages) == 0 {
 		return fmt.Errorf("found no tests in %s", strings.Join(g.packages, " "))
 	}
-	if !g.race {
-		return r.run(ctx, command{dir: g.module, args: slices.Concat(args, packages)})
+	if g.race {
+		return r.runWithRaceDetector(ctx, args, packages)
 	}
-	if err := r.ensureProgram(ctx, gcc().name, gcc().packages...); err != nil {
-		if os.Getenv("CI") == "true" {
-			return err
-		}
-		fmt.Fprintf(r.out, "%s%v: this runs WITHOUT the race detector.\n", noticeMarker, err)
-		return r.run(ctx, command{args: slices.Concat(args, packages)})
-	}
-	if len(g.onlyTests) == 0 {
-		if packages, err = r.concurrentPackages(ctx, packages); err != nil {
-			return err
-		}
-	}
-	return r.run(ctx, command{args: slices.Concat(args, []string{"-race"}, packages), env: []string{"CGO_ENABLED=1"}})
-}
-
-// concurrentPackages returns those of the root module's packages that import context or sync.
-func (r runner) concurrentPackages(ctx context.Context, packages []string) (concurrent []string, err error) {
-	list := exec.CommandContext(ctx, "go", append([]string{"list", "-f", `{{.ImportPath}} {{join .Imports " "}}`}, packages...)...)
-	list.Dir, list.Stderr = r.root, r.out
-	out, err := list.Output()
-	for line := range strings.Lines(string(out)) {
-		if name, imports, _ := strings.Cut(line, " "); strings.Contains(imports, "context") || strings.Contains(imports, "sync") {
-			concurrent = append(concurrent, name)
-		}
-	}
-	return concurrent, err
+	return r.run(ctx, command{dir: g.module, args: slices.Concat(args, packages)})
 }

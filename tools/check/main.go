@@ -1,13 +1,15 @@
 // Command check implements make precheck, make test, make test-extended, make test-full and make lint.
 //
-//	go run ./check [-precheck | -extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
+//	go tool check [-precheck | -extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
 //
 // Without names it runs the stages of make test, with -precheck those of make precheck, with -extended those of
 // make test-extended, and with -full all stages.
 //
 // Every stage runs, also after a failure. It prints one line when it starts, and writes its output to
-// build/logs/STAGE.log. The output ends with a table of results and the failed assertions. -list prints the selected
-// stages with their last passes instead of running them, and -tests limits the stages to the named tests.
+// build/logs/STAGE.log. The output ends with a table of results and CPU times, and the failed assertions. -list prints
+// the selected stages with their last passes instead of running them, and -tests limits the stages to the named tests.
+//
+// SIGINT, SIGTERM and SIGHUP interrupt the tests. The command then takes their clusters down before it exits.
 //
 // Results are recorded per commit. Without names, -full skips the stages that have passed on the commit, so that an
 // interrupted run resumes.
@@ -92,15 +94,19 @@ func (r runner) runAndSummarize(ctx context.Context, plan []stage) error {
 		warnAboutInotifyLimit(inotifyLimitFile, r.out)
 	}
 	defer context.AfterFunc(ctx, func() { fmt.Fprintln(r.out, "Interrupted. Waiting for the tests to clean up.") })()
+	var setup stageResult
 	if len(plan) > 1 {
 		// A failed setup is not a result, because the stages repeat the steps that they need and report the error.
-		r.runStage(ctx, setupStage(plan))
+		setup = r.runStage(ctx, setupStage(plan))
 	}
 	results := r.runPlan(ctx, plan)
+	if mayHaveLeftClusters(plan, results) {
+		results = append(results, r.runStage(context.WithoutCancel(ctx), cleanupStage()))
+	}
 	if ctx.Err() != nil {
 		return errors.New("interrupted")
 	}
-	fmt.Fprintf(r.out, "\nFinished in %s.\n", time.Since(start).Round(time.Second))
+	printTotals(r.out, time.Since(start), append([]stageResult{setup}, results...))
 	return summarize(r.out, results, os.Geteuid())
 }
 

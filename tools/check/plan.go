@@ -8,7 +8,7 @@ import (
 )
 
 // precheckPlan lists the stages of make precheck, the cheap checks that CI runs before make test.
-const precheckPlan = "lint:extended lint:generated lint:mutants"
+const precheckPlan = "lint:vet lint:linters lint:generated lint:mutants"
 
 // These patterns match the unit tests that are parts of the lint stage. The other stages leave those tests out.
 var (
@@ -21,12 +21,12 @@ var (
 //
 // One worker starts at each end of a plan. The stages that mostly compute are therefore at the start, and the cluster
 // tests, which mostly wait, are at the end. Short stages are in the middle, so that both workers finish together.
-const quickPlan = "unit:quick lint:quick kernel:quick smoke"
+const quickPlan = "unit:quick kernel:quick smoke"
 
 // extendedPlan lists the stages of make test-extended, which CI runs after make test. The stages that mostly compute
 // are in the middle, so that they start after kernel:extended has ended.
-const extendedPlan = `kernel:extended compat mesh-simulation chart manual kind runtime installer sites upgrade node
-	guest unit:extended ui faults netpol features cluster`
+const extendedPlan = `kernel:extended compat mesh-simulation chart manual kind:packaged upgrade:packaged
+	guest unit:extended ui faults:packaged features:packaged cluster:ci:packaged`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
@@ -59,6 +59,9 @@ func (s stage) subject() string {
 	return subject
 }
 
+// isE2E reports whether the stage may start clusters or guests.
+func (s stage) isE2E() bool { return len(s.tests) > 0 && s.tests[0].tag == "e2e" }
+
 // selectableTests returns the groups of tests from which the user can select by name.
 func (s stage) selectableTests() []goTest {
 	if s.subject() == "fuzz" {
@@ -73,6 +76,7 @@ func allStages() []stage { return slices.Concat(hostStages(), e2eStages()) }
 func hostStages() []stage {
 	// The mesh simulation has its own stage, because it would take many minutes under the race detector.
 	const simulationFiles = "simulation*_test.go"
+	const repocheck = "./internal/repocheck"
 	all := []string{"./..."}
 	// Go's test cache ignores files outside a test's module. The nested modules read the manifests and the source code,
 	// so a cached result could be outdated. The cache also misses the files that repocheck reads, because its TestMain
@@ -84,8 +88,8 @@ func hostStages() []stage {
 	quickKernelTests, otherKernelTests := kernelTests, kernelTests
 	quickKernelTests.onlyDirective, otherKernelTests.exceptDirective = "quick", "quick"
 	return []stage{
-		{name: "lint:quick", description: "vet", run: runVet},
-		{name: "lint:extended", description: "gofmt, staticcheck, ESLint, tsc, and vet for the test modules", needs: npm(), run: runLinters},
+		{name: "lint:vet", description: "vet", run: runVet},
+		{name: "lint:linters", description: "gofmt, staticcheck, ESLint, tsc, and vet for the test modules", needs: npm(), run: runLinters},
 		{name: "lint:generated", description: "the files of make generate are current", tests: []goTest{
 			{packages: all, onlyNames: generatedFileTests},
 			{module: "deploy/test", packages: all, onlyNames: generatedFileTests, flags: uncached},
@@ -96,12 +100,11 @@ func hostStages() []stage {
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the release's public interface and offline results are intact", run: runCompatCheck},
 		{name: "unit:quick", description: "unit tests", tests: []goTest{
-			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests},
-			{packages: []string{"./internal/repocheck"}, flags: uncached},
+			{packages: all, exceptPackage: repocheck, exceptFiles: simulationFiles, exceptNames: generatedFileTests},
+			{packages: []string{repocheck}, flags: uncached},
 		}},
 		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
-			// Package cli takes minutes alone, and beside a cluster it can exceed go test's default of ten.
-			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true, flags: []string{"-timeout=30m"}},
+			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true},
 			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
 			{module: "e2e", packages: all, flags: uncached},
 		}},
@@ -126,9 +129,14 @@ func hostStages() []stage {
 }
 
 func e2eStages() []stage {
+	clusterInCI := e2eStage("cluster:ci", "pod networking, policies, keys and attacks on a three-node cluster", ".")
+	clusterInCI.tests[0].onlyDirective = "ci"
+	otherCluster := e2eStage("cluster:other", "the CLI, outages, repairs and other settings on a three-node cluster", ".")
+	otherCluster.tests[0].exceptDirective = "ci"
 	return []stage{
 		e2eStage("smoke", "installation, encryption and NetworkPolicy on a cluster of the demo's programs", "./internal/smoke"),
-		e2eStage("cluster", "pod networking, policies, the mesh and the CLI on a three-node cluster", "."),
+		clusterInCI,
+		otherCluster,
 		e2eStage("features", "a migration from flannel, then a short test of each optional feature", "./internal/features"),
 		e2eStage("netpol", "Kubernetes' NetworkPolicy suite", "./internal/netpol"),
 		e2eStage("conformance", "the ClusterNetworkPolicy conformance suite", "./internal/conformance"),

@@ -39,10 +39,16 @@ func (r runner) runStage(ctx context.Context, s stage) stageResult {
 	printProgress(r.out, s.name, s.description)
 	start, failed, progress := time.Now(), newFailureCollector(), &progressWriter{out: r.out, stage: s.name}
 	out := io.MultiWriter(log, failed, progress)
-	if err = s.execute(ctx, runner{root: r.root, out: out, env: s.env, onlyTests: r.onlyTests}); err != nil {
+	cpuTime := measureCPUTime(func() {
+		err = s.execute(ctx, runner{root: r.root, out: out, env: s.env, onlyTests: r.onlyTests})
+	})
+	if err != nil {
 		fmt.Fprintln(out, err)
 	}
-	result := stageResult{name: s.name, elapsed: time.Since(start), err: errors.Join(err, log.Close()), skippedTests: progress.skippedTests}
+	result := stageResult{
+		name: s.name, elapsed: time.Since(start), cpuTime: cpuTime,
+		err: errors.Join(err, log.Close()), skippedTests: progress.skippedTests,
+	}
 	if result.status() == statusFailed && ctx.Err() == nil {
 		result.failures = failed.String()
 		if len(s.selectableTests()) > 0 && !failed.buildFailed {

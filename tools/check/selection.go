@@ -11,11 +11,12 @@ import (
 // stageOptions maps each option that may follow a stage's name, as in guest:full:6.12, to the variable that it sets.
 func stageOptions() map[string]string {
 	return map[string]string{
-		"full":  "KITH_SCALE=full",
-		"5.10":  "KITH_GUEST_KERNEL=5.10",
-		"6.12":  "KITH_GUEST_KERNEL=6.12",
-		"arm64": "KITH_GUEST_KERNEL=arm64",
-		"dual":  "KITH_E2E_STACK=dual",
+		"full":     "KITH_SCALE=full",
+		"5.10":     "KITH_GUEST_KERNEL=5.10",
+		"6.12":     "KITH_GUEST_KERNEL=6.12",
+		"arm64":    "KITH_GUEST_KERNEL=arm64",
+		"dual":     "KITH_E2E_STACK=dual",
+		"packaged": "KITH_E2E_KUBERNETES=packaged",
 	}
 }
 

@@ -16,8 +16,8 @@ func mustSelect(t *testing.T, names string) []stage {
 }
 
 func TestOptionsSelectEachStageOnce(t *testing.T) {
-	plan := mustSelect(t, "guest:full:6.12 cluster:full cluster:full faults:full faults")
-	if got, want := stageNames(plan), []string{"guest:full:6.12", "cluster:full", "faults:full", "faults"}; !slices.Equal(got, want) {
+	plan := mustSelect(t, "guest:full:6.12 netpol:full netpol:full faults:full faults")
+	if got, want := stageNames(plan), []string{"guest:full:6.12", "netpol:full", "faults:full", "faults"}; !slices.Equal(got, want) {
 		t.Fatalf("got %q, want %q", got, want)
 	}
 	if got, want := plan[0].env, []string{"KITH_SCALE=full", "KITH_GUEST_KERNEL=6.12"}; !slices.Equal(got, want) {
@@ -29,8 +29,8 @@ func TestOptionsSelectEachStageOnce(t *testing.T) {
 }
 
 func TestSubjectSelectsAllItsParts(t *testing.T) {
-	got := stageNames(mustSelect(t, "unit:extended unit kernel:full lint:quick"))
-	if want := []string{"unit:extended", "unit:quick", "kernel:quick:full", "kernel:extended:full", "lint:quick"}; !slices.Equal(got, want) {
+	got := stageNames(mustSelect(t, "unit:extended unit kernel:full lint:vet"))
+	if want := []string{"unit:extended", "unit:quick", "kernel:quick:full", "kernel:extended:full", "lint:vet"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -47,7 +47,7 @@ func TestNamedTestSelectsItsStageOrIsRefused(t *testing.T) {
 }
 
 func TestUnknownStageOrOptionListsValidOnes(t *testing.T) {
-	for name, want := range map[string]string{"untit": `there is no stage "untit": lint:quick,`, "guest:ful": `there is no option "ful": 5.10, 6.12, arm64, dual, full`} {
+	for name, want := range map[string]string{"untit": `there is no stage "untit": lint:vet,`, "guest:ful": `there is no option "ful": 5.10, 6.12, arm64, dual, full, packaged`} {
 		if _, err := selectStages([]string{name}); !strings.Contains(errorText(err), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}

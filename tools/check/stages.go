@@ -24,12 +24,11 @@ func setupStage(plan []stage) stage {
 // installPackages installs the Debian packages of a plan before a cluster test can run beside another stage. A test
 // node's root is an overlay of the host's, so a package that apt upgrades meanwhile can vanish from the node.
 func (r runner) installPackages(ctx context.Context, plan []stage) error {
-	isE2E := func(s stage) bool { return len(s.tests) > 0 && s.tests[0].tag == "e2e" }
-	if requireRoot() != nil || !slices.ContainsFunc(plan, isE2E) {
+	if requireRoot() != nil || !slices.ContainsFunc(plan, stage.isE2E) {
 		return nil
 	}
 	packages := "-nodes"
-	if slices.ContainsFunc(plan, func(s stage) bool { return isE2E(s) && s.subject() != "smoke" }) {
+	if slices.ContainsFunc(plan, func(s stage) bool { return s.isE2E() && s.subject() != "smoke" }) {
 		packages = "-harness"
 	}
 	args := []string{"go", "run", "./cmd/packages", packages}

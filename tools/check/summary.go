@@ -23,6 +23,7 @@ func (c cannotRunError) Error() string { return c.reason }
 type stageResult struct {
 	name    string
 	elapsed time.Duration
+	cpuTime time.Duration // zero if it was not measured
 	err     error
 	// failures is the abridged output of the stage's failed tests.
 	failures     string
@@ -83,9 +84,25 @@ func summarize(out io.Writer, results []stageResult, uid int) error {
 	return nil
 }
 
+// printTotals prints the duration of a run, and the CPU time of its stages if that was measured.
+func printTotals(out io.Writer, elapsed time.Duration, results []stageResult) {
+	var cpuTime time.Duration
+	for _, r := range results {
+		cpuTime += r.cpuTime
+	}
+	fmt.Fprintf(out, "\nFinished in %s", elapsed.Round(time.Second))
+	if cpuTime > 0 {
+		fmt.Fprintf(out, ", with %s of CPU time", cpuTime.Round(time.Second))
+	}
+	fmt.Fprintln(out, ".")
+}
+
 // printRow prints the stage's row of the table, followed by the reason why it did not run or by its failed tests.
 func (r stageResult) printRow(out io.Writer, reason string) {
 	row := fmt.Sprintf("%-10s %8s", r.status(), r.elapsed.Round(time.Second))
+	if r.cpuTime > 0 {
+		row += fmt.Sprintf("   CPU %7s", r.cpuTime.Round(time.Second))
+	}
 	if r.skippedTests > 0 {
 		row += fmt.Sprintf("   skipped tests: %d, with their reasons in the log", r.skippedTests)
 	}
