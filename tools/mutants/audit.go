@@ -33,5 +33,10 @@ func auditModeMutants() []mutant {
 			right: "n = b.waitingNamespace(n, *newer.namespace)", wrong: "_ = newer",
 			pkg: "./policy/enforce", test: "TestAuditModeIsDeferredButEnforceModeIsNot", wantOutput: "while the query was in flight",
 		},
+		{
+			name: "the agent ignores policy.tenantAudit", file: "agent/tenant_audit.go",
+			right: "c.Put = &enforced", wrong: "_ = enforced",
+			pkg: "./agent", test: "TestAgentEnforcesAuditedPolicyWithoutTenantAudit",
+		},
 	}
 }

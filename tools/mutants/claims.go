@@ -3,7 +3,7 @@ package main
 // claimForgeryMutants returns faults in the verification of claims (signed key advertisements) that let a node
 // impersonate another node, or a deleted Node of the same name.
 func claimForgeryMutants() []mutant {
-	const pkg, engine = "./overlay/claim", "./overlay/engine"
+	const pkg = "./overlay/claim"
 	return []mutant{
 		{
 			name: "claim signatures are not verified", file: "overlay/claim/claim.go",
@@ -38,8 +38,8 @@ func claimForgeryMutants() []mutant {
 	}
 }
 
-// claimReplayMutants returns faults that accept a replayed claim (signed key advertisement), reuse its sequence number
-// (epoch), or let a flood of claims exhaust the verifier.
+// claimReplayMutants returns faults that accept a replayed claim (signed key advertisement), or reuse its sequence
+// number (epoch).
 func claimReplayMutants() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
@@ -57,11 +57,6 @@ func claimReplayMutants() []mutant {
 			name: "a claim is accepted from a gossip address that it does not list", file: "overlay/claim/store.go",
 			right: "if !s.permitsGossipAddress(state.claim, h.Address) {", wrong: "if false {",
 			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/victim's_claim_from_the_attacker's_address",
-		},
-		{
-			name: "claim verification has no per-node rate limit", file: "overlay/claim/store.go",
-			right: "if !state.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {", wrong: "if !s.verifyRateLimiter.Take(now) {",
-			pkg: pkg, test: "TestClaimFloodUsesBoundedResources",
 		},
 		{
 			name: "a changed claim reuses its epoch", file: "overlay/engine/own_claim.go",
@@ -145,20 +140,10 @@ func untrustedInputMutants() []mutant {
 			pkg: "./overlay/gossip", test: "TestFirstContactIsEncrypted",
 		},
 		{
-			name: "gossip packets are not rate limited per source", file: "overlay/gossip/limiter.go",
-			right: "case !s.packetBudget.Take(l.now()):", wrong: "case false:",
-			pkg: "./overlay/gossip", test: "TestPacketFloodIsCountedAndDoesNotAffectOtherMembers",
-		},
-		{
 			name: "a gossip member with a rejected claim is admitted", file: "overlay/gossip/member_table.go",
 			right: "return t.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})",
 			wrong: "_ = t.verifier.Verify(claim.GossipClaim{Name: n.Name, Address: addrPort(n), Record: n.Meta})\n\treturn nil",
 			pkg:   "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
-		},
-		{
-			name: "a gossip member with unsupported protocol versions is admitted", file: "overlay/gossip/member_table.go",
-			right: "if !hasCompatibleProtocol(n) {", wrong: "if false && !hasCompatibleProtocol(n) {",
-			pkg: "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
 		{
 			name: "pod IP announcements from unknown sources are accepted", file: "identity/announce/run.go",
@@ -179,48 +164,6 @@ func untrustedInputMutants() []mutant {
 			name: "probes from unknown sources are accepted", file: "overlay/probe/probe.go",
 			right: "if !known || from.Port() != p.port {", wrong: "if !known && false {",
 			pkg: "./overlay/probe", test: "TestProbesFromUnknownSourcesAreIgnored",
-		},
-	}
-}
-
-// presharedKeyMutants returns faults that weaken the negotiation or the use of preshared keys.
-func presharedKeyMutants() []mutant {
-	const file, pkg = "overlay/preshared/preshared.go", "./overlay/preshared"
-	return []mutant{
-		{
-			name: "preshared key messages are accepted without a valid signature", file: "overlay/preshared/message.go",
-			right: "if !from.SigningKey.Verify(", wrong: "if false && !from.SigningKey.Verify(",
-			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
-		},
-		{
-			name: "a replayed preshared key request is accepted", file: file,
-			right: "case m.sequence <= n.secrets[pair].Sequence:", wrong: "case false:",
-			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
-		},
-		{
-			name: "the preshared key of a lane in use is replaced", file: file,
-			right: "case peer.InUse[m.lane]:", wrong: "case false:",
-			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
-		},
-		{
-			name: "an unsolicited preshared key response is not rejected", file: file,
-			right: "pending.observeLateResponse(m)\n\t\treturn errUnsolicited", wrong: "return nil",
-			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
-		},
-		{
-			name: "a preshared key request for other WireGuard keys is accepted", file: file,
-			right: "if m.senderKey != peer.RemoteKeys[m.lane] || m.receiverKey != peer.LocalKeys[m.lane] {", wrong: "if false {",
-			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
-		},
-		{
-			name: "a new peer gets no preshared key", file: "overlay/diff.go",
-			right: "if step.New {\n\t\tstep.PresharedKey = want.PresharedKey\n\t}\n", wrong: "",
-			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
-		},
-		{
-			name: "lane selection ignores preshared keys", file: "overlay/rotation/rotation.go",
-			right: "case !in.hasSession(p, other) || p.PresharedKeyReady[best] || !p.PresharedKeyReady[other]:", wrong: "case true:",
-			pkg: "./overlay/rotation", test: "TestDeviceSelectionPrefersSessionThenPresharedKey",
 		},
 	}
 }

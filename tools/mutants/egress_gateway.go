@@ -5,16 +5,6 @@ package main
 func egressGatewayMutants() []mutant {
 	return []mutant{
 		{
-			name: "a drained node stays the gateway", file: "policy/egress/select.go",
-			right: "return !candidates[node].Cordoned", wrong: "return true",
-			pkg: "./policy/egress", test: "TestSelectKeepsAWorkingGateway",
-		},
-		{
-			name: "a node without an uplink stays the gateway", file: "policy/egress/select.go",
-			right: "return candidates[node].Failures.Of(o) == \"\"", wrong: "return o.Accepted()",
-			pkg: "./policy/egress", test: "TestSelectKeepsAWorkingGateway",
-		},
-		{
 			name: "one overlap rejects a whole EgressGateway", file: "policy/egress/resolve.go",
 			right: "len(o.Routed()) > 0", wrong: "len(o.Conflicts) == 0",
 			pkg: "./policy/egress", test: "TestConflictDropsOnlyTheOverlap",
@@ -28,11 +18,6 @@ func egressGatewayMutants() []mutant {
 			name: "a gateway may send from the cluster's addresses", file: "policy/egress/select.go",
 			right: "subtract(all, internal)", wrong: "subtract(all, nil)",
 			pkg: "./policy/egress", test: "TestRoutesAreDisjointAndAvoidTheCluster",
-		},
-		{
-			name: "a recovered egress gateway takes over", file: "policy/egress/select.go",
-			right: "prefer(func(node string) bool { return node == current })", wrong: "",
-			pkg: "./policy/egress", test: "TestSelectKeepsAWorkingGateway",
 		},
 		{
 			name: "a pod leaves an EgressGateway before newer ones have arrived", file: "policy/compile/label_changes.go",

@@ -1,9 +1,8 @@
 package main
 
-// fastPathMutants returns faults that let an established connection skip rules that deny it, or that damage other
-// software's conntrack marks.
+// fastPathMutants returns faults that let an established connection skip rules that deny it.
 func fastPathMutants() []mutant {
-	const enforcer, rules, marks = "policy/enforce/fast_path.go", "policy/internal/fastpath/fastpath.go", "policy/conntrack/kernel/marks.go"
+	const enforcer, rules = "policy/enforce/fast_path.go", "policy/internal/fastpath/fastpath.go"
 	kernel := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/internal/datapathtest", test: test, tags: kernelTag}
 	}
@@ -18,12 +17,9 @@ func fastPathMutants() []mutant {
 			"f.unusedGenerations = f.unusedGenerations[1:]", "f.unusedGenerations = append(f.unusedGenerations[1:], next)", "TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround"),
 		kernel("a restart reuses generations without clearing", "policy/enforce/startup.go",
 			"e.startupRuleset, e.fastPath.generation =", "e.fastPath.unusedGenerations = e.fastPath.mask.UnusedGenerations(nil)\n\te.startupRuleset, e.fastPath.generation =", "TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections"),
-		kernel("a restart forgets the generation", "policy/enforce/startup.go", "e.fastPath.mask.CurrentGeneration(have)", "fastpath.Suspended", "TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections"),
 		kernel("an interrupted write keeps the stamps valid", "policy/internal/transition/copies.go",
 			"{true, c.deleteCopies}}", "{true, c.deleteCopies}, {Transaction: ruleset.Transaction{SetRules: c.prepare.SetRules[:3]}}}\n\tsteps[0].SetRules = c.prepare.SetRules[3:]",
 			"TestInterruptedWriteLeavesFastPathOff"),
-		kernel("a stamp overwrites a foreign mark", rules, " ruleset.ConnMark{Mask: ^uint32(m)},", "", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),
-		kernel("clearing damages a foreign mark", marks, "if mark&^mask != 0 {", "if mark == 0 {", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),
 		kernel("a generation that a foreign mark contains is used", enforcer, "UnusedGenerations(remaining)", "UnusedGenerations(remaining[:0])", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),
 		kernel("the ingress verdict alone stamps a connection", rules, "newRule(connMarkEquals(egressAccepted),", "newRule(", "TestVerdictsFromDifferentGenerationsDoNotEnableFastPath"),
 		kernel("a reply stamps a connection to a mesh port", rules,

@@ -46,11 +46,6 @@ func antiSpoofingMutants() []mutant {
 			right: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Drop(InterfaceBlocked)})", wrong: "rule.RegularChain(ChainToPod, []ruleset.Rule{rule.Accept()})",
 			pkg: "./policy/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
-		{
-			name: "the TCP MSS is not clamped to the route MTU", file: file, tags: kernelTag,
-			right: "rule.New(ruleset.ClampMSS{}),", wrong: "",
-			pkg: pkg, test: "TestMSSIsClampedToRouteMTU/IPv6",
-		},
 	}
 }
 
@@ -173,11 +168,31 @@ func underlayLeakMutants() []mutant {
 			right: "rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Destination)),\n\t\t\trule.Drop(NotLocal),", wrong: "rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs6, ruleset.IP6Destination)),",
 			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", wantOutput: "the node's address: reached true",
 		},
+		{
+			name: "a node without a key gets no tunnel route", file: "overlay/compute.go",
+			right: "for _, cidr := range n.PodCIDRs {\n\t\tb.addPodRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := b.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tb.addPodRoute",
+			pkg: "./overlay", test: "TestRoutesExistBeforePeerKeyIsKnown",
+		},
+		{
+			name: "unused local pod IPs follow the default route", file: "overlay/compute.go",
+			right: "b.mesh.LocalPodCIDRs = slices.Clone(own)", wrong: "",
+			pkg: "./overlay", test: "TestComputeBuildsDualStackMesh",
+		},
+		{
+			name: "the device is configured before the guard is installed", file: "overlay/engine/engine.go",
+			right: "\te.AwaitGuardRules(ctx)\n", wrong: "\tdefer e.AwaitGuardRules(ctx)\n",
+			pkg: "./overlay/engine", test: "TestCleartextBlockingRulesPrecedeDeviceChanges",
+		},
+		{
+			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/network.go",
+			right: "slices.Concat(w.current.ReleasedCIDRs, nodes)", wrong: "slices.Concat(nodes)",
+			pkg: "./policy/sim", test: "TestTrafficToDeletedNodeIsDropped",
+		},
 	}
 }
 
 // nodeHardeningMutants returns faults in the protection that must not depend on a running agent: the rules before
-// startup and after exit, the veth settings, and the WireGuard device.
+// startup and after exit, and the veth settings.
 func nodeHardeningMutants() []mutant {
 	return []mutant{
 		{
@@ -196,34 +211,9 @@ func nodeHardeningMutants() []mutant {
 			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", wantOutput: "ipv4: the pod's interface has accept_source_route=1",
 		},
 		{
-			name: "a pod can fill the node's neighbor table with forged ARP requests", file: "cni/veth/restore.go", tags: kernelTag,
-			right: "if err := netlink.LinkSetARPOff(link)", wrong: "if err := error(nil)",
-			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", wantOutput: "ARP requests from unused IPs: got 200 neighbor entries on the node",
-		},
-		{
-			name: "a pod with a legacy veth can fill the node's neighbor table", file: "cni/veth/sysctl.go", tags: kernelTag,
-			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
-			pkg: "./cni/veth", test: "TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored", wantOutput: "got 200 neighbor entries on the node",
-		},
-		{
-			name: "a pod can fill the neighbor table from its own namespace", file: "cni/veth/veth.go", tags: kernelTag,
-			right: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
-			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", wantOutput: "got 400 neighbor entries in the pod",
-		},
-		{
 			name: "neighbor entries for pods are not permanent", file: "cni/veth/netlink_objects.go", tags: kernelTag,
 			right: "netlink.NUD_PERMANENT", wrong: "netlink.NUD_REACHABLE",
 			pkg: "./cni/veth", test: "TestForgedARPAndNDPDoNotChangeNeighborEntries", failsByTimeout: true,
-		},
-		{
-			name: "the preshared key is not set on the WireGuard device", file: "overlay/wireguard/peers.go", tags: kernelTag,
-			right: "config.PresharedKey = &preshared", wrong: "_ = preshared",
-			pkg: "./overlay/wireguard", test: "TestMismatchedPresharedKeysBlockTraffic",
-		},
-		{
-			name: "the TUN device is deleted when wireguard-go exits", file: "overlay/wireguard/userspace/tun.go", tags: kernelTag,
-			right: "unix.TUNSETPERSIST, 1", wrong: "unix.TUNSETPERSIST, 0",
-			pkg: "./overlay/wireguard", test: "TestTunnelRecoversAfterWireGuardGoRestart",
 		},
 	}
 }

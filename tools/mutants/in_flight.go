@@ -20,8 +20,6 @@ func inFlightPacketMutants() []mutant {
 			right: "cpus.Count() < 2", wrong: "cpus.Count() < 1",
 			pkg: "./policy/nft", test: "TestDrainWaitsWhereMembarrierDoesNot",
 		},
-		simulated("the first rate limit waits for an update through copies", "policy/internal/transition/set_roles.go",
-			`name == "makers" || `, "", "TestFirstAndLastRateLimitChangeInPlace"),
 		update("a chain is filled in the commit that starts using it", split,
 			"s.prepare.SetRules = append(s.prepare.SetRules, c)", "s.activate.SetRules = append(s.activate.SetRules, c)", "SecondPolicy"),
 		update("a set is filled in the commit that starts using it", split,
@@ -50,11 +48,6 @@ func inFlightPacketMutants() []mutant {
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestIdentityNumberCollisionIsSafeInFlight"),
 		simulated("an isolated pod's packet without a verdict is accepted", "policy/compile/internal/base/dispatch.go", `rules = append(rules, rule.Drop("no verdict", rule.InSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing"),
 		simulated("the base chains switch in several commits", planner, "return c.Hook == nil", "return true", "TestRestartAfterEveryCommitKeepsVerdicts/DenialMovesToEgress"),
-		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWaitForPacketsInFlight"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
-		{
-			name: "each failed update leaves more copies", file: copies, right: "OriginalName(name) != name && ", wrong: "false && ",
-			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: kernelTag, wantOutput: "at most two",
-		},
 	}
 }

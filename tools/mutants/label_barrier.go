@@ -1,6 +1,7 @@
 package main
 
-// labelBarrierMutants returns faults in the barrier that keeps label changes from overtaking earlier policy changes.
+// labelBarrierMutants returns faults in the barrier that keeps label changes from overtaking earlier policy changes,
+// and in the pod gate.
 func labelBarrierMutants() []mutant {
 	const pkg = enforcePkg
 	return []mutant{
@@ -35,16 +36,6 @@ func labelBarrierMutants() []mutant {
 			pkg: pkg, test: "TestStoppingBarrierAppliesNoUnconfirmedChange",
 		},
 		{
-			name: "a node ignores the new pods that other nodes check for", file: "policy/enforce/label_barrier.go",
-			right: "b.share.newPods.Add(1)", wrong: "b.share.newPods.Add(0)",
-			pkg: pkg, test: "TestRoundsForNewPodsShareTheClustersRate",
-		},
-		{
-			name: "every label change causes an API query", file: "policy/enforce/catch_up.go",
-			right: "time.Duration(queries)*delayPerQuery", wrong: "0*delayPerQuery",
-			pkg: pkg, test: "TestLabelChurnCausesFewQueries",
-		},
-		{
 			name: "a pod start applies labels that are newer than its queries", file: "policy/enforce/pod_start.go",
 			right: "!queued || !latest.defersSameFields(c)", wrong: "_ = c; !queued",
 			pkg: pkg, test: "TestADDConfirmsOnlyLabelsThatPrecedeItsQueries",
@@ -53,6 +44,11 @@ func labelBarrierMutants() []mutant {
 			name: "a constantly changing pod is deferred forever", file: "policy/enforce/label_barrier.go",
 			right: "b.queued[k] = c", wrong: "b.discard(k)\n\tb.queued[k] = c",
 			pkg: pkg, test: "TestPodWithConstantLabelChangesIsNotDeferredForever",
+		},
+		{
+			name: "a stopped enforcer confirms a write", file: "policy/enforce/enforcer.go",
+			right: "return e.stopErr", wrong: "return nil",
+			pkg: pkg, test: "TestCallsEndWhenEnforcerFails",
 		},
 	}
 }

@@ -3,6 +3,18 @@
 //
 //	go run ./mutants [NAME...]    without names, run all mutants
 //
+// A mutant quotes source text and must follow each change of that text, so a fault gets a mutant only if it does one
+// of the following:
+//
+//   - It makes a node enforce a policy wrongly. This includes domain rules, the node firewall, identities, the order of
+//     commits and the pod gate.
+//   - It weakens a guard: against spoofing or cleartext, of the pod range, at boot, of an egress gateway, or at
+//     admission.
+//   - It breaks keys or trust: WireGuard, preshared, signing and gossip keys, signed claims, or what a Node is granted.
+//
+// Other faults get ordinary tests only, such as those in reports, diagnostics, offline analyses, availability, repair,
+// path MTU, connection resets, cost and container runtimes.
+//
 // Compiling takes much longer than most tests, so all mutants are compiled in at once, and an environment variable
 // selects the active one. With none selected, the tests must pass.
 //
@@ -52,22 +64,18 @@ type mutant struct {
 // allMutants returns every mutant.
 func allMutants() []mutant {
 	return slices.Concat(
-		policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(),
-		hostFirewallMutants(), stoppedEnforcerMutants(), falseReportMutants(),
-		joinWiringMutants(), protectionWiringMutants(), repairScanMutants(), suggestedRuleMutants(),
-		claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(),
-		presharedKeyMutants(), addressConflictMutants(), reservedRangeMutants(), meshComputeMutants(), meshJoinMutants(),
-		forgedICMPMTUMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
-		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), portDispatchAndPolicyLimitMutants(),
-		antiSpoofingMutants(), underlayLeakMutants(), podRangeMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),
-		meshPortMutants(), nodeHardeningMutants(), dnsMutants(), dnsNamespaceMutants(), conntrackLimitMutants(), conntrackFairShareMutants(),
-		pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(),
-		auditModeMutants(), directDigestMutants(), fastPathMutants(), shortcutMutants(), podDetachMutants(), nodeReportingMutants(),
-		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),
-		apiOutageMutants(), routingMutants(), podEnvironmentMutants(), egressGatewayMutants(), nodeFirewallMutants(),
-		secondaryInterfaceMutants(), runtimeMutants(), resetMutants(),
-		staleInputMutants(), safeguardMutants(), recoveryMutants(), lapseReportingMutants(),
-		recordedNameMutants(), historyMutants(), suggestionMutants(), sameNamespaceMutants(),
+		// Policies
+		policySemanticsMutants(), policyBypassMutants(), namespaceDeletionMutants(), setAndHashMutants(),
+		auditModeMutants(), domainRuleMutants(), sameNamespaceMutants(), unknownPodMutants(), labelBarrierMutants(),
+		labelChangeMutants(), staleInputMutants(), inFlightPacketMutants(), fastPathMutants(), podDetachMutants(),
+		nodeFirewallMutants(), tableOwnerMutants(),
+		// Guards
+		antiSpoofingMutants(), icmpErrorMutants(), meshPortMutants(), underlayLeakMutants(), nodeHardeningMutants(),
+		shortcutMutants(), nodeTrafficMutants(), podRangeMutants(), bootProtectionMutants(), egressGatewayMutants(),
+		// Keys and trust
+		claimForgeryMutants(), claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(),
+		untrustedInputMutants(), presharedKeyMutants(), presharedKeyLossMutants(), keyRotationMutants(),
+		addressConflictMutants(), reservedRangeMutants(), peerConflictMutants(),
 	)
 }
 

@@ -15,16 +15,6 @@ func nodeFirewallMutants() []mutant {
 			pkg: "./policy/nodefirewall/controller", test: "TestOnlyAClaimantWithTheTokenProvesAnAddress",
 		},
 		{
-			name: "a load balancer hides its node's ports from kith why", file: "policy/why/service.go",
-			right: "(snap.endpointAt(t.Address).node == \"\" || !requested.isSet())", wrong: "true",
-			pkg: "./policy/why", test: "TestSharedAndFloatingAddresses",
-		},
-		{
-			name: "a draft ignores source ranges", file: "cli/suggestcmd/node_firewall.go",
-			right: "cidrList(sourceRanges(s))", wrong: "cidrList(nil)",
-			pkg: "./cli/suggestcmd", test: "TestDraftKeepsSourceRangesAndNamesALoadBalancerOnPort22",
-		},
-		{
 			name: "the node firewall matches the port after DNAT", file: model + "/compile.go",
 			right: "ruleset.OriginalDestinationPort}", wrong: "ruleset.ServerPort}",
 			pkg: "./" + model, test: "TestCompiledRulesMatchReferenceAtAnyLaterTime",
@@ -48,16 +38,6 @@ func nodeFirewallMutants() []mutant {
 			name: "two short outages of a node open the API server's ports", file: controller + "/reopen_timer.go",
 			right: "\t\t\tc.forgetReturnedNodes()\n", wrong: "",
 			pkg: "./" + controller, test: "TestAPIServerPortsOpenOnlyForOneLongOutageOfANodeBehindNAT",
-		},
-		{
-			name: "the first client of a new listener counts as a scan", file: model + "/kernel/log.go", tags: kernelTag,
-			right: "\t\tt.correctTargets(ctx, all)\n", wrong: "",
-			pkg: "./" + model + "/kernel", test: "TestNodeFirewallRecordsFollowListenersWithoutSocketExpression",
-		},
-		{
-			name: "a firewall trial needs udp_diag", file: "internal/linux/sockdiag/sockdiag.go", tags: kernelTag,
-			right: "errors.Is(err, unix.ENOENT) || ", wrong: "",
-			pkg: "./internal/linux/sockdiag", test: "TestListFindsSocketsWithoutDiagModules",
 		},
 	}
 }

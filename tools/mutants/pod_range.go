@@ -13,14 +13,6 @@ func podRangeMutants() []mutant {
 			right: "= guard.Ranges, guard.NextPodCIDRs", wrong: "= nil, guard.NextPodCIDRs", pkg: agent, test: dropTest, wantOutput: "pod with IPv6",
 		},
 		{
-			name: "the guard of the pod range drops replies", file: "policy/compile/pod_range.go",
-			right: "[]ruleset.Expr{ruleset.Direction{Of: ruleset.Original}}, ", wrong: "", pkg: agent, test: dropTest, wantOutput: "reply to a host",
-		},
-		{
-			name: "the guard of the pod range cuts home networks", file: "agent/podrange/podrange.go", tags: kernelTag,
-			right: "!isConfigured && r.Overlaps(homeNetworks)", wrong: "!isConfigured && false", pkg: podRange, test: rangeTest, wantOutput: "home network",
-		},
-		{
 			name: "the routes to an egress gateway end the guard of the pod range", file: "agent/podrange/tracker.go", tags: kernelTag,
 			right: " || r.Protocol == linkwatch.OwnProtocol", wrong: "", pkg: agent, test: "TestPodRangeStaysGuardedBesideAnEgressGateway",
 		},
@@ -29,17 +21,8 @@ func podRangeMutants() []mutant {
 			right: "r.Bits() < network.Bits()", wrong: "r.Bits() <= network.Bits()", pkg: podRange, test: rangeTest, wantOutput: "whole range",
 		},
 		{
-			name: "the agent does not renew the node watch timer", file: "agent/pod_range_timer.go", tags: kernelTag,
-			right: "due = task.AfterAligned(nodeWatchTimerRenewInterval)", wrong: "due = task.AfterAligned(time.Hour)", pkg: agent, test: "TestNextBlocksAreGuardedOnlyWhileTheAgentIsStopped",
-		},
-		{
 			name: "an agent that has missed a Node renews the node watch timer", file: "agent/pod_range_timer.go", tags: kernelTag,
 			right: " || a.mesh.claims.SeesUnknownNode()", wrong: "", pkg: agent, test: "TestAgentWithoutAPIServerGuardsNextBlocksOnlyAfterAJoin",
-		},
-		{
-			name: "a restarted agent forgets the API server's load balancer", file: "agent/mesh.go", tags: kernelTag,
-			right: "AddLoadBalancers(cached.LoadBalancers, ", wrong: "AddLoadBalancers(nil, ",
-			pkg: agent, test: "TestRefusalOfPodCIDRThatCoversControlPlaneEndpointSurvivesRestart",
 		},
 		{
 			name: "a refused pod CIDR cuts off any network", file: "agent/podrange/podrange.go", tags: kernelTag,

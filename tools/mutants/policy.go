@@ -66,6 +66,11 @@ func policySemanticsMutants() []mutant {
 			right: "return podOrderKey{r.created, r.uid, r.key()}.newerThan(podOrderKey{o.created, o.uid, o.key()})", wrong: "return false",
 			pkg: knownBugsPkg, test: "TestReusedPodIPDoesNotInheritOldIdentity",
 		},
+		{
+			name: "rules of a direction missing from policyTypes are enforced", file: "policy/kube/translate.go",
+			right: "\tif egress {\n\t\tp.Egress = &out", wrong: "\tif egress || len(out) > 0 {\n\t\tp.Egress = &out",
+			pkg: "./policy/kube", test: "TestRulesOutsidePolicyTypesAreValidatedButIgnored",
+		},
 	}
 }
 
@@ -119,6 +124,16 @@ func policyBypassMutants() []mutant {
 			name: "a full set of active connections denies IPs learned from DNS", file: "policy/compile/fqdn_chains.go",
 			right: "rule.Goto(r.acceptChain, answered))", wrong: "rule.Goto(r.acceptChain, answered, refresh))",
 			pkg: "./policy/sim", test: "TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull",
+		},
+		{
+			name: "untracked packets to the node-local DNS cache are dropped", file: "policy/compile/internal/base/no_conntrack.go", tags: kernelTag,
+			right: "rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
+			pkg: "./policy/internal/datapathtest", test: "TestEgressPolicyAppliesToNodeLocalDNS", wantOutput: "accept all",
+		},
+		{
+			name: "untracked packets bypass egress policy", file: "policy/compile/internal/base/untracked.go", tags: kernelTag,
+			right: "untrackedDispatcher().entryRules()", wrong: "[]ruleset.Rule{}",
+			pkg: "./policy/internal/datapathtest", test: "TestEgressPolicyAppliesToNodeLocalDNS", wantOutput: "deny its address, tier Admin",
 		},
 	}
 }

@@ -36,19 +36,9 @@ func sameNamespaceMutants() []mutant {
 			pkg: simPackage, test: "TestQueriesToDNSCacheAgreeWithReferenceEvaluator",
 		},
 		{
-			name: "the count of affected nodes ignores same-namespace peers", file: "policy/compile/affected_nodes.go",
-			right: "cmp.Or(policyNamespace, id.Namespace())", wrong: "cmp.Or(policyNamespace)",
-			pkg: enforcePkg, test: "TestSyncEstimateCountsEveryNodeThatDefersANewPod",
-		},
-		{
 			name: "pending labels of a same-namespace peer cause no first pass", file: "policy/compile/first_pass.go",
 			right: "for id := range e.pending {", wrong: "if peer.OwnNamespace && p.Namespace == \"\" {\n\t\t\t\treturn false\n\t\t\t}\n\t\t\tfor id := range e.pending {",
 			pkg: simPackage, test: "TestPendingLabelsRevokeWhatASameNamespacePeerAllowed",
-		},
-		{
-			name: "policy apply sends a same-namespace peer to an old agent", file: "cli/trial/agent_support.go",
-			right: "!n.Report.SupportsSameNamespace", wrong: "false",
-			pkg: "./cli/trial", test: "TestSameNamespacePeerNeedsSupportOnEveryNode",
 		},
 	}
 }

@@ -20,9 +20,5 @@ func shortcutMutants() []mutant {
 			"rule.New(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", "rule.Accept(rule.InSet(ruleset.SetLocalPodCIDRs4, ruleset.IPSource))"),
 		compared("a shortcut accepts cleartext to a relay address", "policy/compile/network.go", "x.putRelayRules()", "x.addShortcuts(); x.putRelayRules()"),
 		compared("a shortcut accepts DNAT to WireGuard's port", firewall, " ruleset.NoDNAT{},", ""),
-		{
-			name: "the guards have no shortcuts", file: "policy/compile/network.go", right: "x.addShortcuts()", wrong: "",
-			pkg: "./policy/sim", test: "TestCrossNodePacketsStayWithinTheirRuleBudget",
-		},
 	}
 }

@@ -1,6 +1,6 @@
 package main
 
-// staleInputMutants returns faults that let an agent fall behind the API server, or hide that it has.
+// staleInputMutants returns faults that make a node enforce outdated or incomplete policies, labels or pod IPs.
 func staleInputMutants() []mutant {
 	return []mutant{
 		{
@@ -24,14 +24,26 @@ func staleInputMutants() []mutant {
 			pkg: "./internal/kube/apiwatch", test: "TestSourceFollowsServerDespiteDeadWatch", wantOutput: "restore without a restart",
 		},
 		{
-			name: "status does not compare nodes with the API server", file: "cli/internal/cluster/inputs.go",
-			right: "else if !current {", wrong: "else if !current && false {",
-			pkg: "./cli/internal/cluster", test: "TestOnlyNodeThatStaysBehindIsNamed",
+			name: "only the first page is listed", file: "internal/kube/paging/paging.go",
+			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/kube/apiwatch", test: "TestListTransformsEachPageBeforeFetchingNext",
 		},
 		{
-			name: "the agent dials only the API server's ClusterIP", file: "agent/api_dialer.go",
-			right: "if address == d.service {", wrong: "if false {",
-			pkg: "./agent", test: "TestAPIDialerFallsBackToEndpoints",
+			name: "a policy arrives without its Node labels", file: "agent/policy_node_labels.go",
+			right: "&& pc.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./agent", test: "TestAddingPolicyProvidesItsNodeLabels",
+		},
+		{
+			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",
+			right: "in.enforcer.put(allObjectsKey[policy.Node]{}, func", wrong: "in.enforcer.Update(func", pkg: "./policy/enforce", test: "TestPolicyIsAppliedAfterEarlierNodeChange",
+		},
+		{
+			name: "an update runs before earlier queued changes are applied", file: "policy/enforce/enforcer.go",
+			right: "e.pendingChanges.applyAll(e.compiler)", wrong: "",
+			pkg: enforcePkg, test: "TestUpdateSeesEarlierPendingChanges",
+		},
+		{
+			name: "a pod IP announcement expires during an API outage", file: "policy/enforce/announcing_gate.go",
+			right: "for _, at := range c.WithoutStatusIP() {", wrong: "for _, at := range c.WithoutStatusIP()[:0] {",
+			pkg: "./policy/enforce", test: "TestAnnouncementIsRenewedUntilStatusHasIPs", wantOutput: "without IPs in the status",
 		},
 	}
 }
