@@ -136,6 +136,8 @@ func (c *commandCost) add(b *testing.B, dir string, command benchCommand) {
 
 // TestSuggestAndConvertAllocateInProportionToTheInput counts bytes, because a scan of all policies or pods for each
 // workload copies what it compares.
+//
+//kith:slow
 func TestSuggestAndConvertAllocateInProportionToTheInput(t *testing.T) {
 	const growth, maxGrowth = 8, 10
 	shape := repositoryShape{name: "one-namespace", perNamespace: 1000}

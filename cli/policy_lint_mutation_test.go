@@ -30,6 +30,8 @@ const (
 // application, so that neither a long policy nor an operator with many sites dominates the rates.
 //
 // KITH_MUTATION_SEED chooses another sample, and KITH_MUTATION_SAMPLE sets that maximum. With -v, each miss is logged.
+//
+//kith:slow
 func TestLintReportsMostMutantsOfWorkingPolicies(t *testing.T) {
 	seed, sample := mutationSetting(t, "KITH_MUTATION_SEED", 1), mutationSetting(t, "KITH_MUTATION_SAMPLE", 2)
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // with a small heap, the collector would take a third of the time

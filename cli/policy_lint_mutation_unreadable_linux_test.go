@@ -59,6 +59,8 @@ func unreadableByRenderers() map[string]unreadableFiles {
 //
 // The stage workflows sets KITH_MUTATION_RENDERERS, and puts kubectl and Helm in the PATH. KITH_MUTATION_SEED chooses
 // other mutants, and KITH_MUTATION_DOUBTS sets the number of sets for each.
+//
+//kith:slow
 func TestUnreadableFilesNeverGiveAMutantTheReportOfItsOriginal(t *testing.T) {
 	fileSets := unreadableWithoutRenderers()
 	if os.Getenv("KITH_MUTATION_RENDERERS") != "" {

@@ -196,6 +196,7 @@ func (s placedService) check(t *testing.T, p placement, policies string) (failur
 	return failures
 }
 
+//kith:slow
 func TestSuggestedPoliciesHoldUnderOtherPlacements(t *testing.T) {
 	decided := map[string]int{}
 	for seed := range testscale.Seeds(t, 40) {

@@ -274,6 +274,8 @@ func (c stepsCluster) loosened(t *testing.T, before policy.Cluster) string {
 
 // TestSuggestedPoliciesSurviveFailoversAfterEachStep takes random clusters through the steps of the guide, or straight
 // to policies by workload.
+//
+//kith:slow
 func TestSuggestedPoliciesSurviveFailoversAfterEachStep(t *testing.T) {
 	for seed := range testscale.Seeds(t, 8) {
 		rng := rand.New(rand.NewPCG(seed, 1))

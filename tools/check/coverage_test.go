@@ -87,7 +87,7 @@ func TestCIRunsEveryPartOfItsStagesOnce(t *testing.T) {
 		subjects = append(subjects, s.subject())
 	}
 	want := stageNames(mustSelect(t, strings.Join(subjects, " ")))
-	want = slices.DeleteFunc(want, func(name string) bool { return name == "cluster:other" })
+	want = slices.DeleteFunc(want, func(name string) bool { return name == "cluster:other" || name == "unit:slow" })
 	if slices.Sort(ci); !slices.Equal(ci, slices.Sorted(slices.Values(want))) {
 		t.Errorf("CI runs %q, want %q", ci, want)
 	}

@@ -100,13 +100,16 @@ func hostStages() []stage {
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the release's public interface and offline results are intact", run: runCompatCheck},
 		{name: "unit:quick", description: "unit tests", tests: []goTest{
-			{packages: all, exceptPackage: repocheck, exceptFiles: simulationFiles, exceptNames: generatedFileTests},
+			{packages: all, exceptPackage: repocheck, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "slow"},
 			{packages: []string{repocheck}, flags: uncached},
 		}},
 		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
 			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true},
 			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
 			{module: "e2e", packages: all, flags: uncached},
+		}},
+		{name: "unit:slow", description: "slow property tests of the policy commands", tests: []goTest{
+			{packages: all, onlyDirective: "slow"},
 		}},
 		{name: "mesh-simulation", description: "a mesh with random faults on a virtual clock", tests: []goTest{
 			{packages: all, onlyFiles: simulationFiles, flags: []string{"-timeout=3h"}},
