@@ -198,14 +198,14 @@ func TestOldNftToolLoadsBootGuard(t *testing.T) {
 	TestPodGuardExpiresAndIsReported(t)
 }
 
-// The release 6f7a5da8 saves the same guard as 0dbba369.
+// The release 6f7a5da8 saves the same guard as 0dbba369. The file of 426e4e5e also has a node firewall.
 func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
-	for _, release := range []string{"46d732a5", "0dbba369", "639240e9"} {
+	for _, release := range []string{"46d732a5", "0dbba369", "639240e9", "426e4e5e"} {
 		n, saved := newRebootedNode(t, PodTraffic{}), bootload.ReadFile("testdata/"+release+".nft")
 		n.load(saved)
 		r := n.startReconciler(t.TempDir())
 		must(t, updateFile(r.path(), saved))
-		r.guard = nil
+		r.guard, r.firewall = nil, nil
 		n.expect(r, "Covered sends=false")
 		r.expectSaved(t, saved)
 		r.guard = &TunnelTraffic{Pods: defaultPodGuard()}
@@ -213,6 +213,17 @@ func TestGuardsOfEarlierReleasesAreLoadedAndReplaced(t *testing.T) {
 		n.load(bootload.ReadFile(r.path()))
 		n.expectToPods(2, "dropped")
 	}
+}
+
+func TestPodGuardOfReleaseIsLoadedWithoutNft(t *testing.T) {
+	t.Setenv("KITH_NFT", withoutNft)
+	n := newRoutedNode(t)
+	n.expectToPods(2, "sent")
+	const want = "only the guard for pods was loaded"
+	if got := n.boot(bootload.ReadFile("testdata/426e4e5e.nft")); !strings.HasPrefix(string(got), want) {
+		t.Errorf("got the outcome %q, want %q", got, want)
+	}
+	n.expectToPods(2, "dropped")
 }
 
 func TestBootGuardStaysUntilTheAgentGuardsThePeers(t *testing.T) {

@@ -6,9 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/kithtest"
 )
 
 // writeSampleJournal performs a fixed sequence of calls that writes every kind of journal entry to dir. Each directory
@@ -34,8 +37,8 @@ func writeSampleJournal(t *testing.T, dir string) {
 	}
 }
 
-// TestJournalFormatIsCompatibleWithReleases also covers e1667523, 46d732a5, 6f7a5da8, 0dbba369 and 639240e9, which write
-// the same bytes as c242c0ec.
+// TestJournalFormatIsCompatibleWithReleases also covers e1667523, 46d732a5, 6f7a5da8, 0dbba369, 639240e9 and 1150133e,
+// which write the same bytes as c242c0ec. So does 426e4e5e for a store without holds.
 func TestJournalFormatIsCompatibleWithReleases(t *testing.T) {
 	dir := t.TempDir()
 	writeSampleJournal(t, dir)
@@ -71,4 +74,48 @@ func TestJournalFormatIsCompatibleWithReleases(t *testing.T) {
 			t.Errorf("a rollback to %s needs\n%s\nbut this build writes\n%s", release, data, written)
 		}
 	}
+}
+
+// writeSampleHolds performs a fixed sequence of calls that leaves two holds and two recently freed IPs, in both compacted
+// and appended entries. testdata/released/426e4e5e holds the journal that the same sequence wrote in that release. Never
+// regenerate that file.
+func writeSampleHolds(l *holdLab) {
+	l.add("a")
+	l.silent = []string{"n2"}
+	l.add("b")
+	l.del("a")
+	l.restart()
+	time.Sleep(time.Second)
+	l.silent = []string{"n2", "n3", "n4"}
+	l.add("c")
+	l.del("b")
+}
+
+func TestHeldIPsOfReleaseOpenWhole(t *testing.T) {
+	data, err := os.ReadFile(filepath.Join("testdata/released/426e4e5e", journalFileName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	inHoldLab(t, func(l *holdLab) {
+		writeSampleHolds(l)
+		written := l.store.state
+		l.journal = memoryJournal{data: data}
+		l.restart()
+		read := l.store.state
+		for _, h := range slices.Concat(written.holds, read.holds) {
+			slices.SortFunc(h.IPs, netip.Addr.Compare) // a hold's IPs have no order
+		}
+		expectEqualState(l.T, written, read)
+		want := []hold{
+			{Nodes: []string{"n2"}, IPs: kithtest.Addrs("10.1.0.2")},
+			{Nodes: []string{"n3", "n4"}, IPs: kithtest.Addrs("10.1.0.2", "10.1.0.3")},
+		}
+		if !reflect.DeepEqual(read.holds, want) {
+			l.Errorf("got the holds %v, want %v", read.holds, want)
+		}
+		if got := len(read.recentlyFreed); got != 2 {
+			l.Errorf("got %d recently freed IPs, want 2", got)
+		}
+		l.requireChurnOver("10.1.0.5", "10.1.0.6")
+	})
 }

@@ -40,7 +40,7 @@ func renderToString(t *testing.T, c *chart.Chart, values chartutil.Values) strin
 // TestChartRendersWithValuesOfEarlierReleases simulates --reuse-values, where an earlier release's values.yaml replaces
 // the chart's.
 func TestChartRendersWithValuesOfEarlierReleases(t *testing.T) {
-	// 6f7a5da8, 0dbba369 and 639240e9 have the values of 46d732a5.
+	// 6f7a5da8, 0dbba369, 639240e9, 1150133e and 426e4e5e have the values of 46d732a5.
 	for _, commit := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5"} {
 		c, defaults := loadChart(t, defaultNamespace, nil)
 		want := slices.Sorted(maps.Keys(parseObjects(t, renderToString(t, c, defaults))))

@@ -243,9 +243,9 @@ func TestOversizedFileIsRejectedWithoutBeingReadInFull(t *testing.T) {
 }
 
 // TestKeysOfEarlierReleasesStillParse loads one file per release, which has all of that release's keys with their
-// defaults. 6f7a5da8 has the keys of 46d732a5, and 639240e9 has the keys of 0dbba369.
+// defaults. 6f7a5da8 has the keys of 46d732a5, and 639240e9 and 1150133e have the keys of 0dbba369.
 func TestKeysOfEarlierReleasesStillParse(t *testing.T) {
-	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "0dbba369"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "0dbba369", "426e4e5e"} {
 		if _, err := Load("testdata/" + release + ".yaml"); err != nil {
 			t.Error(err)
 		}

@@ -18,9 +18,9 @@ import (
 )
 
 // releases returns the names of the testdata directories, one per release, oldest first. Kith supports rolling back to
-// every release except the oldest. e1667523, 46d732a5, 6f7a5da8, 0dbba369 and 639240e9 have no directory, because they
-// write the same bytes as c242c0ec. 0dbba369 adds the field Lost only for a node that has lost an IP.
-func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec"} }
+// every release except the oldest. e1667523, 46d732a5, 6f7a5da8, 0dbba369, 639240e9 and 1150133e have no directory, because
+// they write the same bytes as c242c0ec. 0dbba369 adds the field Lost only for a node that has lost an IP.
+func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec", "426e4e5e"} }
 
 // decodedState is the decoded content of a state directory.
 type decodedState struct {
@@ -88,6 +88,30 @@ func TestMeshIsRestoredFromStateFilesOfEveryRelease(t *testing.T) {
 				t.Errorf("preshared keys: %v", s.secrets)
 			}
 		})
+	}
+}
+
+func TestMeshCacheOfReleaseKeepsItsOptionalFields(t *testing.T) {
+	cache := loadState(t, copyReleaseState(t, "426e4e5e")).cache
+	if cache.JoinedUID == nil {
+		t.Fatal("got no JoinedUID, want uid-1")
+	}
+	for _, field := range []struct {
+		name string
+		got  any
+		want string
+	}{
+		{"JoinedUID", *cache.JoinedUID, "uid-1"},
+		{"APIServerPorts", cache.APIServerPorts, "[6443]"},
+		{"APIServers", cache.APIServers, "[192.0.2.10 198.51.100.10]"},
+		{"ProxyRanges", cache.ProxyRanges, "[10.244.0.0/16 fd00:244::/56]"},
+		{"LoadBalancers", cache.LoadBalancers, "[198.51.100.10]"},
+		{"LostIPs", cache.Nodes[0].LostIPs, "[203.0.113.1]"},
+		{"EgressAddresses", cache.Nodes[1].EgressAddresses, "192.0.2.102"},
+	} {
+		if got := fmt.Sprint(field.got); got != field.want {
+			t.Errorf("%s: got %s, want %s", field.name, got, field.want)
+		}
 	}
 }
 

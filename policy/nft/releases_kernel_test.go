@@ -31,7 +31,7 @@ func loadGoldenRuleset(t *testing.T, name string) ruleset.Ruleset {
 // 6f7a5da8 has the table of 46d732a5, and 1150133e that of 639240e9.
 func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	current := loadGoldenRuleset(t, "domains")
-	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "0dbba369", "639240e9"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec", "e1667523", "46d732a5", "0dbba369", "639240e9", "426e4e5e"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
 			nfttest.RunNft(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
