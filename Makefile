@@ -84,11 +84,11 @@ bench: go root ## Run the benchmarks (BENCH=regexp)
 bench-instructions: go root ## Count the instructions of traffic between two nodes with Kith, flannel and kube-router, in QEMU (KERNEL=6.12 RUNS=5)
 	@go -C e2e run ./cmd/instructions -kernel $(KERNEL) -runs $(RUNS)
 
-bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard (RELEASE=1150133e adds that release)
+bench-cross-node: go root ## Time traffic between two nodes against bare WireGuard (RELEASE=426e4e5e adds that release)
 	@go -C e2e run ./cmd/crossnode -release '$(RELEASE)'
 
-bench-idle: go root ## Compare an idle agent's CPU time and wake-ups with a release's, on three nodes (RELEASE=1150133e)
-	@go -C e2e run ./cmd/crossnode -idle -for 2m -release '$(or $(RELEASE),1150133e)'
+bench-idle: go root ## Compare an idle agent's CPU time and wake-ups with a release's, on three nodes (RELEASE=426e4e5e)
+	@go -C e2e run ./cmd/crossnode -idle -for 2m -release '$(or $(RELEASE),426e4e5e)'
 
 bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)
 	@go -C e2e run ./cmd/peers -runs $(RUNS)

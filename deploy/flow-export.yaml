@@ -17,7 +17,7 @@ spec:
         # Listed to keep the order of the containers.
         - name: wireguard
         - name: flows
-          image: ghcr.io/kithnet/kith:v0.9.0
+          image: ghcr.io/kithnet/kith:v0.10.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, export-flows]
           securityContext:

@@ -2513,7 +2513,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2564,7 +2564,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2582,7 +2582,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2655,7 +2655,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2892,7 +2892,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -3069,7 +3069,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3104,7 +3104,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3121,7 +3121,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3200,7 +3200,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3216,7 +3216,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3305,7 +3305,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3320,7 +3320,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3392,7 +3392,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3408,7 +3408,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3441,7 +3441,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3458,7 +3458,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3493,7 +3493,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3507,7 +3507,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     # The agent needs hostNetwork, hostPath volumes and NET_ADMIN.
@@ -3525,7 +3525,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 automountServiceAccountToken: false
@@ -3537,7 +3537,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3598,7 +3598,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3618,7 +3618,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3652,7 +3652,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3672,7 +3672,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3697,7 +3697,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3717,7 +3717,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3740,7 +3740,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -3761,7 +3761,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -3798,7 +3798,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -3818,7 +3818,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3857,7 +3857,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3953,7 +3953,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3970,7 +3970,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4011,7 +4011,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4026,7 +4026,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4063,7 +4063,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4078,7 +4078,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4115,7 +4115,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4132,7 +4132,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4201,7 +4201,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4217,7 +4217,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4275,7 +4275,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4290,7 +4290,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 data:
@@ -4482,7 +4482,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4523,7 +4523,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: wireguard
-          image: ghcr.io/kithnet/kith:v0.9.0
+          image: ghcr.io/kithnet/kith:v0.10.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]
@@ -4574,7 +4574,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -4590,7 +4590,7 @@ spec:
       labels:
         app.kubernetes.io/name: kith
         app.kubernetes.io/instance: kith
-        app.kubernetes.io/version: "v0.9.0"
+        app.kubernetes.io/version: "v0.10.0"
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
@@ -4619,7 +4619,7 @@ spec:
       initContainers:
         # Copies the CNI plugins to the host, replacing each file atomically, and installs the systemd unit of boot protection.
         - name: install-cni
-          image: ghcr.io/kithnet/kith:v0.9.0
+          image: ghcr.io/kithnet/kith:v0.10.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
@@ -4640,7 +4640,7 @@ spec:
             - {name: etc, mountPath: /host/etc}
       containers:
         - name: agent
-          image: ghcr.io/kithnet/kith:v0.9.0
+          image: ghcr.io/kithnet/kith:v0.10.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent]
           args: [--config=/etc/kith/kith.yaml, --proc-sys=/host/proc/sys]
@@ -4704,7 +4704,7 @@ spec:
             - {name: sysctl, mountPath: /host/proc/sys/net}
         # wireguard-go runs in a separate container, so that an agent restart does not interrupt the tunnel.
         - name: wireguard
-          image: ghcr.io/kithnet/kith:v0.9.0
+          image: ghcr.io/kithnet/kith:v0.10.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]

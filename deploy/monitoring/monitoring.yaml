@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -206,7 +206,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.9.0"
+    app.kubernetes.io/version: "v0.10.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     # Grafana's dashboard sidecar selects ConfigMaps by this label.

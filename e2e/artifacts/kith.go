@@ -15,7 +15,7 @@ import (
 )
 
 // KithVersion is the chart's appVersion. A build's tag is this version followed by a hash of its sources.
-const KithVersion = "v0.9.0"
+const KithVersion = "v0.10.0"
 
 // KithRepository is the image's name without a tag.
 const KithRepository = "ghcr.io/kithnet/kith"

@@ -18,7 +18,7 @@ type Release struct {
 }
 
 // LatestRelease returns the release from which upgrades are supported.
-func LatestRelease() Release { return Release{Commit: "1150133e", Version: "v0.8.0"} }
+func LatestRelease() Release { return Release{Commit: "426e4e5e", Version: "v0.9.0"} }
 
 // ExportCommit writes the given paths of a commit, or all of its files, to a directory.
 func (b *Builder) ExportCommit(ctx context.Context, commit, dir string, paths ...string) error {

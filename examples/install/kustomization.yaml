@@ -8,7 +8,7 @@ resources:
 images:
   - name: ghcr.io/kithnet/kith
     newName: registry.example.com/kithnet/kith
-    newTag: v0.9.0
+    newTag: v0.10.0
 patches:
   - patch: |
       apiVersion: v1

@@ -20,7 +20,7 @@ import (
 func main() {
 	var benchmark peers.CrossNode
 	flag.DurationVar(&benchmark.Duration, "for", 150*time.Second, "how long to measure, after the cluster is ready")
-	flag.StringVar(&benchmark.Release, "release", "", "also measure the release with this `commit`, such as 1150133e")
+	flag.StringVar(&benchmark.Release, "release", "", "also measure the release with this `commit`, such as 426e4e5e")
 	idle := flag.Bool("idle", false, "send no traffic, and compare the agent's CPU time and wake-ups with those of -release")
 	flag.Parse()
 	measure := benchmark.Run

@@ -107,7 +107,7 @@ func (c clusterTool) checkUninstalled(t *testing.T) {
 	if got := c.run(t, "get", "-f", "deploy/kith.yaml", "--ignore-not-found", "-o", "name"); got != want {
 		t.Errorf("uninstalling left\n%swant\n%s", got, want)
 	}
-	// The release has admission policies that the checkout's manifest lacks.
+	// The release may have admission policies that the checkout's manifest lacks.
 	if got := c.run(t, "get", "validatingadmissionpolicies,validatingadmissionpolicybindings", "-o", "name"); strings.Contains(got, "/kith") {
 		t.Errorf("uninstalling left\n%s", got)
 	}

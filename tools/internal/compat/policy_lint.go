@@ -6,7 +6,7 @@ func lintInvocations() []invocation {
 		{args: lint + "pods.yaml -f policy.yaml"},
 		{args: lint + "pods.yaml -f cilium.yaml"},
 		{args: lint + "invalid.yaml", isRefused: true},
-		{args: lint + "pods.yaml -f host-bits.yaml"},
+		{args: lint + "pods.yaml -f host-bits.yaml", isRefused: true},
 		{args: lint + "lint/denied"},
 		{args: lint + "lint/denied -f cilium.yaml"},
 		{args: lint + "lint/denied -f lint/encrypted"},

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 )
 
-// release is the commit of v0.8.0, with which the checkout is compared.
-const release = "1150133e"
+// release is the commit of v0.9.0, with which the checkout is compared.
+const release = "426e4e5e"
 
 // exportRelease writes the release's files from the Git history of root to dir.
 func exportRelease(root, dir string) error {
