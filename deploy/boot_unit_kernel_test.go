@@ -33,8 +33,7 @@ func TestBootUnitCheckNeedsAnNftThatReadsItsDirectory(t *testing.T) {
 		var out []byte
 		var err error
 		kithtest.InNamespace(t, kithtest.NewNamespace(t), func() { out, err = cmd.CombinedOutput() })
-		_, statErr := os.Stat(dir + "/boot-checked")
-		if got := statErr == nil; got != want {
+		if got := err == nil; got != want {
 			t.Errorf("%s nft: got a passed check %t (%v, %s), want %t", nftPrefix, got, err, out, want)
 		}
 	}

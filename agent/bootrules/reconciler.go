@@ -37,8 +37,6 @@ import (
 
 const (
 	rulesFile = "boot.nft"
-	// checkedFile has the ID of the boot in which kith-boot.service passed its check. Only agents of v0.8.0 read it.
-	checkedFile = "boot-checked"
 	// inUseFile exists while a NodeFirewall selects the node, also without bootProtection.
 	inUseFile = "firewall-in-use"
 	// BootCoverageFile, in the run directory, has the boot's ID and coverage, for agents that start after the guard is
@@ -51,9 +49,10 @@ const (
 	minInterval = time.Second
 )
 
-// PersistentFiles returns the names of the files in Reconciler.Dir that an uninstallation must remove.
+// PersistentFiles returns the names of the files in Reconciler.Dir that an uninstallation must remove. Nothing reads
+// boot-checked, but an administrator's earlier copy of kith-boot.service writes it.
 func PersistentFiles() []string {
-	return []string{rulesFile, checkedFile, inUseFile, bootload.LoadsFile}
+	return []string{rulesFile, inUseFile, bootload.LoadsFile, "boot-checked"}
 }
 
 // Reconciler maintains the file boot.nft, and deletes the boot guard once the agent's own table has replaced it.

@@ -27,8 +27,8 @@ const (
 )
 
 // RunAndRemoveOnUninstall is like Run. Before it returns, it removes the rules if the API server has shown that no
-// later agent will maintain them, as after an uninstallation with any tool. A successor with bootProtection off, such
-// as an agent of v0.8.0 by default, removes the rules itself.
+// later agent will maintain them, as after an uninstallation with any tool. A successor with bootProtection off
+// removes the rules itself.
 func (r *Reconciler) RunAndRemoveOnUninstall(ctx context.Context, client kubernetes.Interface, pod types.NamespacedName) error {
 	if !r.Enabled || pod.Name == "" {
 		return r.Run(ctx)

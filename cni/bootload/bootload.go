@@ -89,7 +89,7 @@ func (l Loader) Load(nft func() (path string, err error)) (Outcome, error) {
 		if hasTable(GuardTable) { // kith-boot.service keeps no record
 			return Loaded
 		}
-		if _, err := net.InterfaceByName(meshDevice); err == nil { // nor does an agent of v0.8.0
+		if _, err := net.InterfaceByName(meshDevice); err == nil { // an agent has run, even if this RunDir has no record of it
 			return NotNeeded
 		}
 		outcome := load(ReadFile(l.RulesPath), nft)

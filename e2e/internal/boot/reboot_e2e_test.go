@@ -92,7 +92,7 @@ func TestBootUnitProtectsARebootedNode(t *testing.T) {
 		t.Fatalf("got %d readable markers in the first boot, want none: %.500s", len(readable), fmt.Sprint(readable))
 	}
 	// An administrator starts the unit on a running node, where it must only check the rules.
-	run("systemctl restart kith-boot && grep -qFf /proc/sys/kernel/random/boot_id /var/lib/kith-install/boot-checked && ! nft list tables | grep kith_boot")
+	run("systemctl restart kith-boot && ! nft list tables | grep kith_boot")
 
 	// The node's /etc is an overlay of the guest's, so the files that install-cni wrote must be copied for systemd.
 	run(fmt.Sprintf("systemctl disable kith-boot && rm /etc/systemd/system/kith-boot.service && for f in %s %s; do cp -a /proc/$(cat %s/pid)/root$f $f; done",
