@@ -259,7 +259,7 @@ func TestRepliesOfPodToRemoteNodeUseTunnel(t *testing.T) {
 	l.requireUnreadable("from the node", func() { l.connectAndEcho(l.client.testNetns, l.server.attachment.Addresses, plaintextMarker) })
 }
 
-// withoutPodsToNodes configures both nodes as with encryptPodsToNodes: false, which is how 0.8.0 routes.
+// withoutPodsToNodes configures both nodes as with encryptPodsToNodes: false.
 func (l nodeLab) withoutPodsToNodes() nodeLab {
 	l.server.apiNode.NodeTraffic, l.client.apiNode.NodeTraffic = "", ""
 	for _, n := range l.nodes {

@@ -110,9 +110,9 @@ func agentWithCounters(node string, unencryptedDrops uint64, sentBytes int64) Ag
 
 func TestTunnelCheckComparesAgentCounters(t *testing.T) {
 	before := []Agent{agentWithCounters("n1", 5, 100), agentWithCounters("n2", 0, 100)}
-	rekeyed, old := agentWithCounters("n1", 5, 0), agentWithCounters("n1", 5, 1000)
+	rekeyed, withoutCounters := agentWithCounters("n1", 5, 0), agentWithCounters("n1", 5, 1000)
 	rekeyed.Report.Keys.Generation++
-	old.Report.GuardDrops = nil
+	withoutCounters.Report.GuardDrops = nil
 	for _, tt := range []struct {
 		name     string
 		nodes    []string
@@ -126,7 +126,7 @@ func TestTunnelCheckComparesAgentCounters(t *testing.T) {
 		{"too few bytes in the tunnel", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 5, 1099), agentWithCounters("n2", 0, 1100)}, Failed, "only 999 of 1000 bytes went through the tunnel"},
 		{"key rotation resets the counters", []string{"n1", "n2"}, []Agent{rekeyed, agentWithCounters("n2", 0, 1100)}, Passed, "2 of 2"},
 		{"an agent does not respond", []string{"n1", "n2"}, []Agent{{Node: "n1", Error: "no"}, agentWithCounters("n2", 0, 1100)}, Passed, "1 of 2"},
-		{"agents without drop counters", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this client"},
+		{"agents without drop counters", []string{"n1", "n2"}, []Agent{withoutCounters}, NotRun, "no agent reported drop counters"},
 	} {
 		r := checkTunnel(before, tt.after, tt.nodes, 1000)
 		if text := fmt.Sprintf("%s %v", r.Summary, r.Failures); r.Outcome != tt.want || !strings.Contains(text, tt.wantText) {

@@ -63,7 +63,7 @@ func checkTunnel(before, after []Agent, nodes []string, minBytes int64) Result {
 	case len(r.Failures) > 0:
 		r.Outcome, r.NextCommand = Failed, diagnosticCommand(Tunnel)
 	case known == 0:
-		r.Outcome, r.Summary = NotRun, "no agent reported drop counters: the agents are not responding, or are older than this client"
+		r.Outcome, r.Summary = NotRun, "no agent reported drop counters: the agents are not responding"
 	}
 	return r
 }
@@ -121,7 +121,7 @@ func checkPodsToNodes(agents []Agent, nodes []string, haveSameFamilies func(a, b
 			peerIsConfigured, peerHasReported := configured[p.Node]
 			switch {
 			case !peerHasReported:
-			case p.PodsToNodeEncrypted || p.NodeTrafficEncrypted:
+			case p.PodsToNodeEncrypted:
 				verified++
 			case !configured[a.Node] || !peerIsConfigured:
 				disabled++
@@ -138,7 +138,7 @@ func checkPodsToNodes(agents []Agent, nodes []string, haveSameFamilies func(a, b
 	case len(r.Failures) > 0:
 		r.Outcome, r.NextCommand = Failed, diagnosticCommand(PodsToNodes)
 	case disabled > 0:
-		r.Outcome, r.Summary = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: encryptPodsToNodes is off, or an agent is older", disabled, pairs)
+		r.Outcome, r.Summary = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: encryptPodsToNodes is off", disabled, pairs)
 	case mixed > 0:
 		r.Outcome, r.Summary = NotRun, fmt.Sprintf("not encrypted on %d of %d routes: the two nodes have different IP families", mixed, pairs)
 	case verified < pairs:

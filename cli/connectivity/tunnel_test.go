@@ -23,7 +23,6 @@ func TestPodsToNodesPassesOnlyIfEveryRouteIsVerified(t *testing.T) {
 		{"conversion to dual stack", configured(encrypted), configured(plain), NotRun, "different IP families"},
 		{"rollout", configured(plain), notConfigured(plain), NotRun, "not encrypted on 2 of 2 routes"},
 		{"turned off", notConfigured(plain), notConfigured(plain), NotRun, "encryptPodsToNodes is off"},
-		{"older agents with encryptNodes", notConfigured(peer{NodeTrafficEncrypted: true}), notConfigured(peer{NodeTrafficEncrypted: true}), Passed, "2 of 2"},
 		{"silent agent", configured(encrypted), nil, NotRun, "no agent reported"},
 	} {
 		tt.first.Peers[0].Node = "n2"

@@ -10,7 +10,7 @@ import (
 
 func TestEncryptionSummaryNamesWhatIsEncrypted(t *testing.T) {
 	pods, plain := agentapi.Peer{PodsToNodeEncrypted: true}, agentapi.Peer{}
-	all, allOnOlderAgent := agentapi.Peer{PodsToNodeEncrypted: true, NodeTrafficEncrypted: true}, agentapi.Peer{NodeTrafficEncrypted: true}
+	all := agentapi.Peer{PodsToNodeEncrypted: true, NodeTrafficEncrypted: true}
 	for _, tt := range []struct {
 		peers []agentapi.Peer
 		want  string
@@ -18,7 +18,7 @@ func TestEncryptionSummaryNamesWhatIsEncrypted(t *testing.T) {
 		{[]agentapi.Peer{plain}, "Traffic to node IPs is not encrypted (see encryptPodsToNodes).\n"},
 		{[]agentapi.Peer{pods, plain}, "1 of 2 also encrypt pods' connections to node IPs, except on exempt ports.\n" +
 			"The connections of nodes and hostNetwork pods to node IPs are not encrypted (see encryptNodes).\n"},
-		{[]agentapi.Peer{allOnOlderAgent}, "1 of 1 also encrypt traffic to node IPs, except on exempt ports.\n"},
+		{[]agentapi.Peer{all}, "1 of 1 also encrypt traffic to node IPs, except on exempt ports.\n"},
 		{[]agentapi.Peer{all, pods, pods}, "1 of 3 also encrypt traffic to node IPs, except on exempt ports.\nAnother 2 encrypt only pods' connections to node IPs.\n"},
 	} {
 		full := agentapi.Report{Peers: tt.peers}

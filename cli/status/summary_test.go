@@ -60,7 +60,7 @@ func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
 	}
 	if f&faultRelayed != 0 {
 		p.Via = "n000"
-		p.NodeTrafficEncrypted = true
+		p.NodeTrafficEncrypted, p.PodsToNodeEncrypted = true, true
 		w.MTU = 1360
 	}
 	if f&faultReportedByAgent != 0 {

@@ -110,7 +110,7 @@ func sumTotals(nodes []cluster.NodeStatus) agentapi.Summary {
 		s := n.Report.Totals()
 		sum.Tunnels += s.Tunnels
 		sum.NodeTrafficEncrypted += s.NodeTrafficEncrypted
-		sum.PodsToNodesEncrypted += max(s.PodsToNodesEncrypted, s.NodeTrafficEncrypted)
+		sum.PodsToNodesEncrypted += s.PodsToNodesEncrypted
 		sum.Unhealthy += s.Unhealthy
 		sum.Degraded += s.Degraded
 		for hub, count := range s.RelayedPeers {

@@ -20,8 +20,7 @@ type Summary struct {
 	Handshakes           int            `json:"handshakes"`
 	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
 	RelayedPeers         map[string]int `json:"relayed,omitempty"`
-	// PodsToNodesEncrypted counts the peers to whose IPs at least the pods' connections are encrypted. Agents of
-	// 0.8.0 do not send it.
+	// PodsToNodesEncrypted counts the peers to whose IPs at least the pods' connections are encrypted.
 	PodsToNodesEncrypted int `json:"podsToNodesEncrypted,omitempty"`
 	// Confirmed counts the peers that have responded to a probe through the tunnel since the agent started, and are not
 	// unresponsive now. UnconfirmedPeers names up to MaxSummaryPeers of the other nodes, starting with those that have a
