@@ -21,7 +21,6 @@ type dryRunFlags struct {
 	flowSourceFlags
 	policiesToDelete []string
 	showDetails      bool
-	ownNode          bool
 }
 
 // policyDryRunCommand returns the `kith policy dry-run` command.
@@ -45,17 +44,11 @@ func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 	f.flowSourceFlags.register(cmd)
 	cmd.Flags().StringArrayVar(&f.policiesToDelete, "delete", nil, "Simulate deleting this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; repeatable")
 	cmd.Flags().BoolVar(&f.showDetails, "details", false, "Also list the changes that affect no recorded connection, and every gap")
-	cmd.Flags().BoolVar(&f.ownNode, "own-node", false, "Instead of a change, list the recorded connections from pods to their own node that the current policies deny")
-	cmd.MarkFlagsMutuallyExclusive("own-node", "filename")
-	cmd.MarkFlagsMutuallyExclusive("own-node", "delete")
 	return cmd
 }
 
 func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
-	evaluate := diffcmd.DryRun
-	if f.ownNode {
-		evaluate = diffcmd.OwnNodeDenials
-	} else if len(f.files)+len(f.policiesToDelete) == 0 {
+	if len(f.files)+len(f.policiesToDelete) == 0 {
 		return errors.New("specify policies to apply with -f, or policies to delete with --delete")
 	}
 	if err := f.validate(); err != nil {
@@ -72,7 +65,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if p.Apply.PodCIDRs, err = f.parsePodCIDRs(); err != nil {
 		return err
 	}
-	r, err := evaluate(ctx, client, p, f.FlowSource)
+	r, err := diffcmd.DryRun(ctx, client, p, f.FlowSource)
 	if err != nil {
 		return err
 	}

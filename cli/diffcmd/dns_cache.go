@@ -12,9 +12,9 @@ import (
 
 // lostDNS returns a query of unknown effect for each workload that loses access to the cluster's DNS, and that may use
 // names although it has no recorded query. Queries to NodeLocal DNSCache bypass conntrack, so they are never recorded,
-// and every client in a cluster with the cache may use names. hadDNS reports whether a pod could query the cache at an
-// IP before the change. If the command finds no pod of the cache, only connections to Services and domains count.
-func (e evaluation) lostDNS(hadDNS func(pod flow.Endpoint, cache netip.Addr) bool) (unknown []Connection) {
+// and every client in a cluster with the cache may use names. If the command finds no pod of the cache, only
+// connections to Services and domains count.
+func (e evaluation) lostDNS() (unknown []Connection) {
 	isDone := map[string]bool{}
 	for _, x := range e.traffic.Records {
 		if x.Destination.Port == policy.DNSPort && x.Destination.QualifiedPodName() != "" && x.Verdict == flow.Allowed {
@@ -29,7 +29,7 @@ func (e evaluation) lostDNS(hadDNS func(pod flow.Endpoint, cache netip.Addr) boo
 		}
 		isDone[client] = true
 		isLost := func(cache netip.Addr) bool {
-			return hadDNS(x.Source, cache) && !mayQueryCache(e.after, x.Source, cache)
+			return mayQueryCache(e.before, x.Source, cache) && !mayQueryCache(e.after, x.Source, cache)
 		}
 		if !policy.IsDNSPod(x.Source.Namespace, x.Source.Labels[policy.DNSLabel]) && slices.ContainsFunc(usualCacheIPs(), isLost) {
 			unknown = append(unknown, Connection{

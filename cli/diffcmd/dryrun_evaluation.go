@@ -45,8 +45,7 @@ func (e evaluation) report() DryRunReport {
 	for _, s := range affected {
 		r.add(s)
 	}
-	hadDNS := func(pod flow.Endpoint, cache netip.Addr) bool { return mayQueryCache(e.before, pod, cache) }
-	r.UnknownConnections = append(r.UnknownConnections, e.lostDNS(hadDNS)...)
+	r.UnknownConnections = append(r.UnknownConnections, e.lostDNS()...)
 	result := diff.CompareExisting(e.before, e.after, e.grouping)
 	r.Changes = DiffReport{result: result, lineUsage: result.LineUsage(affected)}.changes()
 	r.classifyGaps(changeKinds{

@@ -52,9 +52,6 @@ func Run(ctx context.Context, client *cluster.Client, o Options) (Outcome, error
 	if err == nil {
 		err = o.checkPoliciesCanExpire(objects, settings, settingsErr)
 	}
-	if err == nil { // before withoutDownNodes, because a node that is down may return with an old agent
-		err = checkSameNamespaceSupport(ctx, client, found.Cluster.AllEnforced().Policies)
-	}
 	if err != nil {
 		return Unchanged, err
 	}

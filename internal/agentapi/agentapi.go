@@ -40,8 +40,6 @@ type Report struct {
 	Reasons []string `json:"reasons,omitempty"`
 	// NotReadyCause is set if one cause accounts for all Reasons.
 	NotReadyCause Cause `json:"notReadyCause,omitempty"`
-	// HasCauses is always true. Without it, the CLI of 0.8.0 derives causes from the text of messages.
-	HasCauses bool `json:"hasCauses,omitempty"`
 	// Problems need an operator's attention but do not make the node unready, such as a policy that could not be
 	// translated or another node's key advertisement that failed verification.
 	Problems []string `json:"problems,omitempty"`
@@ -69,9 +67,6 @@ type Report struct {
 	EncryptPodsToNodes bool `json:"encryptPodsToNodes,omitempty"`
 	// IgnoresTenantAudit is true if policy.tenantAudit is false in the agent's configuration.
 	IgnoresTenantAudit bool `json:"ignoresTenantAudit,omitempty"`
-	// SupportsSameNamespace is always true. An agent of 0.8.0 omits it, and treats a rule with the peer same-namespace
-	// as invalid.
-	SupportsSameNamespace bool `json:"supportsSameNamespace,omitempty"`
 
 	// Identities counts the distinct combinations of namespace and labels among all pods in the cluster. The related
 	// field Subjects counts the local pods that a policy isolates.

@@ -30,8 +30,7 @@ func floorPolicy(priority int32, description string, rules ...policy.Rule) Polic
 }
 
 func floorDenial() Policy {
-	return floorPolicy(floorDenialPriority, "the floor, for every pod without a NetworkPolicy, including those of later namespaces.\n"+
-		"Agents of Kith 0.8.0 would deny the traffic inside namespaces too. kith policy apply checks for them, but kubectl does not.",
+	return floorPolicy(floorDenialPriority, "the floor, for every pod without a NetworkPolicy, including those of later namespaces.",
 		policy.Rule{Name: "same-namespace: everything inside the namespace", AllPorts: true, Peers: []policy.Peer{ownNamespacePeer()}},
 		policy.Rule{Name: "other-namespaces: all other pods; nodes and outside clients pass", Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{everyPodPeer()}})
 }

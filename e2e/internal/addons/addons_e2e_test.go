@@ -43,7 +43,6 @@ func TestSuggestedPoliciesWorkOnSingleNode(t *testing.T) {
 		restartAddons(c)
 		s.requireSettled(c)
 	})
-	s.cluster.RunKith(0, "policy", "dry-run", "--own-node", "--allow-gaps", "--request-timeout=1m")
 	s.undo()
 }
 

@@ -39,17 +39,6 @@ func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Relea
 	s.traffic.checkDenied(t, "mixed versions")
 }
 
-// checkSameNamespacePeerRefused checks that the checkout's CLI does not apply a peer that the first node's old agent
-// lacks. The policy selects no pod, so it does not disturb the traffic if it is applied.
-func (s *upgradeScenario) checkSameNamespacePeerRefused(t *testing.T, path string) {
-	t.Helper()
-	const floor = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: floor}, spec: {tier: Baseline, priority: 1,
-  subject: {namespaces: {matchLabels: {floor: "true"}}},
-  ingress: [{action: Accept, from: [{namespaces: {matchLabels: {kith.network/peer: same-namespace}}}]}]}}`
-	cli, want := clusterTool{path, s.Kubeconfig()}, "first upgrade Kith on "+s.Members[0].Name+"\n"
-	fixture.Must(t, cli.expectRejection(t, want, floor, "policy", "apply", "-f", "-", "--confirm", "20s", "--yes-if-quiet"))
-}
-
 // checkCLI runs the commands that query the agents, with a CLI whose version differs from the agents'.
 func (s *upgradeScenario) checkCLI(t *testing.T, path string) {
 	t.Helper()

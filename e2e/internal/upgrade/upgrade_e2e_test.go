@@ -32,19 +32,16 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 			s := newScenario(t, release, image, 2)
 			steps := s.install(t, release, helmPackages[installer])
 			s.startWorkloads(t)
-			checkOwnNodeDenied := s.previewOwnNodeDenial(t, cli)
 			if primary && isFull {
 				s.checkCLI(t, cli)
 			}
 			s.rolloutKeepingNodesReady(t, "upgrade", func() {
 				if primary {
 					s.runMixedVersions(t, release)
-					s.checkSameNamespacePeerRefused(t, cli)
 				}
 				steps.upgrade()
 			})
 			s.startPod(t, "after-upgrade")
-			checkOwnNodeDenied()
 			if primary && isFull {
 				s.traffic.checkNoDelayedReset(t)
 				releaseCLI, err := fixture.NewBuilder(t).ReleaseCLI(t.Context(), release)

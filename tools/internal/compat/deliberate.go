@@ -9,7 +9,11 @@ import (
 
 // deliberateChanges lists the permitted differences from the release. The changelog gives the upgrade step of each.
 func deliberateChanges() []deliberateChange {
-	return nil
+	return []deliberateChange{
+		{"command kith policy dry-run --own-node", []string{"removed"}, "every supported agent already denies the connections that the flag previewed"},
+		{"JSON field hasCauses", []string{"removed"}, "the status loses a field that was always true"},
+		{"JSON field supportsSameNamespace", []string{"removed"}, "a node that is down no longer blocks the trial of a same-namespace policy"},
+	}
 }
 
 // deliberateChange permits differences in one command line, or the removal of one public name.
