@@ -6,6 +6,7 @@ package task
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -18,7 +19,7 @@ type Func func(ctx context.Context) error
 
 // Run runs all tasks in needed and tasks, which are keyed by name, until ctx is canceled or a task fails. The tasks in
 // needed are stopped last, after all other tasks have returned, so that the other tasks can still use them while
-// cleaning up.
+// cleaning up. A task that is stopped in the middle of an operation may return context.Canceled, which is no failure.
 func Run(ctx context.Context, dependencies, tasks map[string]Func) error {
 	g, ctx := errgroup.WithContext(ctx)
 	dependencyCtx, stopDependencies := context.WithCancel(context.WithoutCancel(ctx))
@@ -27,10 +28,12 @@ func Run(ctx context.Context, dependencies, tasks map[string]Func) error {
 	start := func(ctx context.Context, name string, t Func, onExit func()) {
 		g.Go(func() error {
 			defer onExit()
-			if err := t(ctx); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+			err := t(ctx)
+			wasStopped := ctx.Err() != nil && errors.Is(err, context.Canceled)
+			if err == nil || wasStopped {
+				return nil
 			}
-			return nil
+			return fmt.Errorf("%s: %w", name, err)
 		})
 	}
 	for name, t := range dependencies {

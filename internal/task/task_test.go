@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -54,6 +55,22 @@ func TestRunStopsAllTasksWhenDependencyTaskFails(t *testing.T) {
 		map[string]Func{"server": func(ctx context.Context) error { <-ctx.Done(); return nil }})
 	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "needed: ") {
 		t.Errorf("got error %v, want %v with the name of the task", err, broken)
+	}
+}
+
+func TestRunReportsCancellationOnlyFromATaskThatWasNotStopped(t *testing.T) {
+	interrupted := func(ctx context.Context) error {
+		<-ctx.Done()
+		return fmt.Errorf("read table: %w", ctx.Err())
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := Run(ctx, map[string]Func{"needed": interrupted}, map[string]Func{"server": interrupted}); err != nil {
+		t.Errorf("after a stop: got error %v, want none", err)
+	}
+	failing := func(context.Context) error { return context.Canceled }
+	if err := Run(t.Context(), nil, map[string]Func{"server": failing}); err == nil {
+		t.Error("without a stop: got no error, want the task's")
 	}
 }
 
