@@ -46,8 +46,10 @@ RESTORE_OWNER := $(if $(IS_ROOT),trap 'chown -Rhf --reference=. build bin' EXIT;
 # Without root, the stages that need a cluster are left out. Stages that the user names may need none.
 MACHINE_IF_NEEDED := $(if $(IS_ROOT),$(if $(STAGES),,check-machine))
 # $(call CHECK,ARGUMENTS) runs tools/check. A signal to make reaches it, and make waits until it has taken its clusters
-# down. For that, the shell must not be blocked by a foreground command, and go run would not pass the signal on.
-CHECK = $(RESTORE_OWNER) trap 'kill $$!; wait; exit 130' INT TERM HUP; go -C tools tool check -tests '$(TESTS)' $(1) & wait $$!
+# down. For that, it runs in the background: a shell postpones its traps during a foreground command. It is built first,
+# because go run passes no signal on, and go tool exits with 0 if a signal kills the program.
+CHECK = $(RESTORE_OWNER) go -C tools build -o ../build/check ./check || exit; \
+	trap 'kill $$!; wait; exit 130' INT TERM HUP; build/check -tests '$(TESTS)' $(1) & wait $$!
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy=$(PROXY) -topology $(TOPOLOGY) -profile=$(PROFILE) $(if $(filter 1,$(OPEN)),-open)
 
 .PHONY: help check-machine demo precheck test test-extended test-full stages lint bench bench-instructions bench-cross-node bench-idle bench-peers bench-scale bench-mesh curves manual pictures cluster-programs cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
@@ -74,7 +76,7 @@ test-full: go $(MACHINE_IF_NEEDED) ## Run every stage at full length, except tho
 	@$(call CHECK,-full $(STAGES))
 
 stages: go ## List the stages of make test-full, or STAGES, with the commit and duration of their last pass
-	@go -C tools tool check -full -list $(STAGES)
+	@go -C tools run ./check -full -list $(STAGES)
 
 lint: go ## Run govulncheck and the checks of make precheck
 	@$(call CHECK,lint vuln)

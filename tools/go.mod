@@ -3,7 +3,6 @@ module github.com/kithnet/kith/tools
 go 1.26.0
 
 tool (
-	github.com/kithnet/kith/tools/check
 	golang.org/x/vuln/cmd/govulncheck
 	honnef.co/go/tools/cmd/staticcheck
 )

@@ -57,7 +57,7 @@ func TestMachineCheckNamesTheRemedy(t *testing.T) {
 }
 
 func TestDemoAndTestsStartWithTheMachineCheck(t *testing.T) {
-	for target, program := range map[string]string{"demo": " run ./cmd/demo", "test": " tool check"} {
+	for target, program := range map[string]string{"demo": " run ./cmd/demo", "test": " build/check"} {
 		out, err := commandOutput(exec.Command("make", "-n", "-C", "../..", target, "STAGES="))
 		if before, _, found := strings.Cut(out, program); err != nil || !found || !strings.Contains(before, "check-machine.sh") {
 			t.Errorf("make %s: got %v and these commands, want the check first:\n%s", target, err, out)

@@ -1,6 +1,6 @@
 // Command check implements make precheck, make test, make test-extended, make test-full and make lint.
 //
-//	go tool check [-precheck | -extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
+//	go run ./check [-precheck | -extended | -full] [-list] [-tests NAMES] [STAGE[:OPTION]...]
 //
 // Without names it runs the stages of make test, with -precheck those of make precheck, with -extended those of
 // make test-extended, and with -full all stages.
@@ -9,7 +9,7 @@
 // build/logs/STAGE.log. The output ends with a table of results and CPU times, and the failed assertions. -list prints
 // the selected stages with their last passes instead of running them, and -tests limits the stages to the named tests.
 //
-// SIGINT, SIGTERM and SIGHUP interrupt the tests. The command then takes their clusters down before it exits.
+// SIGINT, SIGTERM, SIGHUP and SIGPIPE interrupt the tests. The command then takes their clusters down before it exits.
 //
 // Results are recorded per commit. Without names, -full skips the stages that have passed on the commit, so that an
 // interrupted run resumes.
@@ -33,7 +33,8 @@ import (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	// Ctrl-C also ends a reader such as tee, and SIGPIPE would then kill this process before its cleanup.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	err := runStages(ctx, os.Stdout, os.Args[1:])
 	stop()
 	if err != nil {
