@@ -34,8 +34,12 @@ import (
 // runDir holds the files that exist only while clusters are running.
 const runDir = "/run/kith-kind"
 
-// TestClusterName is the name of the cluster that this package's tests start.
-const TestClusterName = "kith-e2e"
+const (
+	// TestClusterName is the name of the cluster that this package's tests start.
+	TestClusterName = "kith-e2e"
+	// TestLockDir has the lock of that name. It is outside the cache, because the private engine serves the whole machine.
+	TestLockDir = "/run"
+)
 
 // Cluster is a running kind cluster.
 type Cluster struct {

@@ -99,7 +99,7 @@ func prepare(t *testing.T) *artifacts.Builder {
 	builder, err := artifacts.New(os.Stderr)
 	fixture.Must(t, err)
 	// Without the lock, a second run of this package would delete the first run's cluster.
-	lock, err := lab.LockName(t.Context(), filepath.Join(builder.Cache, "run"), clusterName, os.Stderr)
+	lock, err := lab.LockName(t.Context(), kind.TestLockDir, clusterName, os.Stderr)
 	fixture.Must(t, err)
 	t.Cleanup(func() { lock.Close() })
 	down := func() {

@@ -26,9 +26,8 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(builder.Cache, "run")
 	return errors.Join(
-		cluster.RemoveAllAbandoned(dir, os.Stderr),
-		cluster.IfNameIsFree(dir, kind.TestClusterName, func() error { return kind.DownTestCluster(ctx, builder) }),
+		cluster.RemoveAllAbandoned(filepath.Join(builder.Cache, "run"), os.Stderr),
+		cluster.IfNameIsFree(kind.TestLockDir, kind.TestClusterName, func() error { return kind.DownTestCluster(ctx, builder) }),
 	)
 }
