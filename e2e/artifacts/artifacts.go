@@ -40,7 +40,7 @@ type Builder struct {
 	released *released.Source
 	// paths of programs from distributions' packages, by name; nil except in DemoSet
 	packaged map[string]string
-	// source of upstream's Kubernetes; nil unless the environment asks for a packaged Kubernetes
+	// source of upstream's Kubernetes; nil unless the environment asks for a packaged Kubernetes, and one is available
 	kubernetesRelease *released.Source
 }
 

@@ -2,7 +2,6 @@ package artifacts
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -29,18 +28,20 @@ func (b *Builder) installCondaKubernetes(ctx context.Context) (string, error) {
 	return b.installConda(ctx, "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "coredns=1.8.4")
 }
 
-// findPackagedKubernetes returns the path of a Kubernetes command from upstream's release, or else from conda-forge. It
-// returns "" if the release cannot be downloaded and the machine has no micromamba. Unlike the demo, it ignores a
+// findPackagedKubernetes returns the path of a Kubernetes command from upstream's release, or else from conda-forge. If
+// neither is available, it returns "", and b compiles Kubernetes from then on. Unlike the demo, it does not prefer a
 // Kubernetes that was compiled earlier, so that the version under test does not depend on the cache.
-func (b *Builder) findPackagedKubernetes(ctx context.Context, name string) (string, error) {
+func (b *Builder) findPackagedKubernetes(ctx context.Context, name string) string {
 	if path := b.kubernetesRelease.Program(ctx, name); path != "" {
-		return path, nil
+		return path
 	}
 	bin, err := b.installCondaKubernetes(ctx)
-	if errors.Is(err, errNoMicromamba) {
-		return "", nil
+	if err != nil {
+		b.Logf("NOTICE: using a compiled Kubernetes, because there is no package: %v", err)
+		b.kubernetesRelease = nil
+		return ""
 	}
-	return filepath.Join(bin, name), err
+	return filepath.Join(bin, name)
 }
 
 // KubeadmVersion returns the version of a kubeadm, such as "v1.36.3". That of conda-forge is older than

@@ -105,8 +105,8 @@ func (b *Builder) Program(ctx context.Context, name string) (string, error) {
 
 func (b *Builder) programLocked(ctx context.Context, name string) (string, error) {
 	if b.kubernetesRelease != nil && slices.Contains(kubernetesCommands(), name) {
-		if path, err := b.findPackagedKubernetes(ctx, name); path != "" || err != nil {
-			return path, err
+		if path := b.findPackagedKubernetes(ctx, name); path != "" {
+			return path, nil
 		}
 	}
 	if path := b.findProgram(ctx, name); path != "" {
