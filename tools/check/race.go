@@ -50,11 +50,12 @@ func concurrentPackages(repository fs.FS, packages []string) (concurrent []strin
 	return concurrent, nil
 }
 
-// isShortLivedCommand reports whether dir belongs to the CLI, but not to the UI or to the trial of kith policy apply.
-// The other commands only make requests in parallel, and wait for the results.
+// isShortLivedCommand reports whether dir belongs to the CLI, but not to the UI, to the trial of kith policy apply, or to
+// the streams and locks that those use. The other commands only make requests in parallel, and wait for the results.
 func isShortLivedCommand(dir string) bool {
 	isWithin := func(parent string) bool { return strings.HasPrefix(dir+"/", parent+"/") }
-	return isWithin("cli") && !isWithin("cli/ui") && !isWithin("cli/trial")
+	longLived := []string{"cli/ui", "cli/trial", "cli/flows", "cli/internal/cluster"}
+	return isWithin("cli") && !slices.ContainsFunc(longLived, isWithin)
 }
 
 func hasConcurrentSource(repository fs.FS, dir string) (bool, error) {
