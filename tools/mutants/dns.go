@@ -4,6 +4,11 @@ package main
 func domainRuleMutants() []mutant {
 	return []mutant{
 		{
+			name: "namespaces share the sets of a domain", file: "policy/compile/fqdn_rules.go",
+			right: `kind += d.namespace + "/"`, wrong: "",
+			pkg: "./policy/compile", test: "TestNamespacesShareNoDomainObjects",
+		},
+		{
 			name: "DNS responses from any server are trusted", file: "policy/fqdn/tap/rules.go", tags: kernelTag,
 			right: "append(f.matchAddrInSet(f.srcOffset, setServers), gotoChain(chainTrusted)),", wrong: "append(f.loadHeader(f.srcOffset, f.addrLen), gotoChain(chainTrusted)),",
 			pkg: "./policy/fqdn/tap", test: "TestOnlyTrustedServersAreInspected", failsByTimeout: true,

@@ -13,7 +13,7 @@
 //   - It breaks keys or trust: WireGuard, preshared, signing and gossip keys, signed claims, or what a Node is granted.
 //
 // Other faults get ordinary tests only, such as those in reports, diagnostics, offline analyses, availability, repair,
-// path MTU, connection resets, cost and container runtimes.
+// path MTU, connection resets, cost and container runtimes, or a guard that drops too much.
 //
 // Compiling takes much longer than most tests, so all mutants are compiled in at once, and an environment variable
 // selects the active one. With none selected, the tests must pass.

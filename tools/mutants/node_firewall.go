@@ -5,6 +5,11 @@ func nodeFirewallMutants() []mutant {
 	const model, controller = "policy/nodefirewall", "policy/nodefirewall/controller"
 	return []mutant{
 		{
+			name: "an agent is ready without its firewall", file: "policy/nodefirewall/controller/boot.go",
+			right: "s.err != nil && c.inUse(s)", wrong: "false",
+			pkg: "./policy/nodefirewall/controller", test: "TestNodeIsNotReadyWhileItsFirewallCannotBeWritten",
+		},
+		{
 			name: "an edit of a confirmed list opens the ports", file: "policy/nodefirewall/management.go",
 			right: " || listInTrial || m.LastConfirmed != nil", wrong: " || listInTrial",
 			pkg: "./policy/nodefirewall", test: "TestEditAdmitsOnlyTheConfirmedAndTheNewList",
