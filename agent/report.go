@@ -86,6 +86,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 		EncryptPodsToNodes: a.cfg.EncryptPodsToNodes || a.cfg.EncryptNodes,
 		Identities:         e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, SetElements: e.Counts.Elements,
 		Inputs: inputs, Apply: e.Apply, Diagnostics: a.problems(), SelfCheck: a.policy.selfCheck.State(),
+		SupportsSameNamespace: true,
 	}
 	r.Ready = len(r.Reasons) == 0
 	r.WaitingPods = localpod.Node{Pods: a.pods.podWatch.List(), Attachments: a.pods.ipam.List()}.WaitingPods(a.pods.links.SandboxExists)

@@ -67,6 +67,8 @@ type Report struct {
 	EncryptPodsToNodes bool `json:"encryptPodsToNodes,omitempty"`
 	// IgnoresTenantAudit is true if policy.tenantAudit is false in the agent's configuration.
 	IgnoresTenantAudit bool `json:"ignoresTenantAudit,omitempty"`
+	// SupportsSameNamespace is always true. Without it, kith policy apply of 0.9.0 refuses the peer same-namespace.
+	SupportsSameNamespace bool `json:"supportsSameNamespace,omitempty"`
 
 	// Identities counts the distinct combinations of namespace and labels among all pods in the cluster. The related
 	// field Subjects counts the local pods that a policy isolates.

@@ -12,7 +12,6 @@ func deliberateChanges() []deliberateChange {
 	return []deliberateChange{
 		{"command kith policy dry-run --own-node", []string{"removed"}, "every supported agent already denies the connections that the flag previewed"},
 		{"JSON field hasCauses", []string{"removed"}, "the status loses a field that was always true"},
-		{"JSON field supportsSameNamespace", []string{"removed"}, "a node that is down no longer blocks the trial of a same-namespace policy"},
 	}
 }
 
