@@ -185,7 +185,7 @@ func runCommand(ctx context.Context, dir string, env []string, args ...string) (
 
 func newCommand(ctx context.Context, dir string, env, args []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	// Raise GOGC, because less frequent garbage collection saves the Go compiler a tenth of its CPU time.
-	cmd.Dir, cmd.Env = dir, slices.Concat([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ(), env)
+	// Collecting garbage only at the memory limit saves the Go compiler a quarter of its CPU time.
+	cmd.Dir, cmd.Env = dir, slices.Concat(os.Environ(), []string{"GOGC=off", "GOMEMLIMIT=1GiB"}, env)
 	return cmd
 }

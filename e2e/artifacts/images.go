@@ -152,7 +152,11 @@ func programWithUsrMount(path, source string) []image.File {
 // agnhostImage describes an image with the name and files of Kubernetes' agnhost image, because the upstream test
 // suites depend on both. /agnhost is the faster front end from cmd/agnhost, which wraps upstream's program.
 func (b *Builder) agnhostImage(ctx context.Context) (image.Image, error) {
-	agnhost, err := b.programLocked(ctx, "agnhost")
+	program := "agnhost"
+	if b.kubernetesRelease != nil {
+		program = "agnhost-subset" // the whole program would compile much of Kubernetes after all
+	}
+	agnhost, err := b.programLocked(ctx, program)
 	if err != nil {
 		return image.Image{}, err
 	}

@@ -60,6 +60,7 @@ func programSpecs() map[string]programSpec {
 		"kubernetes-servers":      {localDir: "upstream/kubernetes", pkg: ".", tags: "upstream servers", ldflags: k8s},
 		"kubectl":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/cmd/kubectl", ldflags: k8s},
 		"agnhost":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/agnhost", ldflags: k8s},
+		"agnhost-subset":          {localDir: "upstream/agnhost", pkg: ".", tags: "upstream"},
 		"netpol.test":             {localDir: "upstream/netpol", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
 		"network.test":            {localDir: "upstream/network", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
 		"cnp.test":                {localDir: "upstream/cnp", pkg: ".", tags: "upstream", test: true},

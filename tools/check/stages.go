@@ -17,7 +17,8 @@ func setupStage(plan []stage) stage {
 	return stage{name: "setup", description: "compiling Kith; the first time takes minutes", run: func(ctx context.Context, r runner) error {
 		// The go command downloads one module per CPU at a time.
 		download := command{env: []string{"GOMAXPROCS=16"}, args: []string{"go", "list", "-deps", "-test", "-f", "{{/* no output */}}", "./..."}}
-		return errors.Join(r.runAll(ctx, download, command{args: []string{"go", "build", "./..."}}), r.installPackages(ctx, plan))
+		build := command{env: []string{"GOGC=off", "GOMEMLIMIT=1GiB"}, args: []string{"go", "build", "./..."}}
+		return errors.Join(r.runAll(ctx, download, build), r.installPackages(ctx, plan))
 	}}
 }
 
