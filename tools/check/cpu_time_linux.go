@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/binary"
+	"errors"
 	"os"
 	"runtime"
 	"time"
@@ -19,23 +20,32 @@ func measureCPUTime(run func()) time.Duration {
 	// Only the children of this thread inherit the counter. It stays disabled for the thread itself.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	counter, counterErr := openTaskClock(unix.PerfBitInherit | unix.PerfBitDisabled | unix.PerfBitEnableOnExec)
+	defer counter.Close()
+	// If a child inherits all events, a context switch may swap them with the parent's, and the counter then ends with
+	// that child (context_equiv in kernel/events/core.c). One event that is not inherited prevents the swap.
+	anchor, anchorErr := openTaskClock(unix.PerfBitDisabled)
+	defer anchor.Close()
+	run()
+	var total time.Duration
+	if errors.Join(counterErr, anchorErr) != nil || binary.Read(counter, binary.NativeEndian, &total) != nil {
+		return 0
+	}
+	return total
+}
+
+// openTaskClock opens a counter of the calling thread's CPU time.
+func openTaskClock(flags uint64) (*os.File, error) {
 	attributes := unix.PerfEventAttr{
 		Type:   unix.PERF_TYPE_SOFTWARE,
 		Config: unix.PERF_COUNT_SW_TASK_CLOCK,
 		Size:   uint32(unsafe.Sizeof(unix.PerfEventAttr{})),
-		Bits:   unix.PerfBitInherit | unix.PerfBitDisabled | unix.PerfBitEnableOnExec,
+		Bits:   flags,
 	}
 	const thisThread, anyCPU, noGroup = 0, -1, -1
 	fd, err := unix.PerfEventOpen(&attributes, thisThread, anyCPU, noGroup, unix.PERF_FLAG_FD_CLOEXEC)
-	run()
 	if err != nil {
-		return 0
+		return nil, err
 	}
-	counter := os.NewFile(uintptr(fd), "task clock")
-	defer counter.Close()
-	var total time.Duration
-	if err := binary.Read(counter, binary.NativeEndian, &total); err != nil {
-		return 0
-	}
-	return total
+	return os.NewFile(uintptr(fd), "task clock"), nil
 }

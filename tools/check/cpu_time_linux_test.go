@@ -13,6 +13,11 @@ func TestCPUTimeIncludesOrphansButNoOtherStage(t *testing.T) {
 	}
 	measure := func(script string) time.Duration {
 		return measureCPUTime(func() {
+			for range 50 { // the counter must outlive a stage's earlier commands
+				if err := exec.Command("true").Run(); err != nil {
+					t.Error(err)
+				}
+			}
 			// CombinedOutput returns once the orphan has closed the pipe too.
 			if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
 				t.Errorf("%s: %v: %s", script, err, out)
