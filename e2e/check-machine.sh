@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 
 refuse() {
 	printf '%s\n' "This machine cannot run a test cluster: $1" "$2" \
-		"See docs/install/demo.md#requirements. The unit tests need no cluster: make test STAGES=unit:quick" >&2
+		"See docs/install/demo.md#requirements. The unit tests need no cluster: make test STAGES='unit:quick unit:cli'" >&2
 	exit 1
 }
 

@@ -14,6 +14,7 @@ func TestBasicPodNetworkingWorks(t *testing.T) {
 	basics.Run(t, &sharedCluster.Cluster, sharedCluster.CLI.Path)
 }
 
+//kith:ci
 func TestDefaultDenyClosesOwnNode(t *testing.T) {
 	basics.CheckOwnNodeDenied(t, &sharedCluster.Cluster, sharedCluster.NodeName(1))
 }

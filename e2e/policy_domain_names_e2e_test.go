@@ -47,8 +47,6 @@ const domainEgressRules = `egress:
 // TestDomainPolicyAllowsOnlyResolvedNames checks that a pod reaches an allowed domain name on the first attempt. The
 // pod must not reach that name's IP before resolving the name, and must not reach any other name. The allowed and the
 // denied name are checked again after an agent restart.
-//
-//kith:ci
 func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -59,8 +59,6 @@ const (
 // timestamps. It reports when the first datagram arrived, and when the last lost datagram was sent. The two times
 // differ by the path latency and the test's own scheduling delay. It also reports the first arrival relative to the end
 // of the agent's part of ADD, which precedes ADD's return because chained plugins run afterward.
-//
-//kith:ci
 func TestDeniedTrafficHasNoOpenWindowDuringClusterChanges(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // the test takes nine minutes on two idle cores
 	defer cancel()

@@ -87,4 +87,4 @@ jobs:
           go-version: ${{ matrix.go }}
           check-latest: true
           cache: false
-      - run: make test STAGES="unit:quick lint:vet"
+      - run: make test STAGES="unit:quick unit:cli lint:vet"

@@ -56,15 +56,19 @@ func TestQuickStartWorksOnKind(t *testing.T) {
 	followGuides(t, cluster)
 	t.Run("KubeProxyUsesIPTables", func(t *testing.T) { checkProxyMode(t, cluster) })
 	t.Run("FullSizePacketsPass", func(t *testing.T) { checkFullSizePackets(t, cluster) })
-	t.Run("DefaultDenyClosesOwnNode", func(t *testing.T) { basics.CheckOwnNodeDenied(t, cluster, clusterName+"-worker") })
 	t.Run("ResolverFollowsPolicy", func(t *testing.T) { checkResolver(t, cluster) })
-	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
+	t.Run("Basics", func(t *testing.T) {
+		fixture.SkipUnlessFull(t, "repeats TestDefaultDenyClosesOwnNode and TestBasicPodNetworkingWorks on kind")
+		basics.CheckOwnNodeDenied(t, cluster, clusterName+"-worker")
+		basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
+	})
 }
 
 // TestKubeadmAcceptsConfigForOlderNodeImage covers node images below Kubernetes 1.36, for which kind writes kubeadm's
 // v1beta3. Its one node claims such a version. Its kubeadm validates the file that kind wrote, and then fails, so that
 // no cluster starts.
 func TestKubeadmAcceptsConfigForOlderNodeImage(t *testing.T) {
+	fixture.SkipUnlessFull(t, "starts the engine a second time")
 	builder := prepare(t)
 	dir := t.TempDir()
 	for name, text := range map[string]string{

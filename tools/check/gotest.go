@@ -17,8 +17,8 @@ type goTest struct {
 	tag    string // build tag, if any
 	// packages lists directories relative to the module. An entry that ends in /... includes its subdirectories.
 	packages []string
-	// exceptPackage optionally names one directory to leave out.
-	exceptPackage string
+	// exceptPackages lists directories to leave out, in the same form.
+	exceptPackages []string
 	// onlyFiles and exceptFiles are optional patterns for the base names of test files.
 	onlyFiles, exceptFiles string
 	// onlyDirective and exceptDirective optionally select tests by a comment above them, such as //kith:quick.
@@ -35,10 +35,11 @@ type goTest struct {
 // compiles reports whether go test compiles f into one of g's test binaries.
 func (g goTest) compiles(f testFile) bool {
 	hasTag := f.tag == "" || f.tag == g.tag
-	if f.module != g.module || !hasTag || f.pkg == g.exceptPackage {
-		return false
-	}
-	return slices.ContainsFunc(g.packages, func(pattern string) bool {
+	return f.module == g.module && hasTag && f.isInPackages(g.packages) && !f.isInPackages(g.exceptPackages)
+}
+
+func (f testFile) isInPackages(patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		dir, recursive := strings.CutSuffix(pattern, "/...")
 		isBelow := recursive && strings.HasPrefix(f.pkg, dir+"/")
 		return f.pkg == dir || isBelow

@@ -25,13 +25,13 @@ const quickPlan = "unit:quick kernel:quick smoke"
 
 // extendedPlan lists the stages of make test-extended, which CI runs after make test. The stages that mostly compute
 // are in the middle, so that they start after kernel:extended has ended.
-const extendedPlan = `kernel:extended compat mesh-simulation chart manual kind:packaged upgrade:packaged
-	guest unit:extended ui faults:packaged features:packaged cluster:ci:packaged`
+const extendedPlan = `kernel:extended kind:packaged upgrade:packaged faults:packaged guest unit:cli compat chart manual
+	ui mesh-simulation unit:extended cluster:ci:packaged features:packaged`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
-	smoke first-run neighbors multus versions ipvs kind runtime ipv6 reregister pod-range inputs safeguards k3s
+	smoke first-run neighbors multus versions ipvs kind:full runtime ipv6 reregister pod-range inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full cleartext cleartext:6.12 node-encryption site-status sites:full egress firewall tenants ui-cluster
 	policy-lint addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
 
@@ -76,15 +76,15 @@ func allStages() []stage { return slices.Concat(hostStages(), e2eStages()) }
 func hostStages() []stage {
 	// The mesh simulation has its own stage, because it would take many minutes under the race detector.
 	const simulationFiles = "simulation*_test.go"
-	const repocheck = "./internal/repocheck"
+	const repocheck, cli, admission = "./internal/repocheck", "./cli/...", "./admission"
 	all := []string{"./..."}
 	// Go's test cache ignores files outside a test's module. The nested modules read the manifests and the source code,
 	// so a cached result could be outdated. The cache also misses the files that repocheck reads, because its TestMain
 	// changes the directory before Go starts to record them.
 	uncached := []string{"-count=1"}
-	// -p=1 keeps packages from competing for CPU time and the shared conntrack table. -v shows the checks that are
-	// skipped on this kernel, which the guest stage runs instead.
-	kernelTests := goTest{tag: "kernel", packages: all, onlyFiles: "*_kernel_test.go", flags: []string{"-count=1", "-v", "-p=1", "-timeout=30m"}}
+	// These tests mostly wait, so two packages run at a time. More would compete for CPU time and the shared conntrack
+	// table. -v shows the checks that are skipped on this kernel, which the guest stage runs instead.
+	kernelTests := goTest{tag: "kernel", packages: all, onlyFiles: "*_kernel_test.go", flags: []string{"-count=1", "-v", "-p=2", "-timeout=30m"}}
 	quickKernelTests, otherKernelTests := kernelTests, kernelTests
 	quickKernelTests.onlyDirective, otherKernelTests.exceptDirective = "quick", "quick"
 	return []stage{
@@ -99,17 +99,21 @@ func hostStages() []stage {
 		}},
 		{name: "vuln", description: "known vulnerabilities in dependencies", run: runGovulncheck},
 		{name: "compat", description: "the release's public interface and offline results are intact", run: runCompatCheck},
-		{name: "unit:quick", description: "unit tests", tests: []goTest{
-			{packages: all, exceptPackage: repocheck, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "slow"},
+		{name: "unit:quick", description: "unit tests of everything that runs on a node, and of the policy analyses", tests: []goTest{
+			{packages: all, exceptPackages: []string{repocheck, cli}, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "slow"},
 			{packages: []string{repocheck}, flags: uncached},
 		}},
-		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the test modules", needs: gcc(), tests: []goTest{
+		{name: "unit:cli", description: "unit tests of the CLI", tests: []goTest{
+			{packages: []string{cli}, exceptNames: generatedFileTests, exceptDirective: "slow"},
+		}},
+		{name: "unit:extended", description: "the race detector for concurrent packages, and unit tests of the tools and the admission policies", needs: gcc(), tests: []goTest{
 			{packages: all, exceptFiles: simulationFiles, exceptNames: generatedFileTests, exceptDirective: "norace", race: true},
 			{module: "tools", packages: all, exceptNames: mutantListTests, flags: uncached},
-			{module: "e2e", packages: all, flags: uncached},
+			{module: "e2e", packages: []string{admission}, flags: uncached},
 		}},
-		{name: "unit:slow", description: "slow property tests of the policy commands", tests: []goTest{
+		{name: "unit:slow", description: "slow property tests of the policy commands, and unit tests of the cluster harness", tests: []goTest{
 			{packages: all, onlyDirective: "slow"},
+			{module: "e2e", packages: all, exceptPackages: []string{admission}, flags: uncached},
 		}},
 		{name: "mesh-simulation", description: "a mesh with random faults on a virtual clock", tests: []goTest{
 			{packages: all, onlyFiles: simulationFiles, flags: []string{"-timeout=3h"}},

@@ -30,7 +30,7 @@ func TestOptionsSelectEachStageOnce(t *testing.T) {
 
 func TestSubjectSelectsAllItsParts(t *testing.T) {
 	got := stageNames(mustSelect(t, "unit:extended unit kernel:full lint:vet"))
-	if want := []string{"unit:extended", "unit:quick", "unit:slow", "kernel:quick:full", "kernel:extended:full", "lint:vet"}; !slices.Equal(got, want) {
+	if want := []string{"unit:extended", "unit:quick", "unit:cli", "unit:slow", "kernel:quick:full", "kernel:extended:full", "lint:vet"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

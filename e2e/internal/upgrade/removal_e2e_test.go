@@ -16,6 +16,7 @@ import (
 // TestConditionsBecomeUnknownWhenAgentsAreRemoved removes Kith with each documented command. The API server has no
 // nodes, so the test writes the conditions as an agent, and runs the command of Helm's hook as the hook's ServiceAccount.
 func TestConditionsBecomeUnknownWhenAgentsAreRemoved(t *testing.T) {
+	fixture.SkipUnlessFull(t, "starts another API server, and does not depend on the release")
 	cli := filepath.Join(t.TempDir(), "kith")
 	fixture.RunCommand(t, fixture.RepoPath(t), nil, "go", "build", "-o", cli, "./cmd/kith")
 	kubectl := startCurrentAPIServer(t)
