@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/binary"
-	"errors"
 	"os"
 	"runtime"
 	"time"
@@ -20,15 +19,22 @@ func measureCPUTime(run func()) time.Duration {
 	// Only the children of this thread inherit the counter. It stays disabled for the thread itself.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	counter, counterErr := openTaskClock(unix.PerfBitInherit | unix.PerfBitDisabled | unix.PerfBitEnableOnExec)
+	counter, err := openTaskClock(unix.PerfBitInherit | unix.PerfBitDisabled | unix.PerfBitEnableOnExec)
+	if err != nil {
+		run()
+		return 0
+	}
 	defer counter.Close()
 	// If a child inherits all events, a context switch may swap them with the parent's, and the counter then ends with
 	// that child (context_equiv in kernel/events/core.c). One event that is not inherited prevents the swap.
-	anchor, anchorErr := openTaskClock(unix.PerfBitDisabled)
-	defer anchor.Close()
+	anchor, err := openTaskClock(unix.PerfBitDisabled)
 	run()
+	if err != nil {
+		return 0
+	}
+	defer anchor.Close()
 	var total time.Duration
-	if errors.Join(counterErr, anchorErr) != nil || binary.Read(counter, binary.NativeEndian, &total) != nil {
+	if err := binary.Read(counter, binary.NativeEndian, &total); err != nil {
 		return 0
 	}
 	return total
