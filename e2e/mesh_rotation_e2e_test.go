@@ -82,8 +82,6 @@ var rotationCount = fixture.Flag(flag.Int, "rotations", "KITH_E2E_ROTATIONS", fi
 // Each rotation is followed by an equally long control phase without rotation. Loss in a control phase means that the
 // machine is short of CPU and its queues overflow. In that case the test tolerates loss, and requires only that no
 // stream is interrupted for longer than maxStreamInterruption.
-//
-//kith:ci
 func TestKeyRotationLosesNoPackets(t *testing.T) {
 	rotations := *rotationCount
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+time.Duration(rotations)*time.Minute)

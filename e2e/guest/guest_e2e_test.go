@@ -17,6 +17,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/guest"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 var guestRun = flag.String("guest-run", os.Getenv("KITH_GUEST_RUN"), "`pattern` of the tests to run in the guest")
@@ -62,6 +63,7 @@ func TestFirewallKernelTestsPassInGuest(t *testing.T) {
 // TestGuestSurvivesKernelCodePatching checks the emulator's settings. With a host thread per virtual CPU, this guest
 // hangs.
 func TestGuestSurvivesKernelCodePatching(t *testing.T) {
+	fixture.SkipUnlessFull(t, "checks only the emulator")
 	runJob(t, guest.Job{Program: compile(t, "testdata/patchkernel", "build"), Args: []string{"200"}})
 }
 

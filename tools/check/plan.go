@@ -25,15 +25,15 @@ const quickPlan = "unit:quick kernel:quick smoke"
 
 // extendedPlan lists the stages of make test-extended, which CI runs after make test. The stages that mostly compute
 // are in the middle, so that they start after kernel:extended has ended.
-const extendedPlan = `kernel:extended kind:packaged upgrade:packaged faults:packaged guest unit:cli compat chart manual
-	ui mesh-simulation unit:extended cluster:ci:packaged features:packaged`
+const extendedPlan = `kernel:extended kind:packaged upgrade:packaged guest unit:extended unit:cli mesh-simulation compat
+	chart manual ui faults:packaged cluster:ci:packaged features:packaged`
 
 // fullPlan lists the stages of make test-full. A stage at full length includes the tests of its short form.
 const fullPlan = `lint vuln compat workflows unit chart manual ui kernel mutants mesh-simulation:full fuzz macos
 	guest:full guest:full:6.12 guest-kernel:5.10 guest-kernel:arm64 arm64 guest-lab boot node node:6.12:dual
 	smoke first-run neighbors multus versions ipvs kind:full runtime ipv6 reregister pod-range inputs safeguards k3s
 	installer:full preflight rollout uninstall upgrade:full cleartext cleartext:6.12 node-encryption site-status sites:full egress firewall tenants ui-cluster
-	policy-lint addons databases why-services dual-stack sig-network conformance netpol:full features cluster:full ` + aloneStages
+	policy-lint addons databases why-services dual-stack sig-network conformance netpol:full features:full cluster:full ` + aloneStages
 
 // aloneStages lists the stages that run with no other stage. ends, faults:full and migrate measure delays, which other
 // load would distort, and release rebuilds the shared binaries with another version.
@@ -175,7 +175,7 @@ func e2eStages() []stage {
 		e2eStage("installer", "kith install and kith uninstall", "./internal/installer"),
 		e2eStage("preflight", "kith preflight with obstacles, without access to kubelets, and behind NAT", "./internal/preflight"),
 		e2eStage("rollout", "kith install and kith config with changes that break a cluster", "./internal/rollout"),
-		e2eStage("upgrade", "admission policies, and an upgrade from the release; at full length, with every installer and a rollback", "./internal/upgrade"),
+		e2eStage("upgrade", "an upgrade from the release; at full length, with every installer, a rollback and the admission policies", "./internal/upgrade"),
 		e2eStage("uninstall", "directory changes, and each way to uninstall", "./internal/uninstall"),
 		e2eStage("migrate", "live migration from flannel: under load, with volumes, and with a dead node", "./internal/migrate"),
 		e2eStage("k3s", "preflight, install, cleanup and reinstall on nodes that imitate k3s", "./internal/k3s"),

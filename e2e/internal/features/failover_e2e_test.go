@@ -15,6 +15,7 @@ import (
 // checkFailover records a client through the first node, and then moves the load balancer IPs to the pod's node. A
 // route on the external host takes the place of the load balancer's announcement.
 func checkFailover(c *echo.Cluster) {
+	fixture.SkipUnlessFull(c.T, "repeats a failover of the stage addons")
 	const podPort = 8080
 	ips, podNode := c.SpareAddresses(5), c.NodeName(1)
 	c.MustApply(fixture.IdlePod("site", podNode) + fmt.Sprintf(`---

@@ -126,6 +126,7 @@ func checkNodeFirewall(c *echo.Cluster) {
 // checkFirewalld runs real firewalld on the second node, set up as the manual says. Its default IPv6 reverse path check
 // must accept both the traffic in the tunnel and that of SSH, which is exempt from node encryption.
 func checkFirewalld(c *echo.Cluster) {
+	fixture.SkipUnlessFull(c.T, "adds node encryption to the tests of the stage neighbors")
 	const sshPort = 22
 	firewalld := neighbor.Start(c.Cluster, 1, neighbor.Firewalld, neighbor.Debian12)
 	checkBlocked(c, tcpPath(c.OutsideNetns(), c.Servers[1].Addresses[0], echo.NodePort))
@@ -162,6 +163,7 @@ func checkBlocked(c *echo.Cluster, paths ...echo.Path) {
 
 // checkStaleInputs revokes the agents' permission to read NetworkPolicies, until kith status fails.
 func checkStaleInputs(c *fixture.Cluster) {
+	fixture.SkipUnlessFull(c.T, "waits a minute for the agents to renew their watches")
 	rules := c.MustKubectl("get", "clusterrole", "kith", "-o", "jsonpath={.rules}")
 	c.MustKubectl("patch", "clusterrole", "kith", "-p", `{"rules":`+strings.Replace(rules, `"networkpolicies"`, `"none"`, 1)+"}")
 	defer c.MustKubectl("patch", "clusterrole", "kith", "-p", `{"rules":`+rules+"}")

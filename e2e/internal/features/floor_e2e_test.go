@@ -12,6 +12,7 @@ import (
 // checkFloor isolates the whole cluster by namespace, without a trial, and then creates a namespace. The stage addons
 // follows the guide itself, and has more checks.
 func checkFloor(c *fixture.Cluster) {
+	fixture.SkipUnlessFull(c.T, "repeats checks of the stage addons")
 	// The earlier subtests have left denials, and a busy node may lose records.
 	flags := floor.NodeCIDRFlags(c) + " --source agents --allow-gaps --since-time " + time.Now().UTC().Format(time.RFC3339)
 	f := floor.Start(c)

@@ -30,11 +30,9 @@ func kithObject(name, spec string, topLevelLines ...string) string {
 }
 
 func TestAPIServerGuardsAgainstMistakes(t *testing.T) {
+	fixture.SkipUnlessFull(t, "starts more API servers, one of them from conda-forge")
 	t.Run("current", func(t *testing.T) { testGuards(t, startCurrentAPIServer(t)) })
-	t.Run("oldest", func(t *testing.T) {
-		fixture.SkipUnlessFull(t, "needs an old API server from conda-forge")
-		testGuards(t, startOldestAPIServer(t))
-	})
+	t.Run("oldest", func(t *testing.T) { testGuards(t, startOldestAPIServer(t)) })
 }
 
 func testGuards(t *testing.T, kubectl clusterTool) {

@@ -47,8 +47,6 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 				releaseCLI, err := fixture.NewBuilder(t).ReleaseCLI(t.Context(), release)
 				fixture.Must(t, err)
 				s.checkCLI(t, releaseCLI)
-			}
-			if primary {
 				s.checkRestart(t)
 			}
 			if isFull {

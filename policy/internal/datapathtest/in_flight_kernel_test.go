@@ -136,8 +136,6 @@ func floodCases() []floodCase {
 
 // TestRulesetUpdatesUnderFloodLeakNoPacket switches between two rulesets under heavy traffic, and checks that no packet
 // that both rulesets deny is delivered.
-//
-//kith:guest
 func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 	for _, c := range floodCases() {
 		t.Run(c.name, func(t *testing.T) {

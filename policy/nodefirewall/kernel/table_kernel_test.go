@@ -43,8 +43,6 @@ func randomConnection(r *rand.Rand, protocols ...identity.Protocol) nodefirewall
 
 // TestNodeFirewallMatchesReferenceEvaluator updates one table to a series of random firewalls. It checks new
 // connections, both directions of open ones, and the prediction that kith why makes from the kernel's rules.
-//
-//kith:guest
 func TestNodeFirewallMatchesReferenceEvaluator(t *testing.T) {
 	seed, rounds := testscale.Seed(t, 1), testscale.Count(t, 30)
 	l, r := newLab(t), rand.New(rand.NewPCG(seed, 0))
