@@ -165,7 +165,13 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, command := range documentedCommands(string(text)) {
+		current := string(text)
+		if page == "../CHANGELOG.md" {
+			// The steps of an earlier release use that release's CLI, so only the title and the first entry count.
+			sections := strings.SplitN(current, "\n## ", 3)
+			current = sections[0] + sections[1]
+		}
+		for _, command := range documentedCommands(current) {
 			seen++
 			if err := checkCommandLine(command); err != nil {
 				t.Errorf("%s: kith %s: %v", page, command, err)
